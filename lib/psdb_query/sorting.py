@@ -22,6 +22,7 @@ from bson.int64 import Int64
 from msgspec import Struct
 
 from psdb_base.documents import order
+from psdb_base.documents.native_order import compare_natively, is_native
 from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
@@ -44,6 +45,7 @@ META_SORTS: Final = (
 )
 """The metadata that a `$meta` sort key may name. These keys always sort in descending order."""
 
+_PLAIN_ELEMENTS_MAX: Final = 1024
 _NO_ENV: Final[Env] = {}
 
 
@@ -159,6 +161,8 @@ class Sorter:
             metas = [None if p.evaluate is None else p.evaluate(doc, env) for p in parts]
             plain = [part.parts for part in parts if part.meta is None]
             entries = [self._with_meta(metas, entry) for entry in key_values(doc, plain)]
+        elif len(parts) == 1 and (found := _plain_elements(doc, parts[0].parts, self.collation)):
+            return (min(found) if parts[0].ascending else max(found),)
         else:
             entries = key_values(doc, [part.parts for part in parts])
         return entries[0] if len(entries) == 1 else min(paced(entries), key=self.key_of_values)
@@ -351,21 +355,13 @@ def comparable(
     kinds = set(map(type, values))
     if list in kinds:
         return None
-    if kinds == {str} and collation is None:
-        return values
-    if kinds <= _EXACT_NUMBERS and (float not in kinds or not may_hold_nan(values)):
+    if compare_natively(values, kinds, collation):
         return values
     if plain_only:
         return None
     if kinds == {DatetimeMS}:
         return list(map(int, values))
     return [order.key(None if value is MISSING else value, collation) for value in values]
-
-
-def may_hold_nan(values: list[Any]) -> bool:
-    """Return whether a list of numbers may contain a NaN, which would propagate to its sum."""
-    total = sum(values)
-    return bool(total != total)
 
 
 # Index key generation
@@ -399,6 +395,24 @@ def _plain_value(doc: Any, path: tuple[str, ...]) -> Any:
         if type(value) is list:
             return _ARRAY
     return None if value is MISSING else value
+
+
+def _plain_elements(doc: Document, path: tuple[str, ...], collation: Collation | None) -> list[Any]:
+    """Return the keys of a path, if there is one or Python can compare them. Otherwise return [].
+
+    This covers one non-empty array on a path without positions, which `_expand` is slow for.
+    """
+    value = _plain_value(doc, path)
+    if value is not _ARRAY:
+        return [value]
+    value, at = doc, 0
+    while type(value) is dict:
+        value, at = value[path[at]], at + 1
+    for name in path[at:]:
+        if len(value) > _PLAIN_ELEMENTS_MAX or array_index(name) is not None:
+            return []
+        value = [element.get(name) if type(element) is dict else None for element in value]
+    return value if len(value) <= _PLAIN_ELEMENTS_MAX and is_native(value, collation) else []
 
 
 class _PathCursor(Struct):

@@ -7,12 +7,11 @@ or after too many steps. See `psdb_base.scheduling.pausing`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import CHECK, CHUNK, PAUSE_STEPS, TooLongError, pace, paced
 
 LONG_ARRAY: Final = 100_000
@@ -53,17 +52,6 @@ def counted_if_long(array: list[Any]) -> Iterable[Any]:
     This is for cheap per-element work, which needs no interruption on arrays of ordinary length.
     """
     return paced(array) if len(array) <= LONG_ARRAY else _count_in_chunks(array)
-
-
-def sorted_counted(
-    array: list[Any], key: Callable[[Any], bytes], *, descending: bool = False
-) -> list[Any]:
-    """Sort an array by key, counting steps for the keys if it is very long."""
-    if len(array) <= LONG_ARRAY:
-        return paced_sorted(array, key, reverse=descending)
-    keys = [key(element) for element in _count_in_chunks(array)]
-    positions = paced_sorted(range(len(array)), keys.__getitem__, reverse=descending)
-    return [array[position] for position in paced(positions)]
 
 
 def _count_in_chunks(array: list[Any]) -> Iterator[Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Sequence
 from operator import ge, gt, le, lt
 from typing import Any, Final
@@ -11,12 +10,12 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.documents import order
+from psdb_base.documents.native_order import may_hold_nan, sorted_by
 from psdb_base.documents.values import MISSING, Document
 from psdb_query.accumulators.core import Accumulator, Column, State, Values, null_if_missing, simple
 from psdb_query.accumulators.n_argument import compile_with_n
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.expressions.core import compile_expression, is_nullish
-from psdb_query.sorting import may_hold_nan
 
 _NUMBERS: Final = {int, Int64, float}
 _BEATS: Final = {(1, False): lt, (1, True): le, (-1, False): gt, (-1, True): ge}
@@ -104,17 +103,13 @@ class ExtremeColumn(Column):
 class ExtremeN(State):
     """The `n` smallest or largest values, the most extreme first."""
 
-    __slots__ = ("_candidates", "_key", "_n", "_sign")
+    __slots__ = ("_candidates", "_collation", "_n", "_sign")
 
     def __init__(self, n: int, sign: int, collation: Collation | None) -> None:
         self._n = n
         self._sign = sign
+        self._collation = collation
         self._candidates: list[Any] = []
-
-        def compare(a: Any, b: Any) -> int:
-            return order.compare(a, b, collation) * sign
-
-        self._key = functools.cmp_to_key(compare)
 
     def add(self, value: Any) -> None:
         if is_nullish(value):
@@ -124,8 +119,9 @@ class ExtremeN(State):
             self._trim()
 
     def _trim(self) -> None:
-        self._candidates.sort(key=self._key)
-        del self._candidates[self._n :]
+        values = self._candidates
+        ordered = sorted_by(values, values, self._collation, descending=self._sign < 0)
+        self._candidates = ordered[: self._n]
 
     def finish(self) -> Any:
         self._trim()

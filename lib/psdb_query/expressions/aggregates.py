@@ -15,6 +15,7 @@ from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base.documents import order
+from psdb_base.documents.native_order import is_native
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
@@ -78,6 +79,8 @@ def _average(values: list[Any], _ctx: CompileContext) -> Any:
 
 def doubles_of(values: list[Any]) -> list[float]:
     """Return the numbers among `values` as doubles."""
+    if values and type(values[0]) is not str and is_native(values):
+        return list(map(float, values))
     return [numeric.to_double(value) for value in paced(values) if type(value) in numeric.RANKS]
 
 
@@ -100,6 +103,8 @@ def _extreme(sign: int) -> _Fold:
     """Return a fold for the minimum (-1) or maximum (1). The first of equal values wins."""
 
     def fold(values: list[Any], ctx: CompileContext) -> Any:
+        if values and is_native(values, ctx.collation):
+            return max(values) if sign > 0 else min(values)
         best: Any = None
         for value in counted_if_long(values):
             if is_nullish(value):

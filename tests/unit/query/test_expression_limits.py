@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from psdb_base.documents.native_order import sorted_by
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import TooLongError
 from psdb_query import steps
@@ -146,7 +147,5 @@ def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
 def test_very_long_arrays_are_sorted_as_others_are() -> None:
     array = [(number * 7919) % 1000 for number in range(steps.LONG_ARRAY + 10)]
     for descending in (False, True):
-        found = steps.sorted_counted(
-            array, lambda number: bytes([number // 10]), descending=descending
-        )
+        found = sorted_by(array, [n // 10 for n in array], None, descending=descending)
         assert found == sorted(array, key=lambda number: number // 10, reverse=descending)

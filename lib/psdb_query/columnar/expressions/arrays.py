@@ -6,16 +6,21 @@ from functools import partial
 from typing import Final
 
 from psdb_base.numpy_import import np
+from psdb_query.accumulators.n_argument import check_n
 from psdb_query.columnar.column import (
     ARRAY,
     BOOL,
+    DATE,
     DOUBLE,
+    ELEMENTS_MAX,
     IN_DICTIONARY,
     IN_HEAP,
     INT,
     MISSING,
     NULL,
     NULLISH,
+    NUMBERS,
+    OTHER,
     Column,
 )
 from psdb_query.columnar.expressions.core import (
@@ -27,14 +32,17 @@ from psdb_query.columnar.expressions.core import (
     strict,
     truth,
 )
-from psdb_query.columnar.fallback import require
+from psdb_query.columnar.fallback import count_kernel, require
 from psdb_query.columnar.nested import arrays, flattened
 from psdb_query.columnar.ordering import compare, extremes
 from psdb_query.columnar.segments import Ints, offsets_of, owners_of, ranges, segment_sums
 from psdb_query.columnar.summation import RangeSums, range_sums
 from psdb_query.expressions.core import Expr
+from psdb_query.numeric import INT64_MAX, INT64_MIN
 
 _REDUCE_STEPS_MAX: Final = 64
+_PADDING_RATIO_MAX: Final = 4
+"""Arrays are sorted as the rows of a matrix, if that has at most this many cells per element."""
 _MAPPED_VALUES_MAX: Final = 256
 """The longest array of strings or nested values that `$map` builds without checking its size."""
 
@@ -76,6 +84,56 @@ def _quantified(operand: Column, *, every: bool) -> Column:
     lengths, elements = operand.elements()
     counts = segment_sums(truth(elements), lengths)
     return Column.uniform(BOOL, counts == lengths if every else counts > 0)
+
+
+# Selection and sorting
+
+
+def _count_of(expr: Expr, scope: Scope) -> tuple[Column, int]:
+    """Return the `input` and the constant `n` of an operator such as `$firstN`."""
+    operands = dict(zip(expr.argument, expr.operands, strict=True))
+    require(operands["n"].is_constant)
+    source = evaluate(operands["input"], scope)
+    require(source.kinds == {ARRAY})
+    return source, min(check_n(operands["n"].value), ELEMENTS_MAX)
+
+
+def _edge_n(expr: Expr, scope: Scope, *, last: bool) -> Column:
+    source, n = _count_of(expr, scope)
+    starts, lengths, elements = source.spans()
+    counts = np.minimum(lengths, n)
+    require(counts.sum() <= ELEMENTS_MAX)
+    return arrays(counts, elements.take(ranges(starts + (lengths - counts) * last, counts)))
+
+
+def _extreme_n(expr: Expr, scope: Scope, *, greatest: bool) -> Column:
+    return _sorted(*_count_of(expr, scope), descending=greatest)
+
+
+def _sorted(source: Column, n: int, *, descending: bool) -> Column:
+    """Return the first `n` elements of each array in order. Equal elements must be identical."""
+    lengths, elements = source.elements()
+    require(len(elements.kinds) == 1 and elements.kinds <= NUMBERS | {DATE})
+    (tag,), width = elements.kinds, int(lengths.max())
+    require(width * len(lengths) <= _PADDING_RATIO_MAX * len(elements))
+    keys = elements.data
+    if tag == DOUBLE:
+        require(not np.isnan(elements.doubles()).any() and not (keys == INT64_MIN).any())
+        keys = _ordered_doubles(keys)
+    columns = np.arange(width)
+    matrix = np.full((len(lengths), width), INT64_MAX)
+    matrix[columns < lengths[:, None]] = ~keys if descending else keys
+    matrix.sort()
+    counts = np.minimum(lengths, n)
+    keys = matrix[:, :n][columns[:n] < counts[:, None]]
+    keys = ~keys if descending else keys
+    data = _ordered_doubles(keys) if tag == DOUBLE else keys
+    return arrays(counts, Column(np.full(len(data), tag, np.uint8), data))
+
+
+def _ordered_doubles(bits: Ints) -> Ints:
+    """Convert between the bits of doubles and integers that sort like them, in either direction."""
+    return np.where(bits < 0, bits ^ INT64_MAX, bits)
 
 
 # Loops
@@ -159,6 +217,24 @@ def _extreme(*operands: Column, greatest: bool) -> Column:
     return extremes(values, rows, len(operands[0]), greatest=greatest)
 
 
+def _deviation(*operands: Column, ddof: int) -> Column:
+    """Take one step of Welford's method in all arrays at a time, which rounds as row code does."""
+    values, rows = _aggregated(*operands)
+    require(OTHER not in values.kinds)
+    is_number, size = values.has(NUMBERS), len(operands[0])
+    numbers, counts = values.doubles()[is_number], np.bincount(rows[is_number], minlength=size)
+    require(counts.max() <= size and np.isfinite(numbers).all())
+    starts, means, squares = offsets_of(counts)[:-1], np.zeros(size), np.zeros(size)
+    for position in range(counts.max()):
+        count_kernel(size)
+        at = slice(None) if position < counts.min() else np.flatnonzero(counts > position)
+        deltas = (step := numbers[starts[at] + position]) - means[at]
+        means[at] += deltas / (position + 1)
+        squares[at] += deltas * (step - means[at])
+    require((squares >= 0).all())
+    return Column.uniform(DOUBLE, np.sqrt(squares / (counts - ddof))).blank(counts <= ddof, NULL)
+
+
 KERNELS: Final[dict[str, Kernel]] = {
     "$allElementsTrue": strict(partial(_quantified, every=True)),
     "$anyElementTrue": strict(partial(_quantified, every=False)),
@@ -166,13 +242,19 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$avg": strict(_average),
     "$filter": _filter,
     "$first": strict(partial(_element_at, positions=0)),
+    "$firstN": partial(_edge_n, last=False),
     "$in": _in,
     "$isArray": strict(lambda operand: Column.uniform(BOOL, operand.tags == ARRAY)),
     "$last": strict(partial(_element_at, positions=-1)),
+    "$lastN": partial(_edge_n, last=True),
     "$map": _map,
     "$max": strict(partial(_extreme, greatest=True)),
+    "$maxN": partial(_extreme_n, greatest=True),
     "$min": strict(partial(_extreme, greatest=False)),
+    "$minN": partial(_extreme_n, greatest=False),
     "$reduce": _reduce,
     "$size": strict(_size),
+    "$stdDevPop": strict(partial(_deviation, ddof=0)),
+    "$stdDevSamp": strict(partial(_deviation, ddof=1)),
     "$sum": strict(_sum),
 }

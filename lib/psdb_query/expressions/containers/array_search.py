@@ -7,8 +7,10 @@ from functools import partial
 from typing import Any, Final
 
 from psdb_base.documents import order, paths
+from psdb_base.documents.native_order import is_native, position_of, sorted_by
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.n_argument import check_n
 from psdb_query.context import CompileContext, Env
@@ -25,7 +27,6 @@ from psdb_query.expressions.core import (
     is_nullish,
 )
 from psdb_query.numeric import as_int32, as_integer, fits_long, is_number
-from psdb_query.steps import counted_if_long, sorted_counted
 
 # $in
 
@@ -43,7 +44,7 @@ def _compile_in(spec: Any, ctx: CompileContext) -> Expr:
     def evaluate(doc: Any, env: Env) -> bool:
         value = read_needle(doc, env)
         array = _haystack(read_haystack(doc, env))
-        return any(order.equal(value, element, collation) for element in counted_if_long(array))
+        return position_of(value, array, collation) >= 0
 
     return derive(evaluate, operands)
 
@@ -84,10 +85,8 @@ def _compile_index_of(spec: Any, ctx: CompileContext) -> Expr:
         limits = [_index_bound(read(doc, env), which) for read, which in bounds]
         start = limits[0] if limits else 0
         end = min(len(array), limits[1]) if len(limits) == 2 else len(array)
-        for index in paced(range(start, end)):
-            if order.equal(array[index], value, collation):
-                return index
-        return -1
+        position = position_of(value, array[start:end], collation)
+        return position if position < 0 else start + position
 
     return derive(evaluate, operands)
 
@@ -130,17 +129,18 @@ _SORT: Final = NamedOperands(
     },
 )
 
-_SortKey = Callable[[Any], bytes]
+_Sort = Callable[[list[Any]], list[Any]]
+"""A stable sort of an array."""
 
 
 def _compile_sort_array(spec: Any, ctx: CompileContext) -> Expr:
     source = constant(None)
-    key: _SortKey = order.key
+    sort: _Sort = list
     for name, value in _SORT.read(spec):
         if name == "input":
             source = compile_expression(value, ctx)
         else:
-            key = _sort_key(value, ctx)
+            sort = _compile_sort(value, ctx)
     read = source.evaluate
 
     def evaluate(doc: Any, env: Env) -> Any:
@@ -148,25 +148,24 @@ def _compile_sort_array(spec: Any, ctx: CompileContext) -> Expr:
         if is_nullish(array):
             return None
         _check_array("$sortArray", 2942504, array)
-        return sorted_counted(array, key)
+        return sort(array)
 
     return derive(evaluate, (source,))
 
 
-def _sort_key(sort_by: Any, ctx: CompileContext) -> _SortKey:
+def _compile_sort(sort_by: Any, ctx: CompileContext) -> _Sort:
     if type(sort_by) is dict:
-        return _key_of_fields(sort_by, ctx)
+        return _sort_by_fields(sort_by, ctx)
     if not is_number(sort_by):
         raise MongoError(
             2942507,
             "The $sort is invalid: use 1/-1 to sort the whole element, "
             "or {field:1/-1} to sort embedded fields",
         )
-    key = partial(order.key, collation=ctx.collation)
     direction = _direction(sort_by)
     if direction is None:
         raise MongoError(2942506, "The $sort element value must be either 1 or -1")
-    return key if direction > 0 else lambda element: order.descending(key(element))
+    return lambda array: sorted_by(array, array, ctx.collation, descending=direction < 0)
 
 
 _BAD_PATTERN: Final = 2942505
@@ -181,7 +180,7 @@ def _direction(value: Any) -> int | None:
     return direction if direction in (1, -1) else None
 
 
-def _key_of_fields(pattern: dict[str, Any], ctx: CompileContext) -> _SortKey:
+def _sort_by_fields(pattern: dict[str, Any], ctx: CompileContext) -> _Sort:
     if not pattern:
         raise _bad_sort("The sort pattern is empty when it should be a set of fields.")
     parts = []
@@ -194,17 +193,22 @@ def _key_of_fields(pattern: dict[str, Any], ctx: CompileContext) -> _SortKey:
         if "" in name.split("."):
             raise _bad_sort(f"The sort field is a dotted field but has an empty part: {name}")
         parts.append((paths.split(name), direction))
-    collation = ctx.collation
 
-    def key(element: Any) -> bytes:
-        keys = []
-        for path, direction in parts:
-            value = paths.get(element, path) if type(element) is dict else MISSING
-            part = order.key(None if value is MISSING else value, collation)
-            keys.append(part if direction > 0 else order.descending(part))
-        return b"".join(keys)
+    def sort(array: list[Any]) -> list[Any]:
+        for path, direction in reversed(parts):
+            values = _field_values(array, path)
+            array = sorted_by(array, values, ctx.collation, descending=direction < 0)
+        return array
 
-    return key
+    return sort
+
+
+def _field_values(array: list[Any], path: tuple[str, ...]) -> list[Any]:
+    """Return each element's value at a path, or null."""
+    if len(path) == 1:
+        return [element.get(path[0]) if type(element) is dict else None for element in paced(array)]
+    found = [paths.get(each, path) if type(each) is dict else None for each in paced(array, 2)]
+    return [None if value is MISSING else value for value in found]
 
 
 # $top, $topN, $bottom, $bottomN
@@ -233,23 +237,23 @@ def _check_array(name: str, code: int, array: Any) -> None:
         )
 
 
-def _first_ranked(
-    name: str, choose: Callable[..., Any], parse_codes: Sequence[int], not_array: int
-) -> Operator:
-    """Build `$top` or `$bottom`; `choose` is `min` or `max`."""
+def _first_ranked(name: str, parse_codes: Sequence[int], not_array: int, *, last: bool) -> Operator:
+    """Build `$top` or `$bottom`. Both take the first of equal elements."""
     fields = _ranking_fields(name, ("input",), parse_codes)
 
     def compile_first(spec: Any, ctx: CompileContext) -> Expr:
         operands = fields.check(spec)
         source = compile_expression(operands["input"], ctx)
-        read, key = source.evaluate, _sort_key(operands.get("sortBy", 1), ctx)
+        read, sort = source.evaluate, _compile_sort(operands.get("sortBy", 1), ctx)
 
         def evaluate(doc: Any, env: Env) -> Any:
             array = read(doc, env)
             if is_nullish(array):
                 return None
             _check_array(name, not_array, array)
-            return choose(counted_if_long(array), key=key, default=None)
+            if not array:
+                return None
+            return sort(array[::-1])[-1] if last else sort(array)[0]
 
         return derive(evaluate, (source,))
 
@@ -266,7 +270,7 @@ def _n_ranked(
     def compile_n(spec: Any, ctx: CompileContext) -> Expr:
         operands = fields.check(spec)
         source, count = (compile_expression(operands[field], ctx) for field in ("input", "n"))
-        key = _sort_key(operands.get("sortBy", 1), ctx)
+        sort = _compile_sort(operands.get("sortBy", 1), ctx)
 
         def evaluate(doc: Any, env: Env) -> Any:
             value, array = count.evaluate(doc, env), source.evaluate(doc, env)
@@ -282,7 +286,7 @@ def _n_ranked(
             _check_array(name, not_array, array)
             if n < 0:
                 raise MongoError(negative, f"{name} requires 'n' to be non-negative")
-            ordered = sorted_counted(array, key)
+            ordered = sort(array)
             return ordered[max(0, len(ordered) - n) :] if last else ordered[:n]
 
         return derive(evaluate, (source, count))
@@ -329,13 +333,14 @@ def _n_operator(name: str, not_object: int, choose: _Choose) -> Operator:
 
 
 def _extremes(array: list[Any], count: int, ctx: CompileContext, *, greatest: bool) -> list[Any]:
-    values = [element for element in paced(array) if not is_nullish(element)]
-    key = partial(order.key, collation=ctx.collation)
-    return sorted_counted(values, key, descending=greatest)[:count]
+    if not is_native(array, ctx.collation):
+        array = [element for element in paced(array) if not is_nullish(element)]
+        return sorted_by(array, array, ctx.collation, descending=greatest)[:count]
+    return paced_sorted(array, reverse=greatest)[:count]
 
 
 OPERATORS: Final[dict[str, Operator]] = {
-    "$bottom": _first_ranked("$bottom", max, (7212122, 7212123, 7212124), 721217),
+    "$bottom": _first_ranked("$bottom", (7212122, 7212123, 7212124), 721217, last=True),
     "$bottomN": _n_ranked(
         "$bottomN", (7212117, 7212118, 7212119, 7212120), (721214, 721215, 721216), last=True
     ),
@@ -346,7 +351,7 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$maxN": _n_operator("$maxN", 5787900, partial(_extremes, greatest=True)),
     "$minN": _n_operator("$minN", 5787900, partial(_extremes, greatest=False)),
     "$sortArray": Operator(_compile_sort_array),
-    "$top": _first_ranked("$top", min, (7212113, 7212114, 7212115), 721213),
+    "$top": _first_ranked("$top", (7212113, 7212114, 7212115), 721213, last=False),
     "$topN": _n_ranked(
         "$topN", (721218, 721219, 7212110, 7212111), (721210, 721211, 721212), last=False
     ),

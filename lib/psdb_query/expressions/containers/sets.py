@@ -5,9 +5,10 @@ Unions and intersections are sorted by value. Among equal elements of one array,
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Any, Final
 
-from psdb_base.documents import order
+from psdb_base.documents.native_order import comparison_keys
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
@@ -24,17 +25,28 @@ from psdb_query.expressions.core import (
     truthy,
     unary,
 )
-from psdb_query.steps import counted_if_long
+from psdb_query.steps import LONG_ARRAY
 
-_Keyed = dict[bytes, Any]
-"""Elements by order key, in insertion order."""
+_Keyed = dict[Any, Any]
+"""The distinct elements of an array by key, in order of first appearance."""
 
 
-def _keyed(array: list[Any], collation: Collation | None) -> _Keyed:
-    result: _Keyed = {}
-    for element in counted_if_long(array):
-        result.setdefault(order.key(element, collation), element)
-    return result
+def _keyed(arrays: list[list[Any]], collation: Collation | None) -> list[_Keyed]:
+    """Return the distinct elements of some arrays, with keys that are comparable among them."""
+    elements = list(chain.from_iterable(arrays))
+    keys, start = comparison_keys(elements, collation), 0
+    results = []
+    for array in arrays:
+        result: _Keyed = {}
+        if keys is elements:  # a dictionary keeps the first of equal keys
+            distinct = dict.fromkeys(array)
+            result = dict(zip(distinct, distinct, strict=True))
+        else:
+            for key, element in zip(keys[start : start + len(array)], paced(array), strict=True):
+                result.setdefault(key, element)
+        results.append(result)
+        start += len(array)
+    return results
 
 
 def _sorted_values(elements: _Keyed) -> list[Any]:
@@ -52,16 +64,17 @@ def _union(operands: list[Expr], ctx: CompileContext) -> Expr:
     collation = ctx.collation
 
     def evaluate(doc: Any, env: Env) -> Any:
-        union: _Keyed = {}
+        elements: list[Any] = []
         for read in (remaining := iter(evaluates)):
             array = read(doc, env)
             if is_nullish(array):
                 return None
             if type(array) is not list:
                 return null_or_raise(_not_array(17043, "$setUnion", array), remaining, doc, env)
-            for element in counted_if_long(array):
-                union.setdefault(order.key(element, collation), element)
-        return _sorted_values(union)
+            elements += array
+            if len(elements) > LONG_ARRAY:  # many operands may repeat one long array
+                elements = list(_keyed([elements], collation)[0].values())
+        return _sorted_values(*_keyed([elements], collation))
 
     return derive(evaluate, operands)
 
@@ -71,7 +84,7 @@ def _intersection(operands: list[Expr], ctx: CompileContext) -> Expr:
     collation = ctx.collation
 
     def evaluate(doc: Any, env: Env) -> Any:
-        common: _Keyed | None = None
+        common: list[Any] | None = None
         for read in (remaining := iter(evaluates)):
             array = read(doc, env)
             if is_nullish(array):
@@ -79,18 +92,17 @@ def _intersection(operands: list[Expr], ctx: CompileContext) -> Expr:
             if type(array) is not list:
                 error = _not_array(17047, "$setIntersection", array)
                 return null_or_raise(error, remaining, doc, env)
-            elements = _keyed(array, collation)
-            common = elements if common is None else _common(common, elements)
-        return _sorted_values(common or {})
+            common = array if common is None else _common(*_keyed([common, array], collation))
+        return _sorted_values(*_keyed([common or []], collation))
 
     return derive(evaluate, operands)
 
 
-def _common(left: _Keyed, right: _Keyed) -> _Keyed:
+def _common(left: _Keyed, right: _Keyed) -> list[Any]:
     """Return the intersection, taking each element from the smaller set."""
     if len(left) > len(right):
         left, right = right, left
-    return {key: value for key, value in paced(left.items()) if key in right}
+    return [value for key, value in paced(left.items()) if key in right]
 
 
 def _compile_difference(spec: Any, ctx: CompileContext) -> Expr:
@@ -103,10 +115,8 @@ def _compile_difference(spec: Any, ctx: CompileContext) -> Expr:
         if is_nullish(left) or is_nullish(right):
             return None
         _check_pair("$setDifference", left, right, 17048, 17049)
-        removed = _keyed(right, collation)
-        return [
-            value for key, value in paced(_keyed(left, collation).items()) if key not in removed
-        ]
+        kept, removed = _keyed([left, right], collation)
+        return [value for key, value in paced(kept.items()) if key not in removed]
 
     return derive(evaluate, operands)
 
@@ -135,10 +145,13 @@ def _compile_subset(spec: Any, ctx: CompileContext) -> Expr:
         left = read_left(doc, env)
         right = read_right(doc, env) if type(left) is list else []
         _check_pair("$setIsSubset", left, right, *codes)
-        superset = _keyed(right, collation)
-        return all(order.key(element, collation) in superset for element in counted_if_long(left))
+        return _is_subset(*_keyed([left, right], collation))
 
     return derive(evaluate, operands)
+
+
+def _is_subset(left: _Keyed, right: _Keyed) -> bool:
+    return all(map(right.__contains__, paced(left)))
 
 
 def _check_equals_operand(code: int, index: int, value: Any) -> None:
@@ -165,10 +178,11 @@ def _compile_equals(spec: Any, ctx: CompileContext) -> Expr:
         for index, read in enumerate(evaluates, 1):
             array = read(doc, env)
             _check_equals_operand(17044, index, array)
-            keys = _keyed(array, collation).keys()
             if first is None:
-                first = keys
-            elif len(keys) != len(first) or not all(map(first.__contains__, paced(keys))):
+                first = array
+                continue
+            left, right = _keyed([first, array], collation)
+            if len(left) != len(right) or not _is_subset(left, right):
                 return False
         return True
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents import order
+from psdb_base.documents.native_order import may_hold_nan
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
@@ -16,7 +17,6 @@ from psdb_query.accumulators.core import compile_accumulator, values_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import compile_expression
-from psdb_query.sorting import may_hold_nan
 from psdb_query.stages.grouping.group import GroupKey, GroupStage
 from psdb_query.stages.model import Stage, StageContext
 from psdb_query.stages.ports import Batch
