@@ -130,14 +130,18 @@ def _subtotals(values: Column, groups: Groups) -> list[tuple[Ints, Column]]:
     return subtotals
 
 
-def contenders(ranking: Ranking, documents: Column, groups: Groups) -> Ints:
-    """Return, in order, the rows that are among the first or last `n` of their group."""
-    keys = [
+def ranking_keys(ranking: Ranking, documents: Column) -> list[Ints]:
+    """Return integer arrays whose lexicographic order is that of a `sortBy`."""
+    return [
         key if part.ascending else ~key
         for part in ranking.sorter.parts
         for key in sort_keys(key_values(part, documents, {}))
     ]
-    rows = np.lexsort([*reversed(keys), groups.of_rows])
+
+
+def contenders(ranking: Ranking, documents: Column, groups: Groups) -> Ints:
+    """Return, in order, the rows that are among the first or last `n` of their group."""
+    rows = np.lexsort([*reversed(ranking_keys(ranking, documents)), groups.of_rows])
     sizes = groups.counts()
     positions = ranges(np.zeros_like(sizes), sizes)
     if ranking.last:

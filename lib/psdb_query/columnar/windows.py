@@ -1,4 +1,4 @@
-"""Vectorized window functions over document windows, computed for many partitions at once."""
+"""Vectorized window functions, computed for many partitions at once."""
 
 from __future__ import annotations
 
@@ -9,13 +9,29 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import DOUBLE, INT, LONG, MISSING, NULL, NULLISH, OTHER, Column
+from psdb_query.columnar.column import (
+    DATE,
+    DOUBLE,
+    ELEMENTS_MAX,
+    INT,
+    LONG,
+    MISSING,
+    NULL,
+    NULLISH,
+    NUMBERS,
+    OTHER,
+    Column,
+)
 from psdb_query.columnar.fallback import require
+from psdb_query.columnar.nested import arrays
 from psdb_query.columnar.ordering import sort_keys
-from psdb_query.columnar.segments import Ints, Mask
+from psdb_query.columnar.segments import Floats, Ints, Mask, offsets_of, owners_of, ranges
 from psdb_query.columnar.summation import RangeSums, range_sums
 from psdb_query.numeric import INT64_MAX, INT64_MIN
+from psdb_query.windows.bounds import EXACT_MAX, ROUNDING_MARGIN, Bounds
 
+_SORTED_ELEMENTS_MAX: Final = 1 << 20
+"""The most rows, summed over all windows, that one step sorts."""
 _COMPENSATED_BITS: Final = 104
 """Row code's compensated sum is exact while all of its terms fit in this many bits."""
 
@@ -44,6 +60,32 @@ WindowKernel: TypeAlias = Callable[[Column, Windows], Column]
 def run_starts(is_first: Mask) -> Ints:
     """Return, for each row, the last row up to it that begins a run."""
     return np.maximum.accumulate(np.arange(len(is_first)) * is_first)
+
+
+def range_edges(values: Column, partitions: Ints, bounds: Bounds, *, is_upper: bool) -> Ints:
+    """Return the first row of each range window, or the row after its last; see `Bounds`."""
+    offsets = bounds.range_offsets()
+    require(offsets is not None)
+    assert offsets is not None
+    numbers, offset = sort_numbers(values, bounds), offsets[is_upper]
+    # Complex numbers sort by their real part first.
+    keys, thresholds = partitions + 1j * numbers, partitions + 1j * (numbers + offset)
+    require((keys[1:] >= keys[:-1]).all())
+    if offset % 1 == 0 and not (numbers % 1).any():
+        exact: Ints = np.searchsorted(keys, thresholds, side="right" if is_upper else "left")
+        return exact
+    margins = 1j * (np.abs(numbers) + abs(offset)) * ROUNDING_MARGIN
+    edges: Ints = np.searchsorted(keys, thresholds - margins)
+    require((edges == np.searchsorted(keys, thresholds + margins, side="right")).all())
+    return edges
+
+
+def sort_numbers(values: Column, bounds: Bounds) -> Floats:
+    """Return the sort values of a range window, which must be valid and of moderate size."""
+    require(values.kinds <= (NUMBERS if bounds.unit is None else {DATE}))
+    numbers = values.doubles()
+    require((np.abs(numbers) < EXACT_MAX).all())
+    return numbers
 
 
 def _document_number(_values: Column, windows: Windows) -> Column:
@@ -121,6 +163,68 @@ def _extreme(values: Column, windows: Windows, *, greatest: bool) -> Column:
     return values.take(winners).blank(lengths == 0, NULL).null_if_missing()
 
 
+def _arrays_of(values: Column, starts: Ints, ends: Ints) -> Column:
+    """Return each row's range of values as an array."""
+    lengths = ends - starts
+    require(lengths.sum() <= ELEMENTS_MAX)
+    return arrays(lengths, values.take(ranges(starts, lengths)))
+
+
+def _within(windows: Windows, is_kept: Mask) -> tuple[Ints, Ints]:
+    """Return the starts and the ends of the windows among the kept rows."""
+    before = offsets_of(is_kept)
+    return before[windows.starts], before[windows.ends]
+
+
+def _push(values: Column, windows: Windows) -> Column:
+    is_present = values.tags != MISSING
+    return _arrays_of(values.take(is_present), *_within(windows, is_present))
+
+
+def edge_n(values: Column, windows: Windows, n: int, *, last: bool) -> Column:
+    """Compute `$firstN` or `$lastN`."""
+    starts, ends, n = windows.starts, windows.ends, min(n, len(values))
+    if last:
+        return _arrays_of(values.null_if_missing(), np.maximum(starts, ends - n), ends)
+    return _arrays_of(values.null_if_missing(), starts, np.minimum(ends, starts + n))
+
+
+def extreme_n(values: Column, windows: Windows, n: int, *, greatest: bool) -> Column:
+    """Compute `$minN` or `$maxN`."""
+    require(OTHER not in values.kinds)  # it includes undefined
+    is_present = ~values.has(NULLISH)
+    values = values.take(is_present)
+    require(len(values))
+    keys = [~key if greatest else key for key in sort_keys(values)]
+    lengths, rows = _ranked_rows(keys, *_within(windows, is_present), n, last=False)
+    return arrays(lengths, values.take(rows))
+
+
+def ranked(
+    outputs: Column, keys: list[Ints], windows: Windows, n: int | None, *, last: bool
+) -> Column:
+    """Compute `$topN` or `$bottomN`, or without `n`, `$top` or `$bottom`."""
+    lengths, rows = _ranked_rows(keys, windows.starts, windows.ends, n or 1, last=last)
+    found = outputs.null_if_missing().take(rows)
+    if n is not None:
+        return arrays(lengths, found)
+    return Column.filled(NULL, len(lengths)).replaced(np.flatnonzero(lengths), found)
+
+
+def _ranked_rows(
+    keys: list[Ints], starts: Ints, ends: Ints, n: int, *, last: bool
+) -> tuple[Ints, Ints]:
+    """Sort each window stably, and return the numbers and the rows of their first or last `n`."""
+    lengths, size = ends - starts, len(keys[0])
+    require(lengths.sum() <= _SORTED_ELEMENTS_MAX)
+    rows, ranks = np.lexsort(keys[::-1]), np.empty(size, np.int64)
+    ranks[rows] = np.arange(size)
+    ordered = np.sort(owners_of(lengths) * size + ranks[ranges(starts, lengths)])
+    counts, offsets = np.minimum(lengths, min(n, size)), offsets_of(lengths)
+    chosen = ranges(offsets[1:] - counts if last else offsets[:-1], counts)
+    return counts, rows[ordered[chosen] % size]
+
+
 KERNELS: Final[dict[str, WindowKernel]] = {
     "$avg": _average,
     "$count": _count,
@@ -130,6 +234,7 @@ KERNELS: Final[dict[str, WindowKernel]] = {
     "$last": partial(_edge, last=True),
     "$max": partial(_extreme, greatest=True),
     "$min": partial(_extreme, greatest=False),
+    "$push": _push,
     "$rank": _rank,
     "$sum": _sum,
 }

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from itertools import islice, repeat
+from operator import le, lt
 from typing import Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
+from bson.decimal128 import Decimal128
+from bson.int64 import Int64
 from msgspec import Struct
 
 from psdb_base.documents import order
@@ -13,6 +18,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query import numeric
 from psdb_query.context import CompileContext
+from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE, MS_SECOND
 from psdb_query.dates.timezones import find_zone
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import compile_expression
@@ -22,6 +28,21 @@ from psdb_query.stages.series.time_units import check_unit
 
 UNBOUNDED: Final = "unbounded"
 CURRENT: Final = "current"
+
+EXACT_MAX: Final = 10**14
+"""Whole numbers below this size, and their sums, are the same as doubles and as decimals."""
+ROUNDING_MARGIN: Final = 1e-13
+"""MongoDB adds a bound in decimal arithmetic. This covers its relative difference from binary."""
+_PLAIN_ROWS_MAX: Final = 1 << 18
+"""The largest partition that is examined in single library calls."""
+_UNIT_MS: Final = {
+    "millisecond": 1,
+    "second": MS_SECOND,
+    "minute": MS_MINUTE,
+    "hour": MS_HOUR,
+    "day": MS_DAY,
+    "week": 7 * MS_DAY,
+}
 
 Window: TypeAlias = tuple[int, int] | None
 """A half-open range of positions, or None for an empty window."""
@@ -42,13 +63,13 @@ class Bounds(Struct, frozen=True):
     by_range: bool = False
     unit: str | None = None
 
-    def windows(self, count: int, sort_values: Sequence[Any]) -> Iterator[Window]:
+    def windows(self, count: int, sort_values: list[Any]) -> Iterator[Window]:
         """Yield the window of each position in a partition. Neither end ever moves backward.
 
         `sort_values` is used only if `by_range` is set.
         """
         if self.by_range:
-            return self._by_range(count, sort_values)
+            return self._by_range(sort_values)
         return self._by_position(count)
 
     def offsets(self) -> tuple[int | None, int | None]:
@@ -62,29 +83,84 @@ class Bounds(Struct, frozen=True):
             end = count if upper is None else min(count, position + upper + 1)
             yield (first, end) if first < end else None
 
-    def _by_range(self, count: int, values: Sequence[Any]) -> Iterator[Window]:
-        keys = [order.key(value) for value in values]
-        first = end = 0
-        for position in range(count):
-            base = values[position]
-            self._check(base)
-            if self.lower == UNBOUNDED:
-                first = 0
-            elif self.lower == CURRENT:
-                first = position
+    def range_offsets(self) -> tuple[Any, Any] | None:
+        """Return the bounds of a range window as plain numbers, in milliseconds for dates.
+
+        The result is None for a decimal bound, and for a unit whose length varies.
+        """
+        scale = 1 if self.unit is None else _UNIT_MS.get(self.unit)
+        offsets = []
+        for bound in (self.lower, self.upper):
+            if type(bound) is str:
+                offsets.append(bound)
+            elif scale is None or type(bound) is Decimal128 or not abs(bound * scale) < EXACT_MAX:
+                return None
             else:
-                threshold = order.key(self._moved(base, self.lower))
-                while first < count and keys[first] < threshold:
-                    first += 1
-            if self.upper == UNBOUNDED:
-                end = count
-            elif self.upper == CURRENT:
-                end = position + 1
-            else:
-                threshold = order.key(self._moved(base, self.upper))
-                while end < count and keys[end] <= threshold:
-                    end += 1
+                offsets.append(bound * scale)
+        return offsets[0], offsets[1]
+
+    def _by_range(self, values: list[Any]) -> Iterator[Window]:
+        numbers = self._plain_numbers(values)
+        firsts, ends = (self._edges(values, numbers, is_upper=side) for side in (False, True))
+        for base in values:
+            if numbers is None:
+                self._check(base)
+            first, end = next(firsts), next(ends)
             yield (first, end) if first < end else None
+
+    def _edges(
+        self, values: list[Any], numbers: list[Any] | None, *, is_upper: bool
+    ) -> Iterator[int]:
+        """Yield the first row of each row's range window, or the row after its last."""
+        bound, count = self.upper if is_upper else self.lower, len(values)
+        if bound == UNBOUNDED:
+            return repeat(count if is_upper else 0)
+        if bound == CURRENT:
+            return iter(range(is_upper, count + 1))
+        offsets = self.range_offsets()
+        if numbers is None or offsets is None:
+            return self._decimal_edges(values, bound, is_upper=is_upper)
+        return self._plain_edges(numbers, offsets[is_upper], is_upper=is_upper)
+
+    def _plain_numbers(self, values: list[Any]) -> list[Any] | None:
+        """Return valid sort values as numbers of moderate size, or None if they are not that."""
+        if not 0 < len(values) <= _PLAIN_ROWS_MAX:
+            return None
+        if self.unit is not None:
+            if set(map(type, values)) != {DatetimeMS}:
+                return None
+            values = list(map(int, values))
+        if not set(map(type, values)) <= {float, int, Int64} or (total := sum(values)) != total:
+            return None
+        # A sort by a path through an array need not order the values of that path.
+        is_sorted = all(map(le, values, islice(values, 1, None)))
+        return values if is_sorted and values[0] > -EXACT_MAX and values[-1] < EXACT_MAX else None
+
+    def _plain_edges(self, numbers: list[Any], offset: Any, *, is_upper: bool) -> Iterator[int]:
+        """Search in binary arithmetic, unless a value is so near the edge that rounding matters."""
+        search = bisect_right if is_upper else bisect_left
+        for base in numbers:
+            if base % 1 == 0 == offset % 1:
+                yield search(numbers, base + offset)
+                continue
+            margin = (abs(base) + abs(offset)) * ROUNDING_MARGIN
+            low = bisect_left(numbers, base + offset - margin)
+            high = bisect_right(numbers, base + offset + margin, low)
+            if low < high:
+                low = search(
+                    numbers, order.key(self._moved(base, offset)), low, high, key=order.key
+                )
+            yield low
+
+    def _decimal_edges(self, values: list[Any], bound: Any, *, is_upper: bool) -> Iterator[int]:
+        keys = order.keys(values)
+        is_before = le if is_upper else lt
+        edge = 0
+        for base in values:
+            threshold = order.key(self._moved(base, bound))
+            while edge < len(keys) and is_before(keys[edge], threshold):
+                edge += 1
+            yield edge
 
     def _moved(self, base: Any, difference: Any) -> Any:
         if self.unit is None:

@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Iterator
-from operator import itemgetter
+from itertools import islice
 from typing import Any
 
 from bson.decimal128 import Decimal128
@@ -310,18 +310,18 @@ class RankedWindow(WindowState):
         self._added += 1
         key = self._key(value)
         if key is not None:
-            insort(self._entries, (key, self._added, value), key=itemgetter(0, 1))
+            insort(self._entries, (key, self._added, self._output(value)))
 
     def remove(self, value: Any) -> None:
         self._removed += 1
         key = self._key(value)
         if key is not None:
-            position = bisect_left(self._entries, (key, self._removed), key=itemgetter(0, 1))
+            position = bisect_left(self._entries, (key, self._removed))
             del self._entries[position]
 
     def result(self) -> Any:
         chosen = self._entries[-self._n :] if self._last else self._entries[: self._n]
-        outputs = [self._output(entry[2]) for entry in chosen]
+        outputs = [entry[2] for entry in chosen]
         if self._single:
             return outputs[0] if outputs else None
         return outputs
@@ -404,8 +404,8 @@ class FirstLastWindow(WindowState):
     def result(self) -> Any:
         queue, n = self._queue, self._n
         if self._last:
-            return [queue[position] for position in range(max(0, len(queue) - n), len(queue))]
-        return [queue[position] for position in range(min(n, len(queue)))]
+            return list(islice(reversed(queue), min(n, len(queue))))[::-1]
+        return list(islice(queue, min(n, len(queue))))
 
 
 class SetWindow(WindowState):

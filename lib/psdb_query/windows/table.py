@@ -47,8 +47,9 @@ FUNCTIONS: Final[dict[str, str]] = {
 
 VECTORIZED: Final = frozenset(
     (
-        "$avg", "$count", "$denseRank", "$documentNumber", "$first", "$last", "$max", "$min",
-        "$rank", "$shift", "$sum",
+        "$avg", "$bottom", "$bottomN", "$count", "$denseRank", "$documentNumber", "$first",
+        "$firstN", "$last", "$lastN", "$max", "$maxN", "$min", "$minN", "$push", "$rank", "$shift",
+        "$sum", "$top", "$topN",
     )
 )  # fmt: skip
 """The functions with a kernel in `psdb_query.columnar.windows`."""

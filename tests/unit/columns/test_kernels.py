@@ -24,6 +24,7 @@ from psdb_query.columnar.expressions.core import Scope, _kernel_of, evaluate
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.pipeline import ColumnPipeline
 from psdb_query.columnar.sorting import SortKeys
+from psdb_query.columnar.stages import set_window_fields
 from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, stream_of
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
@@ -57,7 +58,8 @@ def vectorized(parts, spec, world=None):
 def test_every_declared_kernel_exists():
     assert all(name in OPERATORS and _kernel_of(name) for name in VECTORIZED)
     assert REDUCERS.keys() == accumulator_table.VECTORIZED
-    assert {*windows.KERNELS, "$shift"} == window_table.VECTORIZED
+    with_operands = {"$shift", "$top", "$topN", "$bottom", "$bottomN", *set_window_fields._WITH_N}
+    assert {*windows.KERNELS, *with_operands} == window_table.VECTORIZED
 
 
 @pytest.mark.parametrize("limit", [None, 1, 10, 20_000])

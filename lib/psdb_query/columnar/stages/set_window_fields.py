@@ -2,28 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.numpy_import import np
+from psdb_query.accumulators.core import Ranking, compile_named_accumulator
+from psdb_query.accumulators.n_argument import n_of_group
+from psdb_query.columnar.accumulators import ranking_keys
 from psdb_query.columnar.column import ARRAY, Column
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import with_path
 from psdb_query.columnar.ordering import compare
-from psdb_query.columnar.segments import Mask
+from psdb_query.columnar.segments import Ints, Mask
 from psdb_query.columnar.sorting import key_values
 from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, Batches, ColumnTransform, stream_of
-from psdb_query.columnar.windows import KERNELS, Windows, run_starts, shifted
+from psdb_query.columnar.windows import (
+    KERNELS,
+    WindowKernel,
+    Windows,
+    edge_n,
+    extreme_n,
+    range_edges,
+    ranked,
+    run_starts,
+    shifted,
+    sort_numbers,
+)
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression, constant
 from psdb_query.numeric import as_int32
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
-from psdb_query.windows.bounds import WHOLE_PARTITION, Bounds, parse_bounds
+from psdb_query.windows.bounds import CURRENT, UNBOUNDED, WHOLE_PARTITION, Bounds, parse_bounds
 from psdb_query.windows.table import VECTORIZED
 
 _ROW_BYTES: Final = 80
@@ -31,34 +46,67 @@ _PARTITION_ROWS_MAX: Final = 1 << 20
 """The largest partition, which is evaluated in one step."""
 
 
+_Compute: TypeAlias = Callable[[Column, Windows, Scope], Column]
+"""A window kernel that may evaluate further operands."""
+_WITH_N: Final[dict[str, Callable[..., Column]]] = {
+    "$firstN": partial(edge_n, last=False),
+    "$lastN": partial(edge_n, last=True),
+    "$maxN": partial(extreme_n, greatest=True),
+    "$minN": partial(extreme_n, greatest=False),
+}
+
+
 class _Output(Struct, frozen=True):
-    """One output field. `default` is that of `$shift`."""
+    """One output field."""
 
     parts: Sequence[str]
-    function: str
     operand: Expr
     bounds: Bounds
-    default: Expr | None = None
+    compute: _Compute
 
 
 def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Output | None:
     """Read a specification that the stage has validated. None means that it has no kernel."""
-    parts, context = path.split("."), stage.context
+    context, window = stage.context, spec.get("window")
     function = next(name for name in spec if name.startswith("$"))
     argument = spec[function]
     if function not in VECTORIZED:
         return None
-    if function == "$shift":
-        operand, by = compile_expression(argument["output"], context), as_int32(argument["by"])
+    bounds = WHOLE_PARTITION if window is None else parse_bounds(window, stage.sorter, context)
+    compute: _Compute | None
+    if function in KERNELS:
+        operand, compute = argument, partial(_simple, KERNELS[function])
+    elif function in _WITH_N:
+        n = n_of_group(compile_expression(argument["n"], context))(None)
+        operand, compute = argument["input"], partial(_simple, partial(_WITH_N[function], n=n))
+    elif function == "$shift":
         default = compile_expression(argument.get("default"), context)
-        if default.value is MISSING:
-            return None
-        output = _Output(parts, function, operand, Bounds(by, by), default)
+        operand, compute = argument["output"], None
+        if default.value is not MISSING:
+            bounds = Bounds(as_int32(argument["by"]), as_int32(argument["by"]))
+            compute = partial(_shift, default)
     else:
-        window = spec.get("window")
-        bounds = WHOLE_PARTITION if window is None else parse_bounds(window, stage.sorter, context)
-        output = _Output(parts, function, compile_expression(argument, context), bounds)
-    return output if is_vectorizable(output.operand) and not output.bounds.by_range else None
+        ranking = compile_named_accumulator(function, argument, context).ranking
+        operand = argument["output"]
+        compute = None if ranking is None else partial(_rank, ranking, "n" in argument)
+    expression = compile_expression(operand, context)
+    if compute is None or not is_vectorizable(expression):
+        return None
+    is_supported = not bounds.by_range or bounds.range_offsets() is not None
+    return _Output(path.split("."), expression, bounds, compute) if is_supported else None
+
+
+def _simple(kernel: WindowKernel, values: Column, windows: Windows, _scope: Scope) -> Column:
+    return kernel(values, windows)
+
+
+def _shift(default: Expr, values: Column, windows: Windows, scope: Scope) -> Column:
+    return shifted(values, windows, evaluate(default, scope))
+
+
+def _rank(ranking: Ranking, has_n: bool, values: Column, windows: Windows, scope: Scope) -> Column:
+    keys = ranking_keys(ranking, scope.documents)
+    return ranked(values, keys, windows, ranking.n if has_n else None, last=ranking.last)
 
 
 class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
@@ -113,24 +161,36 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
 
     def transform(self, batch: Column, env: Env) -> Column:
         is_first = _changes(self._partition_keys(batch, env))
-        rows, first = np.arange(len(batch)), run_starts(is_first)
+        first = run_starts(is_first)
         end = np.append(np.flatnonzero(is_first)[1:], len(batch))[np.cumsum(is_first) - 1]
         is_new_peer, sorter = is_first, self.stage.sorter
         if sorter is not None and any(f.wants_sort_keys for f in self.stage.output.values()):
             is_new_peer = is_first | _changes(key_values(sorter.parts[0], batch, env))
         result, scope = batch, Scope(batch, env)
         for output in filter(None, self._outputs):
-            lower, upper = output.bounds.offsets()
-            starts = first if lower is None else np.clip(rows + lower, first, end)
-            ends = end if upper is None else np.clip(rows + upper + 1, starts, end)
-            windows = Windows(starts, ends, first, is_new_peer, is_sliding=lower is not None)
-            values = evaluate(output.operand, scope)
-            if output.default is None:
-                values = KERNELS[output.function](values, windows)
-            else:
-                values = shifted(values, windows, evaluate(output.default, scope))
+            starts, ends = self._windows(output.bounds, first, end, scope)
+            is_sliding = output.bounds.lower != UNBOUNDED
+            windows = Windows(starts, np.maximum(starts, ends), first, is_new_peer, is_sliding)
+            values = output.compute(evaluate(output.operand, scope), windows, scope)
             result = _assigned(result, output.parts, values)
         return result
+
+    def _windows(self, bounds: Bounds, first: Ints, end: Ints, scope: Scope) -> list[Ints]:
+        """Return the starts and the ends of the windows, given those of the partitions."""
+        if bounds.by_range:
+            assert self.stage.sort_path is not None
+            values = evaluate(self.stage.sort_path, scope)
+            sort_numbers(values, bounds)  # row code reports an invalid one, whatever the bounds are
+        edges = []
+        for is_upper, bound in enumerate((bounds.lower, bounds.upper)):
+            if bound == UNBOUNDED:
+                edges.append(end if is_upper else first)
+            elif bounds.by_range and bound != CURRENT:
+                edges.append(range_edges(values, first, bounds, is_upper=bool(is_upper)))
+            else:
+                offset = is_upper + (0 if bound == CURRENT else bound)
+                edges.append(np.clip(np.arange(len(first)) + offset, first, end))
+        return edges
 
 
 def _changes(keys: Column) -> Mask:

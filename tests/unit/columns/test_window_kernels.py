@@ -1,0 +1,99 @@
+"""Windows give the same results in binary arithmetic, and vectorized, as the plain row code."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+from bson import DatetimeMS, Int64
+
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.errors import MongoError
+from psdb_query.columnar.pipeline import ColumnPipeline
+from psdb_query.columnar.stages.model import stream_of
+from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.stages.model import Run
+from support.agg_world import World, batches
+from support.filter_kit import stored_batch
+from support.thresholds import shrunk
+
+RANKING = {"output": "$_id", "sortBy": {"x": -1}}
+FUNCTIONS = [
+    *({name: "$x"} for name in ("$sum", "$min", "$push", "$first")),
+    *({name: {"input": "$x", "n": 3}} for name in ("$firstN", "$lastN", "$minN", "$maxN")),
+    *({name: RANKING} for name in ("$top", "$bottom")),
+    *({name: RANKING | {"n": 2}} for name in ("$topN", "$bottomN")),
+]
+VALUES = [[1, 2, 3], [1, 1.0, Int64(1), 2.5, None], ["a", "b", 1, None]]
+POSITIONS = {
+    "int": lambda rng: rng.randrange(20),
+    "whole": lambda rng: float(rng.randrange(-9, 9)),
+    "tenths": lambda rng: rng.randrange(30) / 10,
+    "any": lambda rng: rng.random() * 9,
+    "date": lambda rng: DatetimeMS(rng.randrange(20) * 500),
+    "invalid": lambda rng: rng.choice([1, 2, None]),
+}
+
+
+def _case(rng):
+    kind, values = rng.choice(list(POSITIONS)), rng.choice(VALUES)
+    documents = [
+        {"_id": n, "p": rng.randrange(3), "t": POSITIONS[kind](rng)}
+        | ({"x": rng.choice(values)} if rng.random() < 0.9 else {})
+        for n in range(30)
+    ]
+    by_range = rng.random() < 0.8
+    offsets = [-3, -1, 0, 1, 2] + [-0.3, 0.1] * (by_range and kind != "date")
+    lower, upper = sorted(rng.choices(offsets, k=2))
+    edges = [rng.choice([n, n, "unbounded", n or "current"]) for n in (lower, upper)]
+    window = {"range" if by_range else "documents": edges}
+    window |= {"unit": "second"} if by_range and kind == "date" else {}
+    output = {"w": rng.choice(FUNCTIONS) | {"window": window}}
+    return documents, {"partitionBy": "$p", "sortBy": {"t": 1}, "output": output}
+
+
+async def _outcome(stream):
+    try:
+        return [encode(document) async for batch in stream for document in batch]
+    except MongoError as error:
+        return error.code
+
+
+async def _compare(documents, stage):
+    """Return whether the last stage ran vectorized."""
+    pipeline, run = compile_pipeline([stage], DEFAULT_CONTEXT), Run(World(), {})
+    with shrunk({"psdb_query.windows.bounds._PLAIN_ROWS_MAX": 0}):
+        expected = await _outcome(pipeline.run(batches(documents, 7), run))
+    assert await _outcome(pipeline.run(batches(documents, 7), run)) == expected, stage
+    columns = ColumnPipeline(pipeline)
+    assert await _outcome(columns.run(stream_of([stored_batch(documents)]), run)) == expected, stage
+    return len(columns.stages) == len(pipeline.stages) and columns.stages[-1].vectorized_rows > 0
+
+
+def test_generated_windows_agree():
+    async def scenario():
+        rng = random.Random(1)
+        cases = [_case(rng) for _ in range(200)]
+        assert sum([await _compare(docs, {"$setWindowFields": spec}) for docs, spec in cases]) > 100
+
+    asyncio.run(scenario())
+
+
+def test_the_deviations_of_arrays_agree():
+    rng = random.Random(2)
+    values = [1, 7, 0.1, 1e9, Int64(3), None, "a"]
+    documents = [{"a": rng.choices(values, k=rng.randrange(9))} for _ in range(60)]
+    stage = {"$project": {"p": {"$stdDevPop": "$a"}, "s": {"$stdDevSamp": "$a"}}}
+    assert asyncio.run(_compare(documents, stage))
+
+
+@pytest.mark.parametrize("name", ["$firstN", "$lastN", "$minN", "$maxN"])
+def test_the_selections_from_arrays_agree(name):
+    rng = random.Random(3)
+    pools = [[1, -5, 7], [-2.5, -1.0, 0.0, 3.0, float("inf")], [Int64(2**63 - 1), Int64(-(2**63))]]
+    for pool in [*pools, [0.0, -0.0, 1.0], [1, 1.0, None], [DatetimeMS(-1), DatetimeMS(1)]]:
+        documents = [{"a": rng.choices(pool, k=rng.randrange(7))} for _ in range(30)]
+        for argument in ({"input": "$a", "n": 3}, {"n": 100, "input": "$a"}):
+            assert asyncio.run(_compare(documents, {"$project": {"r": {name: argument}}}))
