@@ -6,7 +6,7 @@ caller creates one context per command and one environment per execution.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
@@ -69,6 +69,14 @@ class ScriptEngine(Protocol):
 
     def compile_function(self, source: str) -> Callable[[list[Any]], Any]:
         """Compile a JavaScript function to a callable that takes a list of arguments."""
+        ...
+
+    def compile_fold(self, source: str) -> Callable[[Any, list[list[Any]]], Any]:
+        """Compile a function that takes a state, and is called once for each list of arguments."""
+        ...
+
+    def each(self, evaluate: Callable[[Any], Any], items: Sequence[Any]) -> list[Any]:
+        """Map a function without side effects, which may call scripts, over some items."""
         ...
 
 

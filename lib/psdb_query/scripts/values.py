@@ -30,6 +30,7 @@ from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
 
 _WHOLE_MAX: Final = 2.0**31
+_NOT_FINITE: Final = {"inf": "Infinity", "-inf": "-Infinity", "nan": "NaN"}
 _INT32: Final = range(-(2**31), 2**31)
 
 
@@ -54,12 +55,7 @@ def _encode_int(value: int) -> Any:
 def _encode_double(value: float) -> Any:
     if value == value and not value.is_integer() and abs(value) < _WHOLE_MAX:
         return value
-    return {"$": "d", "v": _double_literal(value)}
-
-
-def _double_literal(value: float) -> str:
-    text = repr(value)
-    return {"inf": "Infinity", "-inf": "-Infinity", "nan": "NaN"}.get(text, text)
+    return {"$": "d", "v": value if value - value == 0 else _NOT_FINITE[repr(value)]}
 
 
 def _encode_binary(value: bytes) -> Any:

@@ -7,6 +7,9 @@ stays free. `maxTimeMS`, `killOp` and a client disconnect kill the script proces
 An evaluation in the middle of a write cannot leave the event loop, so each of its calls must finish
 within `HERE_SECONDS`. Updates avoid this by being evaluated before the write starts.
 
+A request to the script process costs far more than a simple call, so `Scripts.each` gathers the
+calls of many evaluations into one request.
+
 Invariant: work passed to `run` reads only immutable state, such as stored documents.
 """
 
@@ -15,31 +18,43 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 import orjson
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.scheduling.pausing import CHECK
 from psdb_query.context import Env
 from psdb_query.scripts.values import from_script, function_result, to_script
+from psdb_query.scripts.where_paths import selected, selection_of
 from psdb_server.dispatch.operations import Operation
 from psdb_world.futures import retrieve_error, shield
 from psdb_world.ports import ScriptHost, ScriptSlot
 
 T = TypeVar("T")
+Item = TypeVar("Item")
+_Call: TypeAlias = tuple[str, str, bytes]
+"""The kind of a call, the function's source, and `this` and the arguments as JSON."""
 
 CALL_SECONDS: Final = 60.0
 """MongoDB's `internalQueryJavaScriptFnTimeoutMillis`."""
 HERE_SECONDS: Final = 1.0
 _KILL_SECONDS: Final = 0.1
 """The interval between attempts to kill a script process."""
+_GATHERED_ROUNDS: Final = 3
+"""The calls of each evaluation that `each` gathers. Each round repeats the evaluation so far."""
+_GATHERED_BYTES: Final = 1024 * 1024
+"""The size of a request at which it takes no further calls."""
 HEAP_BYTES: Final = 128 * 1024 * 1024
 _ESCAPES: Final = re.compile(r"\\(?:(ud[89a-f][0-9a-f]{2})|.)")
+
+
+class _DeferredError(Exception):
+    """Suspends an evaluation in `Scripts.each`. Its arguments are the call that it needs."""
 
 
 class Scripts:
@@ -54,14 +69,19 @@ class Scripts:
         self._host: ScriptHost | None = None
         self._session = 0
         self._slot: ScriptSlot | None = None
+        self._replayed: list[tuple[_Call, Any]] = []
+        self._defers = False
         self.used = False
 
     def compile_where(self, source: str) -> Callable[[Document, Env], bool]:
         """Compile `$where`: an expression, a function body, or a function that reads `this`."""
         self.used = True
+        selection = selection_of(source)
 
         def match(document: Document, _env: Env) -> bool:
-            answer: bool = self._call("where", source, [[to_script(document), []]])[0]
+            answer: bool = self._call_once(
+                "where", source, [to_script(selected(document, selection)), []]
+            )
             return answer
 
         return match
@@ -71,10 +91,80 @@ class Scripts:
         self.used = True
 
         def call(arguments: list[Any]) -> Any:
-            (result,) = self._call("fn", source, [[None, to_script(arguments)]])
+            result = self._call_once("fn", source, [None, to_script(arguments)])
             return function_result(result, arguments)
 
         return call
+
+    def compile_fold(self, source: str) -> Callable[[Any, list[list[Any]]], Any]:
+        """Compile a function that takes a state, and is called once for each list of arguments."""
+        self.used = True
+
+        def fold(state: Any, calls: list[list[Any]]) -> Any:
+            result = self._call_once("fold", source, [None, to_script([state, calls])])
+            return function_result(result, [state, *calls[-1]])
+
+        return fold
+
+    def each(self, evaluate: Callable[[Item], T], items: Sequence[Item]) -> list[T]:
+        """Return `list(map(evaluate, items))`, with few requests to the script process.
+
+        An evaluation is abandoned at its first call without an answer, and is repeated when the
+        calls of all evaluations have been answered. It must therefore have no side effects.
+        """
+        if len(items) > 1:
+            try:
+                return self._each_in_rounds(evaluate, items)
+            except MongoError as error:
+                if is_interruption(error) or error.code == Code.INTERRUPTED:
+                    raise
+            finally:
+                self._replayed, self._defers = [], False
+        return list(map(evaluate, items))  # after an error, this raises that of the first item
+
+    def _each_in_rounds(self, evaluate: Callable[[Item], T], items: Sequence[Item]) -> list[T]:
+        results: list[Any] = [None] * len(items)
+        answers: dict[int, list[tuple[_Call, Any]]] = {at: [] for at in range(len(items))}
+        rounds = 0
+        while answers:
+            self._defers, rounds = rounds < _GATHERED_ROUNDS, rounds + 1
+            waiting: list[tuple[int, _Call]] = []
+            size = 0
+            for at in list(answers):
+                self._replayed = answers[at][::-1]
+                try:
+                    results[at] = evaluate(items[at])
+                    del answers[at]
+                except _DeferredError as deferred:
+                    waiting.append((at, deferred.args))
+                    size += len(deferred.args[2])
+                if size > _GATHERED_BYTES:
+                    self._answer(waiting, answers)
+                    waiting, size = [], 0
+            self._answer(waiting, answers)
+        return results
+
+    def _answer(
+        self, waiting: list[tuple[int, _Call]], answers: dict[int, list[tuple[_Call, Any]]]
+    ) -> None:
+        """Make the calls that evaluations are waiting for, and add their answers."""
+        by_function: dict[tuple[str, str], list[tuple[int, _Call]]] = {}
+        for pair in waiting:
+            by_function.setdefault(pair[1][:2], []).append(pair)
+        for (kind, source), pairs in by_function.items():
+            found = self._call(kind, source, [orjson.Fragment(call[2]) for _, call in pairs])
+            for (at, call), answer in zip(pairs, found, strict=True):
+                answers[at].append((call, answer))
+
+    def _call_once(self, kind: str, source: str, invocation: list[Any]) -> Any:
+        call = kind, source, orjson.dumps(invocation)
+        if self._replayed:
+            earlier, answer = self._replayed.pop()
+            if earlier == call:  # `$rand` can make it differ
+                return answer
+        elif self._defers:
+            raise _DeferredError(*call)
+        return self._call(kind, source, [orjson.Fragment(call[2])])[0]
 
     def call_many(
         self, source: str, calls: list[list[Any]], scope: Document | None = None
@@ -139,6 +229,14 @@ class Scripts:
 
     def _call(self, kind: str, source: str, calls: list[Any], scope: Any = None) -> list[Any]:
         """Call the script process. Raises JSInterpreterFailure (139) if the script throws."""
+        results = self._request(kind, source, calls, scope)
+        count = 1
+        while len(results) < len(calls):  # the calls are slow, so the process has stopped early
+            more = self._request(kind, source, calls[len(results) :][: 2 * count], scope)
+            results, count = results + more, len(more)
+        return results
+
+    def _request(self, kind: str, source: str, calls: list[Any], scope: Any) -> list[Any]:
         slot, seconds = self._slot, CALL_SECONDS
         if slot is None:
             slot, seconds = self._open().here(), HERE_SECONDS

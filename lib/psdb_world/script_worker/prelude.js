@@ -4,7 +4,9 @@
 //   {k: kind, f: source, s: scope, a: [[this, arguments], ...]}
 // and the reply is {r: [result, ...]} or {e: message, n: calls completed before the error}.
 // The kind determines each call's result: "where" (a boolean), "fn" (the return value), "map" (the
-// list of emitted [key, value] pairs) or "compile" (only checks the syntax).
+// list of emitted [key, value] pairs), "fold" (the state after one call for each list in the second
+// argument) or "compile" (only checks the syntax). A reply that took long may have fewer results
+// than there were calls, so that the time limit of a request is nearly that of one call.
 //
 // Values are plain JSON where possible, and {$: kind, ...} otherwise. An integer in a request is an
 // int32; a plain number in a reply is a double. An object from a request remembers which of its
@@ -17,7 +19,9 @@
   delete global.__sleep;
   delete global.__md5;
   const DEPTH_MAX = 150;
+  const REQUEST_MS = 100;
   const { parse, stringify } = JSON;
+  const { now } = Date;
   const { isInteger, isFinite } = Number;
   const isArray = Array.isArray;
   const hasOwn = Object.prototype.hasOwnProperty;
@@ -505,6 +509,10 @@
     },
     fn: (run, self, args) =>
       flatten(run.apply(self === null ? undefined : self, args), undefined, "", 0),
+    fold: (run, self, [state, calls]) => {
+      for (const args of calls) state = run(state, ...args);
+      return flatten(state, undefined, "", 0);
+    },
     map: (run, self, args) => {
       emitted = [];
       try { run.apply(self, args); return emitted; } finally { emitted = null; }
@@ -523,9 +531,11 @@
     try {
       const asked = parse(text);
       const run = prepare(asked.f, asked.s);
-      if (asked.k !== "compile")
-        for (const [self, args] of asked.a)
-          results.push(RUN[asked.k](run, revive(self), revive(args)));
+      const end = now() + REQUEST_MS;
+      for (const [self, args] of asked.k === "compile" ? [] : asked.a) {
+        results.push(RUN[asked.k](run, revive(self), revive(args)));
+        if (now() > end) break;
+      }
       return stringify({ r: results });
     } catch (error) {
       return stringify({ e: describe(error), n: results.length });

@@ -8,6 +8,7 @@ again, so each returned record has passed the filter.
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from psdb_base.documents.values import Document
@@ -110,11 +111,7 @@ class ScriptedExecution:
 
     def _select(self, records: list[Record], documents: list[Document]) -> list[Record]:
         matches, env = self._matches, self.query.env
-        return [
-            record
-            for record, document in zip(records, documents, strict=True)
-            if matches(document, env)
-        ]
+        return list(compress(records, self._scripts.each(lambda doc: matches(doc, env), documents)))
 
     def matches(self, record: Record) -> bool:
         """Return whether a modified record still matches, without leaving the event loop."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import reduce
 from typing import Any
 
 import pytest
@@ -463,6 +464,13 @@ class Script:
     def compile_function(self, source: str) -> Any:
         function = self.FUNCTIONS[source]
         return lambda arguments: function(*arguments)
+
+    def compile_fold(self, source: str) -> Any:
+        function = self.FUNCTIONS[source]
+        return lambda state, calls: reduce(lambda old, call: function(old, *call), calls, state)
+
+    def each(self, evaluate: Any, items: Any) -> list[Any]:
+        return list(map(evaluate, items))
 
 
 def scripted(**fields: Any) -> Doc:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 import resource
 from collections.abc import Iterator
 from typing import Any
@@ -26,9 +27,11 @@ from psdb_base.errors import MongoError
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import compile_filter
+from psdb_query.scripts.where_paths import selected, selection_of
 from psdb_server.execution import scripting
 from psdb_server.execution.scripting import Scripts
 from psdb_world.javascript import RealScripts
+from support.thresholds import shrunk
 
 OID = ObjectId("507f1f77bcf86cd799439011")
 UUID = Binary(bytes(range(16)), 4)
@@ -343,3 +346,66 @@ def test_without_scripts_keeps_the_other_conditions(engine: Scripts) -> None:
     assert plain.matches({"a": 1}, {})
     assert not plain.matches({"a": 2}, {})
     assert not compile_filter({"a": 1}, ctx).is_scripted
+
+
+def test_gathered_calls_give_the_results_of_single_calls(engine: Scripts, monkeypatch: Any) -> None:
+    halve = engine.compile_function("function(n) { return Math.floor(n / 2); }")
+
+    def bits(number: float) -> int:
+        return 1 + bits(halve([number])) if number else 0
+
+    numbers = random.Random(1).choices(range(40), k=60)
+    assert engine.each(bits, numbers) == [number.bit_length() for number in numbers]
+    requests, request = [], engine._request
+    monkeypatch.setattr(engine, "_request", lambda *args: requests.append(1) or request(*args))
+    assert engine.each(lambda number: halve([number]), numbers) == [n // 2 for n in numbers]
+    assert len(requests) < 10
+
+
+def test_gathered_calls_report_the_first_failure(engine: Scripts) -> None:
+    fail = engine.compile_function("function(n) { if (n) throw new Error('at ' + n); return 1; }")
+    with pytest.raises(MongoError, match="at 1"):
+        engine.each(lambda number: fail([fail([number])]), [0, 2])
+
+
+def test_slow_calls_continue_in_further_requests(engine: Scripts) -> None:
+    source = "function(n) { sleep(60); return n; }"
+    assert engine.call_many(source, [[n] for n in range(4)]) == [0, 1, 2, 3]
+
+
+def test_a_fold_equals_one_call_for_each_value(engine: Scripts) -> None:
+    source = "function(s, n) { return {count: s.count + 1, values: [...s.values, n]}; }"
+    call, rng = engine.compile_function(source), random.Random(2)
+    calls = [[rng.choice([1, 2.5, "a", None, Int64(3), {"b": 1}])] for _ in range(20)]
+    state = initial = {"count": 0.0, "values": []}
+    for arguments in calls:
+        state = call([state, *arguments])
+    assert same(engine.compile_fold(source)(initial, calls), state)
+
+
+def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts) -> None:
+    rng = random.Random(3)
+    terms = [
+        "this.a.b",
+        "obj.a.c",
+        "this.a",
+        "this.b",
+        "this.a.b.c",
+        "this['b']",
+        "this.a['c']",
+        "1",
+    ]
+    terms += ["this.hasOwnProperty('b')", "Object.keys(this.a).length", "this.a.f()", "this .b"]
+    fields = {"b": 1, "c": {"c": 2}, "f": JavaScript("function() { return this.c; }")}
+    documents = [{"a": dict(rng.sample(list(fields.items()), n)), "b": n} for n in (0, 1, 2, 3, 3)]
+
+    def answers(source: str) -> list[Any]:
+        return [engine.compile_where(source)(document, {}) for document in documents]
+
+    for _ in range(40):
+        left, right = rng.sample(terms, 2)
+        source = f"try {{ return tojson({left}).length > tojson({right}).length }} catch {{}}"
+        found = answers(source)
+        with shrunk({"psdb_query.scripts.where_paths._SOURCE_CHARACTERS_MAX": 0}):
+            assert answers(source) == found, source
+    assert selected(documents[-1], selection_of("this.a.b > 0")) == {"a": {"b": 1}}

@@ -1,0 +1,53 @@
+"""Projection pushdown for `$where`: a script receives only the fields that its source names.
+
+The analysis is lexical and conservative. Every mention of the document, even in a string or in a
+nested function, must begin a chain of plain property names. Otherwise the script gets all fields.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final, TypeAlias
+
+from bson.code import Code as JavaScript
+
+from psdb_base.documents.values import MISSING, Document
+
+Selection: TypeAlias = "dict[str, Selection] | None"
+"""The names that a script reads from an object, or None if it may read anything."""
+
+_SOURCE_CHARACTERS_MAX: Final = 4096
+_DEPTH_MAX: Final = 20
+_MENTION: Final = re.compile(r"\b(?:this|obj)\b((?:\.[A-Za-z_$][\w$]*)*)", re.ASCII)
+_REFLECTION: Final = re.compile(r"eval|Function|constructor|globalThis|prototype|__|\\u|[^\0-~]")
+"""Ways to reach the document without a mention, and names that `_MENTION` would cut short."""
+
+
+def selection_of(source: str) -> Selection:
+    """Return the paths that a `$where` script may read from `this` or `obj`."""
+    if len(source) > _SOURCE_CHARACTERS_MAX or _REFLECTION.search(source):
+        return None
+    root: dict[str, Any] = {}
+    for mention in _MENTION.finditer(source):
+        parent, name = root, ""
+        for following in mention[1].split(".")[1:_DEPTH_MAX]:
+            if (parent := parent.setdefault(name, {})) is None:
+                break
+            name = following
+        else:
+            parent[name] = None
+    selection: Selection = root.get("", {})
+    return selection
+
+
+def selected(document: Document, selection: Selection) -> Document:
+    """Return the part of an object that a selection reads."""
+    if selection is None:
+        return document
+    result = {}
+    for name, inner in selection.items():
+        value = document.get(name, MISSING)
+        if value is MISSING or type(value) is JavaScript:  # it may be a method, which reads more
+            return document
+        result[name] = selected(value, inner) if type(value) is dict else value
+    return result
