@@ -187,7 +187,18 @@ def values_of(expr: Expr) -> Values:
     if path is not None and path.count(".") == 1:
         first, _, second = path.partition(".")
         return _nested_column(first, second, evaluate)
-    return lambda batch, env: [evaluate(doc, env) for doc in batch]
+    return lambda batch, env: observed([evaluate(doc, env) for doc in batch], env)
+
+
+OBSERVER: Final = "\0observer"
+"""The environment key of a function that receives each list of values that an operand computes."""
+
+
+def observed(values: list[Any], env: Env) -> list[Any]:
+    """Pass computed values to the `OBSERVER`, if there is one, and return them."""
+    if OBSERVER in env:
+        env[OBSERVER](values)
+    return values
 
 
 def _nested_column(first: str, second: str, evaluate: Evaluate) -> Values:

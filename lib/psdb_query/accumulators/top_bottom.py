@@ -20,6 +20,7 @@ from psdb_query.accumulators.core import (
     StateColumn,
     Values,
     null_if_missing,
+    observed,
 )
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.context import SLOT_BASED, CompileContext, Env
@@ -144,7 +145,8 @@ def _values(key: Callable[[Document, Env], bytes], output: Expr) -> Values:
     evaluate = output.evaluate
 
     def values(batch: list[Document], env: Env) -> list[Any]:
-        return [[key(doc, env), null_if_missing(evaluate(doc, env))] for doc in batch]
+        pairs = [[key(doc, env), null_if_missing(evaluate(doc, env))] for doc in batch]
+        return observed(pairs, env)
 
     return values
 

@@ -83,5 +83,9 @@ class BatchSizer:
 
     def observe(self, results: list[Any]) -> None:
         """Adapt to the results of some documents, one for each."""
-        fitting = len(results) * BATCH_BYTES // memory_of(list(results))
-        self.count = max(1, min(fitting, max(self.count, _GROWTH * len(results))))
+        self.adapt(len(results), memory_of(list(results)))
+
+    def adapt(self, documents: int, size: int) -> None:
+        """Adapt to the memory that the results of some documents take."""
+        fitting = documents * BATCH_BYTES // max(size, 1)
+        self.count = max(1, min(fitting, max(self.count, _GROWTH * documents)))

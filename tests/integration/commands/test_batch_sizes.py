@@ -11,6 +11,8 @@ from support.stall_kit import on_deployment
 LONG = {"$concat": [{"$toString": "$$i"}, "x" * 500_000]}
 COUNT = {"$group": {"_id": None, "n": {"$sum": {"$strLenBytes": "$s"}}}}
 JOIN = {"from": "c", "let": {"i": "$_id"}, "pipeline": [{"$limit": 1}, {"$set": {"s": LONG}}]}
+TEXT = {"$let": {"vars": {"i": "$_id"}, "in": LONG}}
+LEAST = {"$group": {"_id": None, "s": {"$min": TEXT}}}
 TOTAL = [{"_id": None, "n": 400 * 500_000 + 1090}]
 
 
@@ -22,10 +24,11 @@ TOTAL = [{"_id": None, "n": 400 * 500_000 + 1090}]
             [{"$project": {"a": {"$range": [0, 30_000]}}}, {"$unwind": "$a"}, {"$limit": 1}],
             [{"_id": 0, "a": 0}],
         ),
-        ([{"$set": {"s": {"$let": {"vars": {"i": "$_id"}, "in": LONG}}}}, COUNT], TOTAL),
+        ([{"$set": {"s": TEXT}}, COUNT], TOTAL),
         ([{"$lookup": {**JOIN, "as": "j"}}, {"$set": {"s": {"$first": "$j.s"}}}, COUNT], TOTAL),
+        ([LEAST, COUNT], [{"_id": None, "n": 500_001}]),
     ],
-    ids=["unwind", "set", "lookup"],
+    ids=["unwind", "set", "lookup", "group"],
 )
 def test_a_pipeline_holds_few_large_results(pipeline, expected):
     async def scenario(deployment):
@@ -37,6 +40,26 @@ def test_a_pipeline_holds_few_large_results(pipeline, expected):
         finally:
             tracemalloc.stop()
         assert reply["cursor"]["firstBatch"] == expected
+
+    on_deployment(scenario)
+
+
+@pytest.mark.slow
+def test_a_join_by_index_holds_few_large_documents():
+    join = {"from": "f", "localField": "_id", "foreignField": "_id", "as": "j"}
+    pipeline = [{"$lookup": join}, {"$set": {"s": {"$first": "$j.s"}}}, COUNT]
+
+    async def scenario(deployment):
+        for n in range(70):
+            await deployment.run({"insert": "c", "documents": [{"_id": n}]})
+            await deployment.run({"insert": "f", "documents": [{"_id": n, "s": "x" * 10**6}]})
+        tracemalloc.start()
+        try:
+            reply = await deployment.run({"aggregate": "c", "pipeline": pipeline, "cursor": {}})
+            assert tracemalloc.get_traced_memory()[1] < 45e6
+        finally:
+            tracemalloc.stop()
+        assert reply["cursor"]["firstBatch"] == [{"_id": None, "n": 70 * 10**6}]
 
     on_deployment(scenario)
 

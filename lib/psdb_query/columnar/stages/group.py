@@ -20,6 +20,7 @@ from psdb_query.columnar.ordering import sort_keys
 from psdb_query.columnar.segments import factorize
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.context import SCRIPT
+from psdb_query.stages.batch_sizes import builds_values
 from psdb_query.stages.grouping.bucket import BucketKey
 from psdb_query.stages.grouping.group import GroupStage, GroupTable
 from psdb_query.stages.model import Run, close
@@ -120,7 +121,8 @@ class Group(ColumnStage[GroupStage]):
             else:
                 await _take_documents(accumulator, states, values, groups, run)
         are_scalars = all(c.kinds.isdisjoint(IN_HEAP) for c in (*inputs.keys, *inputs.arguments))
-        if are_scalars and np.count_nonzero(groups.slots < groups.known) > _FEW_GROUPS:
+        are_small = are_scalars and not self.stage.builds_values
+        if are_small and np.count_nonzero(groups.slots < groups.known) > _FEW_GROUPS:
             self._step_rows = _LONG_STEP_ROWS
 
     @staticmethod
@@ -164,9 +166,10 @@ def _buckets(key: BucketKey, scope: Scope) -> Column:
 def _is_supported(accumulator: Accumulator) -> bool:
     if accumulator.name == "$accumulator" or not all(map(is_vectorizable, accumulator.operands)):
         return False
-    # Without a reducer, row code evaluates the operands on the event loop.
-    return accumulator.name in VECTORIZED or all(
-        SCRIPT not in operand.variables for operand in accumulator.operands
+    # Without a reducer, row code evaluates the operands on the event loop, and many at a time.
+    return accumulator.name in VECTORIZED or (
+        all(SCRIPT not in operand.variables for operand in accumulator.operands)
+        and not builds_values(accumulator.argument)
     )
 
 

@@ -10,6 +10,7 @@ from psdb_query.columnar.column import ELEMENTS_MAX, Column, batch_of
 from psdb_query.columnar.nested import arrays, distinct_rows, pruned, with_fields
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
 from psdb_query.columnar.stages.unwind import Unwind
+from psdb_query.stages.batch_sizes import BatchSizer, memory_of
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.lookup_plans import Join, plan_join
 from psdb_query.stages.model import Run
@@ -28,18 +29,28 @@ class Lookup(ColumnStage[LookupStage]):
 
     async def _joined(self, source: Batches, run: Run) -> Batches:
         join = plan_join(self.stage, run)
-        async for batch in source:
-            keys, inputs = pruned(batch, self.stage.reads)
-            groups, first = distinct_rows(inputs, len(batch))
-            matches = await _matches(join, keys.take(first), run)
-            self.stage.check_sizes(matches)
-            lengths = np.fromiter(map(len, matches), np.int64)
-            if lengths.sum() <= ELEMENTS_MAX:
-                found = arrays(lengths, batch_of(list(chain.from_iterable(matches))))
-            else:
-                found = Column.of(matches)
-            self.vectorized_rows += len(batch)
-            yield with_fields(batch, {self.stage.as_path: found.take(groups)})
+        sizer = BatchSizer()
+        async for whole in source:
+            start = 0
+            while start < len(whole):
+                end = start + sizer.count if join.builds_results else None
+                batch = whole.take(slice(start, end))
+                start += len(batch)
+                yield await self._join(batch, join, sizer, run)
+
+    async def _join(self, batch: Column, join: Join, sizer: BatchSizer, run: Run) -> Column:
+        keys, inputs = pruned(batch, self.stage.reads)
+        groups, first = distinct_rows(inputs, len(batch))
+        matches = await _matches(join, keys.take(first), run)
+        self.stage.check_sizes(matches)
+        sizer.adapt(len(batch), memory_of(matches))
+        lengths = np.fromiter(map(len, matches), np.int64)
+        if lengths.sum() <= ELEMENTS_MAX:
+            found = arrays(lengths, batch_of(list(chain.from_iterable(matches))))
+        else:
+            found = Column.of(matches)
+        self.vectorized_rows += len(batch)
+        return with_fields(batch, {self.stage.as_path: found.take(groups)})
 
 
 async def _matches(join: Join, keys: Column, run: Run) -> list[Batch]:

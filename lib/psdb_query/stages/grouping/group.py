@@ -8,7 +8,7 @@ states (`$willBeMerged`) and the router merges them (`$doingMerge`).
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, TypeVar
 
 from bson.decimal128 import Decimal128
@@ -20,6 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHUNK, Pause, pace, paced
 from psdb_query.accumulators.core import (
     COLUMNS,
+    OBSERVER,
     Accumulator,
     Column,
     Values,
@@ -32,7 +33,7 @@ from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
-from psdb_query.stages.batch_sizes import BATCH_BYTES, memory_of
+from psdb_query.stages.batch_sizes import BATCH_BYTES, BatchSizer, builds_values, memory_of
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import (
     BATCH_DOCUMENTS,
@@ -154,6 +155,12 @@ class GroupStage(Stage):
             paths |= accumulator.reads
         self.reads = frozenset(("",)) if merging else frozenset(paths)
 
+    @cached_property
+    def builds_values(self) -> bool:
+        """Whether its expressions may create values that are far larger than a document."""
+        arguments = [accumulator.argument for accumulator in self.accumulators.values()]
+        return not self.merging and builds_values([self.key.spec, *arguments])
+
     def split_for_shards(self) -> tuple[GroupStage, GroupStage]:
         """Return the shard stage and the merging stage."""
         return (
@@ -241,7 +248,8 @@ class GroupTable:
         self.stage = stage
         self.run = run
         self.runs = SortedRuns(run)
-        self._since_check = 0
+        self._since_check = self._computed_bytes = self._checked_bytes = 0
+        self._sizer = BatchSizer()
         self._reset()
 
     def _reset(self) -> None:
@@ -256,11 +264,31 @@ class GroupTable:
                 column.emulate_slot_based()
 
     async def take(self, batch: Batch) -> None:
+        """Add a batch, a few documents at a time if their computed values are large."""
+        if not self.stage.builds_values:
+            await self._take_part(batch, self.run.env)
+            return
+        for part in self._sizer.split(batch):
+            before = self._computed_bytes
+            await self._take_part(part, {**self.run.env, OBSERVER: self._observe})
+            self._sizer.adapt(len(part), self._computed_bytes - before)
+            if self._computed_bytes - self._checked_bytes >= BATCH_BYTES + _SLOT_BYTES * len(
+                self.ids
+            ):
+                self._checked_bytes = self._computed_bytes
+                await self.run.ports.yield_point()
+                if self._exceeds_limit():
+                    await self.spill()
+
+    def _observe(self, values: list[Any]) -> None:
+        self._computed_bytes += memory_of(values)
+
+    async def _take_part(self, batch: Batch, env: Env) -> None:
         """Add a batch, off the event loop if JavaScript may run."""
         if self.run.scripted:
-            await self.run.ports.apply(partial(self.add, batch))
+            await self.run.ports.apply(partial(self.add, batch, env))
         else:
-            self.add(batch)
+            self.add(batch, env)
 
     async def finish_slots(self, slots: range) -> Batch:
         """Return the results of a range of slots, off the event loop if JavaScript may run."""
@@ -268,15 +296,15 @@ class GroupTable:
             return await self.run.ports.apply(partial(self._finish, slots))
         return self._finish(slots)
 
-    def add(self, batch: Batch) -> None:
+    def add(self, batch: Batch, env: Env) -> None:
         if self.stage.merging:
             self._since_check += len(batch)
             self._merge(batch)
         elif type(batch) is MetaBatch:
-            for doc, env in zip(batch, envs(batch, self.run.env), strict=True):
-                self._add([doc], env)
+            for doc, own in zip(batch, envs(batch, env), strict=True):
+                self._add([doc], own)
         else:
-            self._add(batch, self.run.env)
+            self._add(batch, env)
 
     def slots_of(self, parts: list[list[Any]], documents: int) -> list[int]:
         """Return the slot of each `_id`, given by component, and open the groups that are new."""
@@ -332,10 +360,10 @@ class GroupTable:
 
     def is_full(self) -> bool:
         """Return whether the memory limit is exceeded. The estimate is made only periodically."""
-        count = len(self.ids)
-        if self._since_check < 256 + count // 8:
-            return False
-        self._since_check = 0
+        return self._since_check >= 256 + len(self.ids) // 8 and self._exceeds_limit()
+
+    def _exceeds_limit(self) -> bool:
+        count, self._since_check = len(self.ids), 0
         used = self.ids_bytes + count * _SLOT_BYTES
         for column in self.columns:
             used += count * column.bytes_per_slot + column.bytes_kept()

@@ -184,7 +184,7 @@ class _Graph:
             table.add(self._connectable(found))
             self.cache_bytes += sizes_of(found) + _KEY_BYTES * len(part)
             for key in paced(part, 2):
-                self.cache[key] = table.search(key)
+                self.cache[key] = table.find_one(key)
         return True
 
     def _connectable(self, batch: Batch) -> Batch:

@@ -46,15 +46,20 @@ def foreign_keys(
 
 
 class _SearchCache(dict[Any, Batch]):
-    """A cache of search results that fills itself on a miss."""
+    """A cache of search results that fills itself on a miss.
 
-    __slots__ = ("_table",)
+    It does not refer to its table: a cycle would keep the documents until a garbage collection.
+    """
 
-    def __init__(self, table: HashTable) -> None:
-        self._table = table
+    __slots__ = ("_documents", "_positions")
+
+    def __init__(self, documents: Batch, positions: dict[Any, list[int]]) -> None:
+        self._documents = documents
+        self._positions = positions
 
     def __missing__(self, key: Any) -> Batch:
-        found = self[key] = self._table.search(key)
+        documents = self._documents
+        found = self[key] = [documents[at] for at in self._positions.get(key, ())]
         return found
 
 
@@ -67,8 +72,8 @@ class HashTable:
         self._parts = paths.split(path)
         self._collation = collation
         self._positions: dict[Any, list[int]] = {}
-        self._cache = _SearchCache(self)
         self.documents: Batch = []
+        self._cache = _SearchCache(self.documents, self._positions)
 
     def keys_of(self, doc: Document) -> Iterable[Any]:
         return foreign_keys(doc, self._parts, self._collation)
@@ -92,11 +97,6 @@ class HashTable:
     def find_each(self, keys: list[Any]) -> list[Batch]:
         """Return the result of `find_one` for each key."""
         return list(map(self._cache.__getitem__, keys))
-
-    def search(self, key: Any) -> Batch:
-        """Return the documents with a key in a new list."""
-        documents = self.documents
-        return [documents[at] for at in self._positions.get(key, ())]
 
     def find(self, keys: list[Any]) -> Batch:
         """Return the documents that have any of the keys, once each and in insertion order."""

@@ -36,6 +36,8 @@ from psdb_query.stages.ports import Batch, ForeignSource
 
 LOOKUP_VALUES: Final = 8192
 """The most values in one index lookup, which is planned without pause points."""
+_CACHE_BYTES: Final = 8 * 1024 * 1024
+"""The limit on the results of index lookups that are kept for later local documents."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
 
@@ -202,7 +204,7 @@ class EqualityJoin(Join):
             for value, key in zip(paced(doc_values), keys, strict=True)
             if key not in self._cache
         }
-        if missing and self._cache_bytes > self._run.memory_bytes:
+        if missing and self._cache_bytes > min(_CACHE_BYTES, self._run.memory_bytes):
             self._cache, self._cache_bytes = {}, 0
             return await self._by_index(values, wanted)
         rest = iter(missing.items())
