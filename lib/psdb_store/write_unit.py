@@ -190,7 +190,7 @@ class WriteUnit:
         affected = [index for index in c.secondary if index.depends_on(names)]
         if not self._takes_batches(c) or not all(index.is_ordinary for index in affected):
             return None
-        return key_fields(self._shard_key(c), affected) + sorted(names)
+        return key_fields(self._shard_key(c), affected)
 
     def update_all(
         self,
@@ -204,7 +204,7 @@ class WriteUnit:
     ) -> bool:
         """Apply one operator-style update to distinct plain records, like `update` for each.
 
-        The documents need only have the fields of `fields_for_update`, which must not be None.
+        The documents need only have the written paths and the fields of `fields_for_update`.
         Return False, changing nothing, if a result is not plain or an index rejects it.
         """
         self._check(c)

@@ -20,7 +20,7 @@ Field names are literal: `.`, `$` and the empty name have no special meaning.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from itertools import compress
+from itertools import compress, islice
 from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -38,6 +38,9 @@ Each document level adds two levels to the diff, which must respect a message's 
 POSITION: Final = "$"
 """In `WrittenPaths`, the name of the element that the positional operator selects."""
 _NOT_WRITTEN: Final[Any] = object()
+_COUNTED_CONTAINERS: Final = 32
+_CONTAINER_BYTES: Final = 5
+_ELEMENT_BYTES_MIN: Final = 2
 _WRAPPER_BYTES: Final = 7
 """The bytes of a BSON document around the value of its only field, whose name is empty."""
 
@@ -123,6 +126,21 @@ def oplog_form(delta: Document) -> Document:
 def oplog_size(delta: Document) -> int:
     """Return the size by which MongoDB decides between a diff and the whole value."""
     return len(encode(oplog_form(delta)))
+
+
+def _is_larger(container: Any, size: int) -> bool:
+    """Return whether the BSON of an object or array exceeds a size, if possible by counting."""
+    pending, least = [container], 0
+    for _ in range(_COUNTED_CONTAINERS):
+        if not pending:
+            break
+        part = pending.pop()
+        least += _CONTAINER_BYTES + _ELEMENT_BYTES_MIN * len(part)
+        if least > size:
+            return True
+        values = islice(part.values() if type(part) is dict else part, _COUNTED_CONTAINERS)
+        pending += [value for value in values if type(value) is dict or type(value) is list]
+    return len(encode({"": container})) - _WRAPPER_BYTES > size
 
 
 def _apply_value(old: Any, delta: Document) -> Any:
@@ -285,7 +303,7 @@ def _diff_values(
                 updated[name] = new
             return
         delta = compare(old, new, levels - 1)
-        if oplog_size(delta) < len(encode({"": new})) - _WRAPPER_BYTES:
+        if _is_larger(new, oplog_size(delta)):
             inner[name] = delta
             return
     elif order.identical(old, new) and not (along and _is_rewritten(old, along().get(name))):

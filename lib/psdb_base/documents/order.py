@@ -222,8 +222,8 @@ def identical(a: Any, b: Any) -> bool:
         if kind is dict and len(a) <= _SHARED_FIELDS_MAX:
             # The result of an update shares most of its values with the original.
             changed = list(compress(a, map(is_not, a.values(), b.values())))
-            if len(changed) == 1 and list(a) == list(b):
-                return identical(a[changed[0]], b[changed[0]])
+            if (len(changed) == 1 or 2 * len(changed) <= len(a)) and list(a) == list(b):
+                return all(identical(a[name], b[name]) for name in changed)
     elif kind is Missing or type(b) is Missing:
         return False
     return bson_codec.encode({"": a}) == bson_codec.encode({"": b})

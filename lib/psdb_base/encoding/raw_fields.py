@@ -7,49 +7,50 @@ the preceding elements, which proves that the match is a top-level field. Both r
 
 from __future__ import annotations
 
-import re
 import struct
 from collections.abc import Iterable
-from functools import cache
+from itertools import chain
 from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.exact_codec import skip_value
-from psdb_base.possessive import any_number_of
+from psdb_base.encoding.short_elements import FIXED_SIZES, short_elements
 from psdb_base.scheduling.pausing import pace
 
 Spans: TypeAlias = list[tuple[int, int]]
 """The start and end offsets of elements, in document order."""
 
-_FIXED_SIZES: Final = {0x01: 8, 0x07: 12, 0x08: 1, 0x09: 8, 0x0A: 0, 0x10: 4, 0x11: 8, 0x12: 8}
 _PREFIXED_SIZES: Final = {0x02: 4, 0x03: 0, 0x04: 0}
 """For strings, objects and arrays: the bytes that a value has in addition to its length prefix."""
-_SHORT_VALUE_BYTES: Final = 100
 _DECODED_BYTES_PER_FIELD: Final = 128
 """Decoding this many bytes takes about as long as locating one field."""
 _INT32: Final = struct.Struct("<i")
 _length_at: Final = _INT32.unpack_from
 
 
-@cache
-def _short_elements() -> re.Pattern[bytes]:
-    """Return a pattern for a run of common, short elements, with one branch for each length."""
+def locate(raw: bytes, name: bytes, at: int, end: int) -> tuple[int, int] | None:
+    """Return the span of an element of one container, given its name with the final NUL.
 
-    def values(extra: int) -> bytes:
-        lengths = range(max(1, 5 - extra), _SHORT_VALUE_BYTES)
-        return b"|".join(rb"\x%02x\0\0\0.{%d}" % (size, size + extra - 4) for size in lengths)
-
-    fixed = b"|".join(
-        rb"\x%02x[^\0]*+.{%d}" % (kind, size + 1) for kind, size in _FIXED_SIZES.items()
-    )
-    pattern = any_number_of(rb"%b|\x02[^\0]*+\0(?:%b)|[\x03\x04][^\0]*+\0(?:%b)")
-    return re.compile(pattern % (fixed, values(4), values(0)), re.DOTALL)
-
-
-def skip_short_elements(raw: bytes, start: int, end: int) -> int:
-    """Return the offset after the run of common, short elements in `raw[start:end]`."""
-    return _short_elements().match(raw, start, end).end()  # type: ignore[union-attr]
+    The search begins with the element at offset `at`, and the container ends at `end`.
+    """
+    found = raw.find(name, at + 1, end) - 1
+    while found > 0:
+        if at < found:
+            at = short_elements().match(raw, at, found).end()  # type: ignore[union-attr]
+        start, kind, value = at, raw[at], raw.index(0, at) + 1
+        if kind in FIXED_SIZES:
+            at = value + FIXED_SIZES[kind]
+        elif kind in _PREFIXED_SIZES:
+            at = value + _length_at(raw, value)[0] + _PREFIXED_SIZES[kind]
+        else:
+            at = skip_value(raw, kind, value, end)
+        if start == found:
+            return start, at
+        if found < at:
+            found = raw.find(name, at + 1, end) - 1
+        pace(1)
+    return None
 
 
 class FieldSelector:
@@ -60,41 +61,35 @@ class FieldSelector:
     def __init__(self, names: Iterable[str]) -> None:
         self._names = [name.encode() + b"\0" for name in dict.fromkeys(names)]
 
+    @property
+    def worthwhile_bytes(self) -> float:
+        """The size of a document above which selecting its fields is faster than decoding it."""
+        return _DECODED_BYTES_PER_FIELD * (len(self._names) + 0.5)  # the half is for the excerpt
+
     def beats_decoding(self, raws: list[bytes]) -> bool:
         """Return whether selecting and decoding the fields is faster than decoding everything."""
-        cost = _DECODED_BYTES_PER_FIELD * (len(self._names) + 0.5)  # the half is for the excerpt
-        return sum(map(len, raws)) > len(raws) * cost
+        return sum(map(len, raws)) > len(raws) * self.worthwhile_bytes
 
     def spans(self, raw: bytes) -> Spans:
         """Locate the selected fields that a document has."""
         spans = []
-        at = 4
+        at, end = 4, len(raw)
         for name in self._names:
-            found = raw.find(name, 5) - 1
-            if found < at:
-                at = 4
-            while found > 0:
-                if at < found:
-                    at = _short_elements().match(raw, at, found).end()  # type: ignore[union-attr]
-                start, kind, value = at, raw[at], raw.index(0, at) + 1
-                if kind in _FIXED_SIZES:
-                    at = value + _FIXED_SIZES[kind]
-                elif kind in _PREFIXED_SIZES:
-                    at = value + _length_at(raw, value)[0] + _PREFIXED_SIZES[kind]
-                else:
-                    at = skip_value(raw, kind, value, len(raw))
-                if start == found:
-                    spans.append((start, at))
-                    break
-                if found < at:
-                    found = raw.find(name, at + 1) - 1
-                pace(1)
+            span = locate(raw, name, at if raw.find(name, 5, at) < 0 else 4, end)
+            if span is not None:
+                spans.append(span)
+                at = span[1]
         spans.sort()
         return spans
 
     def select(self, raw: bytes) -> bytes:
         """Return a document of only the selected fields, in their original order."""
         return excerpt(raw, self.spans(raw))
+
+    def omit(self, raw: bytes) -> bytes:
+        """Return a document of all other fields."""
+        edges = [4, *chain.from_iterable(self.spans(raw)), len(raw) - 1]
+        return excerpt(raw, list(zip(edges[::2], edges[1::2], strict=True)))
 
 
 def excerpt(raw: bytes, spans: Spans) -> bytes:

@@ -15,7 +15,8 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec, extjson
 from psdb_base.encoding.exact_codec import skip_value
-from psdb_base.encoding.raw_fields import FieldSelector, excerpt, skip_short_elements
+from psdb_base.encoding.raw_fields import FieldSelector, excerpt
+from psdb_base.encoding.short_elements import skip_short_elements
 from psdb_base.errors import MongoError
 from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.numpy_support import has_numpy

@@ -189,6 +189,10 @@ class DocumentCache:
             self._records.remove(old)
             self._bytes -= len(old.raw)
             old.doc = None
+        self.adopt(new, doc)
+
+    def adopt(self, new: Record, doc: Document) -> None:
+        """Cache the document from which a record was encoded. Its values have the stored types."""
         if new.doc is None:
             new.doc = doc
             self.add(new)

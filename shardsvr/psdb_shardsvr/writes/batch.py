@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import repeat
 from typing import Literal, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.documents import diff
 from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.patches import PATCHED_BYTES_MIN, patched
 from psdb_base.encoding.wide_documents import fields_of
 from psdb_base.errors import MongoError, is_interruption
-from psdb_base.scheduling.pausing import LARGE_BYTES, declare_pure
+from psdb_base.scheduling.pausing import LARGE_BYTES, declare_pure, paced
 from psdb_store.records.record import Record
 
 declare_pure(__name__)
@@ -29,7 +32,8 @@ class Batch(Struct):
         records, olds: The versions that are updated or deleted.
         along: The paths that the update's operators write, for the log.
         names: The top-level fields that the operators change, if all documents are plain.
-        fields: The top-level fields that are decoded, if a codec has omitted the others.
+        fields: The top-level fields that are decoded whole, if a codec has omitted others.
+        is_patched: Its only document was made from the old BSON, which has checked its depth.
         errors: The errors of the rejected documents, by position.
         leaves: Its only document belongs on another shard from now on.
     """
@@ -45,6 +49,7 @@ class Batch(Struct):
     fields: frozenset[str] | None = None
     errors: dict[int, MongoError] = {}
     leaves: bool = False
+    is_patched: bool = False
 
     @property
     def count(self) -> int:
@@ -60,15 +65,25 @@ class Batch(Struct):
 
     def add(self, record: Record | None, old: Document | None, new: Document) -> Batch:
         """Add the result of an update, or of an upsert if there is no record. Returns the batch."""
-        raw = b"" if new is old else bson_codec.encode(new)
+        raw = b"" if new is old else self._encoded(record, old, new)
         if raw and self.kind in ("pipeline", "upsert"):
-            new = _with_stored_types(new, raw, old)
+            is_new = old is None or (len(raw) >= LARGE_BYTES and not self.is_patched)
+            new = bson_codec.decode(raw) if is_new else _with_stored_types(new, old or {})
         if record is not None and old is not None:
             self.records.append(record)
             self.olds.append(old)
         self.raws.append(raw)
         self.documents.append(new)
         return self
+
+    def _encoded(self, record: Record | None, old: Document | None, new: Document) -> bytes:
+        if record is not None and old is not None and len(record.raw) >= PATCHED_BYTES_MIN:
+            if record.is_plain and self.kind != "replacement" and not self.raws:
+                if (raw := patched(record.raw, old, new)) is not None:
+                    self.is_patched = True
+                    return raw
+        self.is_patched = False
+        return bson_codec.encode(new)
 
     def reject(self, at: int, error: MongoError) -> None:
         """Record a document's error, or raise it if it ends the operation."""
@@ -81,9 +96,13 @@ class Batch(Struct):
         if self.fields is None:
             return
         if fields is None:
-            self.olds = [record.peek() for record in self.records]
-            self.documents = [bson_codec.decode(raw) if raw else {} for raw in self.raws]
-            self.fields = None
+            olds = [record.peek() for record in self.records]
+            if self.kind == "operators":  # the versions then share their other values
+                deltas = map(diff.diff, self.olds, self.documents, repeat(self.along))
+                self.documents = list(map(diff.apply, olds, deltas))
+            else:
+                self.documents = [bson_codec.decode(raw) if raw else {} for raw in self.raws]
+            self.olds, self.fields = olds, None
         elif missing := [name for name in fields if name not in self.fields]:
             self.documents[0] |= fields_of(self.raws[0], missing)
             for record, old in zip(self.records, self.olds, strict=True):
@@ -91,14 +110,18 @@ class Batch(Struct):
             self.fields = self.fields.union(missing)
 
 
-def _with_stored_types(document: Document, raw: bytes, old: Document | None) -> Document:
+def _with_stored_types(document: Document, old: Document) -> Document:
     """Decode the values that expressions have computed, which gives them their stored types.
 
     The others remain shared with the `old` version, which makes the diff cheap.
     """
-    if old is None or len(raw) >= LARGE_BYTES:
-        return bson_codec.decode(raw)
-    changed = {
-        name: value for name, value in document.items() if value is not old.get(name, MISSING)
-    }
-    return document | bson_codec.decode(bson_codec.encode(changed))
+    result, computed = dict(document), {}
+    for name, value in paced(document.items()):
+        before = old.get(name, MISSING)
+        if value is before:
+            continue
+        if type(value) is dict and type(before) is dict:
+            result[name] = _with_stored_types(value, before)
+        else:
+            computed[name] = value
+    return result | bson_codec.decode(bson_codec.encode(computed)) if computed else result

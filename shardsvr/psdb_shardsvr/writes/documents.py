@@ -103,7 +103,7 @@ def _check_limits(raw: bytes, batch: Batch) -> None:
             if batch.kind == "insert"
             else f"Resulting document after update is larger than {DOCUMENT_BYTES_MAX}",
         )
-    if batch.lines is None:
+    if batch.lines is None and not batch.is_patched:
         bson_codec.check_depth(raw, NESTING_STORED_MAX)
 
 

@@ -27,6 +27,7 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random
 
 _ID_ELEMENT: Final = b"\x07_id\x00"
+_ID_NAME: Final = _ID_ELEMENT[1:]
 _PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
 """The first bytes of documents whose `_id` is a number, string, binary, ObjectId or date."""
 _EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
@@ -43,6 +44,10 @@ def try_plain_documents(
     if found is None or (0x11 in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):
         return None
     return found
+
+
+def _with_id(raw: bytes, identifier: ObjectId) -> bytes:
+    return bson_codec.with_size(_ID_ELEMENT + identifier.binary + raw[4:])
 
 
 class DocumentPreparer(Struct):
@@ -73,10 +78,11 @@ class DocumentPreparer(Struct):
         if target.collection.is_timeseries:
             pass
         elif len(raws[0]) < LARGE_BYTES:
-            if self.optimizations.allows("bulkInsert") and (
-                plain := try_plain_documents(raws, decoded)
-            ):
-                return Batch("insert", raws, *plain)
+            if self.optimizations.allows("bulkInsert"):
+                if _ID_NAME not in raws[0] and _ID_NAME not in b"".join(raws):
+                    raws, decoded = self._with_new_ids(raws, decoded)
+                if plain := try_plain_documents(raws, decoded):
+                    return Batch("insert", raws, *plain)
         elif (wide := try_wide_document(raws[0])) is not None and self.is_complete(wide):
             identifier = wide.id_field["_id"] if wide.id_field else self.new_id()
             return self.wide(target, "insert", wide, identifier)
@@ -88,6 +94,14 @@ class DocumentPreparer(Struct):
             except MongoError as error:
                 batch.reject(at, error)
         return batch
+
+    def _with_new_ids(
+        self, raws: list[bytes], decoded: list[Document] | None
+    ) -> tuple[list[bytes], list[Document] | None]:
+        ids = [self.new_id() for _ in raws]
+        if decoded is not None:
+            decoded = [{"_id": new, **document} for new, document in zip(ids, decoded, strict=True)]
+        return list(map(_with_id, raws, ids)), decoded
 
     def is_complete(self, wide: WideDocument) -> bool:
         """Return whether a document may be passed to `wide`."""
@@ -137,7 +151,7 @@ class DocumentPreparer(Struct):
     def _with_id_first(self, raw: bytes, document: Document) -> bytes:
         """Move `_id` to the front, or generate one, leaving all other bytes unchanged."""
         if "_id" not in document:
-            return bson_codec.with_size(_ID_ELEMENT + self.new_id().binary + raw[4:])
+            return _with_id(raw, self.new_id())
         start, end = next(row[2:] for row in bson_codec.iterate(raw) if row[0] == "_id")
         start -= len(_ID_ELEMENT)
         return bson_codec.with_size(raw[start:end] + raw[4:start] + raw[end:])

@@ -236,11 +236,15 @@ def _apply_one(unit: Unit, c: Collection, batch: Batch, at: int) -> None:
         if batch.records:
             unit.delete(c, batch.records[at])
     elif raw := batch.raws[at]:
+        if batch.is_patched and type(unit) is WriteUnit and _update_all(unit, c, batch):
+            return
         batch.decode()
         document, kind = batch.documents[at], batch.kind
         if batch.records:
             record, old = batch.records[at], batch.olds[at]
-            unit.update(c, record, raw, document, old, kind=kind, along=batch.along)
+            new = unit.update(c, record, raw, document, old, kind=kind, along=batch.along)
+            if batch.is_patched and type(unit) is WriteUnit:
+                DOCUMENT_CACHE.adopt(new, document)
         else:
             line = batch.lines[at] if batch.lines else None
             unit.insert(c, raw, document, upsert=kind == "upsert", line=line)

@@ -1,13 +1,14 @@
-"""A codec that applies one operator-style update to a batch of plain documents.
+"""Codecs that apply an update without decoding or encoding what it leaves alone.
 
-Of large documents it decodes only the fields that the update and the indexes read, and copies the
-others as bytes.
+Of a large plain document they decode only the fields that the operators and the indexes read, and
+copy the others as bytes.
 """
 
 from __future__ import annotations
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec, raw_fields
+from psdb_base.encoding.patches import PATCHED_BYTES_MIN, decode_excerpt, patched
 from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
@@ -22,9 +23,38 @@ from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 @pausable
 def updated(target: Target, record: Record, update: Update, position: str | None = None) -> Batch:
     """Return the batch that updates one document."""
-    old = record.peek()
+    if record.doc is None and (batch := _try_excerpt(target, record, update)) is not None:
+        return batch
+    old = record.peek() if len(record.raw) < LARGE_BYTES else record.document()
     new = update.apply(old, target.update_env, position=position)
     return Batch(update.kind, along=update.along).add(record, old, new)
+
+
+@pausable
+def _try_excerpt(target: Target, record: Record, update: Update) -> Batch | None:
+    """Apply operators to the values on their paths, or return None if the whole is needed."""
+    raw, names, along = record.raw, update.names, update.along
+    if len(raw) < PATCHED_BYTES_MIN or names is None or along is None or update.needs_position:
+        return None
+    affected = [index for index in target.collection.secondary if index.depends_on(names)]
+    if target.collection.has_validator or not all(index.is_ordinary for index in affected):
+        return None
+    whole = [*target.key_fields, *(name for index in affected for name in index.key_fields or ())]
+    old = decode_excerpt(raw, {**along(), **dict.fromkeys(whole)})
+    if old is None:
+        return None
+    try:
+        new = update.apply(old, target.update_env)
+    except MongoError as error:  # the message may quote the document
+        if is_interruption(error):
+            raise
+        return None
+    new_raw = b"" if new is old else patched(raw, old, new)
+    if new_raw is None:
+        return None
+    batch = Batch("operators", [new_raw], [new], None, [record], [old], along, names)
+    batch.fields, batch.is_patched = frozenset(whole), True
+    return batch
 
 
 @pausable

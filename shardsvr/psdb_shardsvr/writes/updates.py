@@ -143,6 +143,7 @@ class UpdateStatement(Struct):
             batch.decode()
             result.leaving = batch.documents[0]
         if self.keeps_images:
+            batch.decode()
             result.before, result.after = next(iter(batch.olds), None), batch.documents[0]
         if self.writer.retryable:
             record = update_record(result, keep_images=self.keeps_images)
@@ -247,7 +248,7 @@ class UpdateExecutor(Struct):
                 yield batch
                 continue
             for record in piece:
-                if position is None and not outcomes.is_scripted and len(record.raw) < LARGE_BYTES:
+                if position is None and not outcomes.is_scripted:
                     yield updated(target, record, update)
                 else:
                     batch = Batch(update.kind, along=update.along)

@@ -8,7 +8,7 @@ from re import _parser
 
 import pytest
 
-from psdb_base.encoding import raw_fields
+from psdb_base.encoding.short_elements import short_elements
 from psdb_base.possessive import any_number_of
 from support.sources import modules
 
@@ -47,7 +47,7 @@ def test_the_check_finds_a_plain_possessive_group():
 
 @pytest.mark.slow
 def test_all_patterns_use_the_workaround():
-    patterns = {"raw_fields": raw_fields._short_elements()}
+    patterns = {"short_elements": short_elements()}
     for name, path in modules().items():
         if "\nimport re\n" in path.read_text(encoding="utf-8") and ".platforms.win" not in name:
             for attribute, value in vars(importlib.import_module(name)).items():
