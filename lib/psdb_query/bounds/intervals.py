@@ -11,7 +11,9 @@ An interval lies between two cuts. `(key, 0)` is just before a value and `(key, 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
+from types import NoneType
 from typing import Any, Final, TypeAlias
 
 from bson.code import Code
@@ -24,10 +26,10 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base.documents import order
-from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex
+from psdb_base.documents.values import SCALAR_TYPES, UNDEFINED, DBPointer, RawRegex
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.paced_sort import paced_sorted
-from psdb_base.scheduling.pausing import CHUNK, pace, paced
+from psdb_base.scheduling.pausing import CHUNK, chunks, pace, paced
 from psdb_query import regex
 from psdb_query.context import Collation
 from psdb_query.filters import tree
@@ -42,11 +44,6 @@ class Interval(Struct, frozen=True):
     high: Cut
     low_value: Any
     high_value: Any
-
-    @property
-    def is_point(self) -> bool:
-        """Whether it contains only one value and the values that compare equal to it."""
-        return self.low[0] == self.high[0]
 
 
 Intervals: TypeAlias = tuple[Interval, ...]
@@ -81,7 +78,7 @@ class FieldBounds(Struct, frozen=True):
     @property
     def is_points(self) -> bool:
         """Whether all intervals are points."""
-        return all(interval.is_point for interval in paced(self.intervals))
+        return all(part.low[0] == part.high[0] for part in paced(self.intervals))
 
 
 UNBOUNDED: Final = FieldBounds(ALL)
@@ -282,21 +279,32 @@ def _is_nan(value: Any) -> bool:
     return type(value) is Decimal128 and bool(value.to_decimal().is_nan())
 
 
-def _points(values: Iterable[Any], scope: Scope) -> FieldBounds:
+def _points(values: Sequence[Any], scope: Scope) -> FieldBounds:
     """Return the bounds of equality with any of the values."""
-    parts: list[Interval] = []
+    if len(values) == 1 and type(values[0]) in SCALAR_TYPES:
+        return FieldBounds((point(values[0], scope.collation),), exact=True, present=True)
+    points: dict[bytes, Any] = {}
     exact = True
-    for value in paced(values, 3):
-        if value is None:
-            # The null key also represents a missing field and, in an array on the path, a
-            # non-object element, which does not match.
-            exact = exact and not scope.multikey
-        elif type(value) is list:
-            # An array is indexed under its elements, or whole if it is nested in another array.
-            exact = False
-            parts.append(point(value[0] if value else UNDEFINED, scope.collation))
-        parts.append(point(value, scope.collation))
-    return _bounds(union(parts), exact=exact)
+    for chunk in chunks(values, 2):
+        kinds = set(map(type, chunk))
+        # The null key also represents a missing field and, in an array on the path, a non-object
+        # element, which does not match.
+        exact = exact and list not in kinds and not (scope.multikey and NoneType in kinds)
+        listed = list(chain.from_iterable(map(_indexed_as, chunk))) if list in kinds else chunk
+        for key, value in zip(order.keys(listed, scope.collation), listed, strict=True):
+            points.setdefault(key, value)
+    intervals = [
+        Interval((key, 0), (key, 1), value := points[key], value)
+        for key in paced(paced_sorted(points))
+    ]
+    if len(points) > CHUNK:
+        retain(points)
+    return FieldBounds(tuple(intervals), exact, present=NULL_KEY not in points)
+
+
+def _indexed_as(value: Any) -> tuple[Any, ...]:
+    """An array is indexed under its elements, or whole if it is nested in another array."""
+    return (value[0] if value else UNDEFINED, value) if type(value) is list else (value,)
 
 
 def _in(node: tree.In, scope: Scope) -> FieldBounds:
@@ -414,7 +422,8 @@ def all_of(parts: Iterable[FieldBounds]) -> FieldBounds:
     intervals, exact, present = ALL, True, False
     for part in paced(parts, 4):
         if len(part.intervals) <= CHUNK:
-            intervals = intersect(intervals, part.intervals)
+            is_copy = intervals is ALL and len(part.intervals) > 1
+            intervals = part.intervals if is_copy else intersect(intervals, part.intervals)
         else:  # avoid a copy, and free them in slices
             many = retain(part.intervals)
             intervals = many if intervals is ALL else intersect(intervals, many)

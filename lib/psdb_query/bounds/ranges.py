@@ -121,6 +121,10 @@ def _byte_intervals(bounds: FieldBounds, column: FieldEncoding) -> list[Range]:
         make = column.point_key
         keys = {make(interval.low_value) for interval in paced(bounds.intervals)}
         return [(key, key + PREFIX_END) for key in paced(paced_sorted(keys))]
+    if len(bounds.intervals) > 1 and bounds.is_points:
+        points = [interval.low[0] for interval in paced(bounds.intervals)]
+        ordered = map(order.descending, reversed(points)) if column.descending else points
+        return [(key, key + PREFIX_END) for key in paced(ordered)]
     if column.descending:
         return [_inverted(interval) for interval in paced(reversed(bounds.intervals))]
     return [

@@ -119,6 +119,10 @@ def index_batch(indexes: list[Index], rids: list[int], docs: list[Document]) -> 
         return False
     if not all(_stays_unique(index, entries) for index, entries, _ in planned):
         return False
+    # The restriction of a wildcard index depends only on the multikey paths.
+    planned = [(index, entries, list(dict.fromkeys(arrays))) for index, entries, arrays in planned]
+    if any(restriction_error(index, {}, paths) for index, _, arrays in planned for paths in arrays):
+        return False
     for index, entries, arrays in planned:
         for paths in arrays:
             index.note_paths(paths)

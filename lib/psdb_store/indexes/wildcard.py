@@ -9,17 +9,24 @@ that lacks the other fields as well has no entry.
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Iterable
+from typing import Any, Final
+
+from msgspec import Struct
 
 from psdb_base.documents.order import Collation, descending, key
 from psdb_base.documents.paths import PathSet, split, values_along
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import declare_pure, pace
+from psdb_base.scheduling.pausing import CHUNK, declare_pure, pace, paced
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, WildcardPaths, make_plain, sign_of
 from psdb_store.indexes.wildcard_specifications import projected_paths
 
 declare_pure(__name__)
+
+_CACHED_CHARACTERS_MAX: Final = 200_000
+"""The limit on the paths that an index remembers, each of which also counts `_PATH_OVERHEAD`."""
+_PATH_OVERHEAD: Final = 100
 
 
 def make_wildcard(spec: Document, collation: Collation | None) -> KeyMaker:
@@ -34,10 +41,12 @@ def make_wildcard(spec: Document, collation: Collation | None) -> KeyMaker:
     others = [split(name) for name in names if name != names[at]]
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
-        found: dict[bytes, None] = {}
-        arrays = coverage.collect(
-            doc, lambda path, value: _add_key(found, path, value, collation, is_reversed)
-        )
+        every, arrays = coverage.collect(doc)
+        leaves = paced(every, 2)
+        if is_reversed:
+            found = {path + descending(key(value, collation)): None for path, value in leaves}
+        else:
+            found = {path + key(value, collation): None for path, value in leaves}
         if not others:
             return list(found), (WildcardPaths.of((1,), arrays) if arrays else None)
         if not found:
@@ -66,11 +75,17 @@ def _others(pattern: Document, names: list[str], collation: Collation | None) ->
     return make_plain(directions, collation, sparse=False)
 
 
-def _add_key(
-    found: dict[bytes, None], path: str, value: Any, collation: Collation | None, is_reversed: bool
-) -> None:
-    result = key(value, collation)
-    found[key(path) + (descending(result) if is_reversed else result)] = None
+class _Path(Struct):
+    """A path that is covered or leads to covered ones.
+
+    Attributes:
+        encoded: The key of its text, or empty if it is not covered itself.
+        children: The paths below it that have occurred, or None for those that lead nowhere.
+    """
+
+    text: str
+    encoded: bytes
+    children: dict[str, _Path | None] = {}
 
 
 class _Coverage:
@@ -78,32 +93,47 @@ class _Coverage:
 
     def __init__(self, root: str, projection: Document | None) -> None:
         self._root = root
+        self._top, self._cached = _Path("", b""), 0
         paths = projected_paths(projection or {})
         self._id = paths.pop("_id", False)
         self._listed = PathSet(paths)
         # `{_id: true}` on its own is an inclusion projection.
         self._include = any(paths.values()) or (self._id and not paths)
 
-    def collect(self, doc: Document, emit: Any) -> set[str]:
-        """Call `emit(path, value)` for every covered leaf; return the paths of the arrays."""
+    def collect(self, doc: Document) -> tuple[list[tuple[bytes, Any]], set[str]]:
+        """Return the key of the path and the value of each covered leaf, and the arrays' paths."""
+        if self._cached > _CACHED_CHARACTERS_MAX:
+            self._top, self._cached = _Path("", b""), 0
+        leaves: list[tuple[bytes, Any]] = []
         arrays: set[str] = set()
-        stack: list[tuple[str, Any, bool]] = [("", doc, False)]
+        stack = [(self._top, doc)]
         while stack:
-            pace(2)
-            path, value, in_array = stack.pop()
-            if type(value) is dict and (value or not path):
-                for name, inner in value.items():
-                    child = f"{path}.{name}" if path else name
-                    if self._leads_to(child):
-                        stack.append((child, inner, False))
-            elif type(value) is list and not in_array:
-                arrays.add(path)
-                if not value and self.covers(path):
-                    emit(path, UNDEFINED)
-                stack.extend((path, inner, True) for inner in value)
-            elif self.covers(path):
-                emit(path, value)
-        return arrays
+            parent, fields = stack.pop()
+            pace(len(fields))
+            children = parent.children
+            for name, value in fields.items() if len(fields) <= CHUNK else paced(fields.items()):
+                path = children[name] if name in children else self._child(parent, name)
+                if path is None:
+                    continue
+                elements: Iterable[Any] = (value,)
+                if type(value) is list:
+                    arrays.add(path.text)
+                    elements = paced(value) if value else (UNDEFINED,)
+                for element in elements:
+                    if type(element) is dict and (element or not path.text):
+                        stack.append((path, element))
+                    elif path.encoded:
+                        leaves.append((path.encoded, element))
+        return leaves, arrays
+
+    def _child(self, parent: _Path, name: str) -> _Path | None:
+        text, child = f"{parent.text}.{name}" if parent.text else name, None
+        if self._leads_to(text):
+            child = _Path(text, key(text) if self.covers(text) else b"")
+        if self._cached <= _CACHED_CHARACTERS_MAX:
+            parent.children[name] = child
+            self._cached += _PATH_OVERHEAD + len(text)
+        return child
 
     def _leads_to(self, path: str) -> bool:
         """Return whether the path, or possibly a path below it, is covered."""

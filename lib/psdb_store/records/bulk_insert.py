@@ -17,7 +17,9 @@ def supports_batch_insert(c: Collection) -> bool:
     return (
         c.is_ordinary
         and c.intents is None
-        and all(index.ready and index.is_ordinary for index in c.secondary)
+        and all(
+            index.ready and (index.is_ordinary or index.kind == "wildcard") for index in c.secondary
+        )
     )
 
 
