@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from itertools import pairwise
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues, Buffer
-from psdb_query.columnar.fallback import require
-from psdb_query.columnar.segments import Ints, offsets_of
+from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues, Buffer, Step
+from psdb_query.columnar.fallback import count_kernel, require
+from psdb_query.columnar.segments import Array, Ints, Mask, offsets_of, segment_sums
 from psdb_query.projection import Projection
 from psdb_query.projections import tree
 
 Selection: TypeAlias = Mapping[str, "Selection | None"]
 """Field names, each with the selection of its own fields or None for its whole value."""
+_SLICED_BYTES_MIN: Final = 512
+"""Ranges of this mean length are copied faster one by one than in vectorized blocks."""
 
 
 def selection_of(projection: Projection) -> Selection | None:
@@ -40,67 +42,102 @@ def selection_of(projection: Projection) -> Selection | None:
 def project(raws: list[bytes], selection: Selection, *, including: bool = True) -> list[bytes]:
     """Keep or drop the selected fields of encoded documents.
 
-    Raises UnsupportedError if a dotted path crosses an array.
+    Raises UnsupportedError if that removes an element of an array, whose keys would then change.
     """
-    documents = BsonValues.of_documents(raws)
-    copier = _Copier(including=including)
-    sizes = copier.add_objects(documents, selection)
-    output = copier.copy(documents.buffer)
+    documents = BsonValues.of_documents(raws, is_writable=True)
+    cutter = _Cutter(documents.buffer, including=including)
+    cutter.cut(documents, selection)
+    sizes = documents.buffer.int32[documents.offsets]
+    output = cutter.rest(sum(map(len, raws)))
     return [output[start:end] for start, end in pairwise(offsets_of(sizes).tolist())]
 
 
-class _Copier:
-    """Collects the byte ranges of the output, which keep the order that they have in the input."""
+class _Cutter:
+    """Collects the byte ranges to remove, and reduces the sizes of their containers in place.
 
-    def __init__(self, *, including: bool) -> None:
+    A size changes only after the walks over the container and over its parent have ended.
+    """
+
+    def __init__(self, buffer: Buffer, *, including: bool) -> None:
         self._including = including
+        self._buffer = buffer
         self._starts: list[Ints] = []
-        self._lengths: list[Ints] = []
-        self._headers: list[tuple[Ints, Ints]] = []
+        self._ends: list[Ints] = []
 
-    def _add(self, starts: Ints, ends: Ints) -> Ints:
-        self._starts.append(starts)
-        self._lengths.append(ends - starts)
-        return self._lengths[-1]
+    def cut(self, values: BsonValues, selection: Selection) -> Ints:
+        """Project the objects among some values, also within arrays. Return the bytes removed."""
+        types = values.types.tobytes()
+        removed = np.zeros(len(values), np.int64)
+        if BSON_OBJECT in types:
+            self._cut_objects(values, selection, removed)
+        if BSON_ARRAY in types:
+            lengths, elements = values.elements()
+            require(not self._including or _are_containers(elements.types).all())
+            removed += segment_sums(self.cut(elements, selection), lengths)
+        is_smaller = slice(None) if removed.all() else removed > 0
+        self._buffer.int32[values.offsets[is_smaller]] -= removed[is_smaller]
+        return removed
 
-    def add_objects(self, objects: BsonValues, selection: Selection) -> Ints:
-        """Add the projection of some objects, and return their new sizes."""
-        buffer, starts = objects.buffer, objects.offsets
-        ends = starts + buffer.int32[starts]
-        sizes = self._add(starts, starts + 4) + self._add(ends - 1, ends)
-        unseen = len(objects) * len(selection)
-        for step in objects.walk(BSON_OBJECT):
-            whole = np.full(len(step.rows), not self._including)
-            for name, inner in selection.items():
-                at = step.named(name.encode(), buffer)
-                if not len(at):
+    def _cut_objects(self, values: BsonValues, selection: Selection, removed: Ints) -> None:
+        buffer = values.buffer
+        unseen = int(np.count_nonzero(values.types == BSON_OBJECT)) * len(selection)
+        names = {name.encode() + b"\0": name for name in selection}
+        nested: dict[str, list[tuple[Ints, Array, Ints]]] = {}
+        for step in values.walk(BSON_OBJECT):
+            count_kernel(len(step.rows))
+            is_cut = np.full(len(step.rows), self._including)
+            for name, at in _named(step, names, buffer):
+                rows, types = step.rows[at], step.types[at]
+                unseen -= len(rows)
+                if selection[name] is None:
+                    is_cut[at] = not self._including
                     continue
-                unseen -= len(at)
-                if inner is None:
-                    whole[at] = self._including
-                    continue
-                require(not (step.types[at] == BSON_ARRAY).any())
-                at = at[step.types[at] == BSON_OBJECT]
-                whole[at] = False
-                nested = BsonValues(buffer, step.types[at], step.values[at])
-                header = self._add(step.starts[at], step.values[at])
-                sizes[step.rows[at]] += header + self.add_objects(nested, inner)
-            if whole.any():
-                rows = slice(None) if whole.all() else whole
-                sizes[step.rows[rows]] += self._add(step.starts[rows], step.ends[rows])
-            if self._including and not unseen:
+                if self._including:
+                    is_cut[at] = ~_are_containers(types)
+                nested.setdefault(name, []).append((rows, types, step.values[at]))
+            if is_cut.any():
+                at = slice(None) if is_cut.all() else is_cut
+                self._remove(step.rows[at], step.starts[at], step.ends[at], removed)
+            if not unseen:
+                if self._including:
+                    starts = values.offsets[step.rows]
+                    self._remove(step.rows, step.ends, starts + buffer.int32[starts] - 1, removed)
                 break
-        self._headers.append((starts, sizes))
-        return sizes
+        for name, parts in nested.items():
+            rows, types, offsets = map(np.concatenate, zip(*parts, strict=True))
+            removed[rows] += self.cut(BsonValues(buffer, types, offsets), selection[name] or {})
 
-    def copy(self, source: Buffer) -> bytes:
-        """Copy the ranges, and write the new size at the start of each object."""
-        starts, lengths = np.concatenate(self._starts), np.concatenate(self._lengths)
-        order = np.argsort(starts, kind="stable")
-        starts, lengths = starts[order], lengths[order]
-        output = source.copied(starts, lengths)
-        int32 = np.ndarray(len(output) - 3, "<i4", output, strides=(1,))
-        offsets = offsets_of(lengths)
-        for objects, sizes in self._headers:
-            int32[offsets[np.searchsorted(starts, objects)]] = sizes
-        return output.tobytes()
+    def _remove(self, rows: Ints, starts: Ints, ends: Ints, removed: Ints) -> None:
+        lengths = ends - starts
+        if not lengths.any():
+            return
+        removed[rows] += lengths
+        if self._ends and np.array_equal(self._ends[-1], starts):  # consecutive fields
+            self._ends[-1] = ends
+        else:
+            self._starts.append(starts)
+            self._ends.append(ends)
+
+    def rest(self, size: int) -> bytes:
+        """Return the first `size` bytes without the removed ranges."""
+        # The ranges are disjoint, so their starts and their ends sort in the same order.
+        starts = np.sort(np.concatenate([[0], *self._ends]), kind="stable")
+        ends = np.sort(np.concatenate([*self._starts, [size]]), kind="stable")
+        if size < len(starts) * _SLICED_BYTES_MIN:
+            return self._buffer.copied(starts, ends - starts).tobytes()
+        view, spans = self._buffer.bytes.data, zip(starts.tolist(), ends.tolist(), strict=True)
+        return b"".join([view[start:end] for start, end in spans])
+
+
+def _named(step: Step, names: dict[bytes, str], buffer: Buffer) -> list[tuple[str, Array | slice]]:
+    """Return the selected names that occur in a step, with their positions."""
+    if step.name is not None:
+        return [(names[step.name], slice(None))] if step.name in names else []
+    count_kernel(len(names) * len(step.rows))
+    found = [(name, step.named(encoded[:-1], buffer)) for encoded, name in names.items()]
+    return [(name, at) for name, at in found if len(at)]
+
+
+def _are_containers(types: Array) -> Mask:
+    found: Mask = (types == BSON_OBJECT) | (types == BSON_ARRAY)
+    return found

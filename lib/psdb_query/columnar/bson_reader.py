@@ -78,8 +78,8 @@ def bson_types(type_tags: Array) -> Array:
 class Buffer:
     """Concatenated documents, with views that read an integer at any byte offset."""
 
-    def __init__(self, raws: Sequence[Any]) -> None:
-        self.raw = b"".join([*raws, _PADDING])
+    def __init__(self, raws: Sequence[Any], *, is_writable: bool = False) -> None:
+        self.raw: Any = (bytearray() if is_writable else b"").join([*raws, _PADDING])
         self.starts = offsets_of(np.fromiter(map(len, raws), np.int64))[:-1]
         self.bytes = np.frombuffer(self.raw, np.uint8)
         self.int32 = np.ndarray(len(self.raw) - 3, "<i4", self.raw, strides=(1,))
@@ -91,11 +91,16 @@ class Buffer:
         They are copied in blocks of a fixed size, which takes a fifth of the time of indexing each
         byte. The excess of a range's last block is overwritten, as NumPy assigns in index order.
         """
-        counts, offsets = (lengths + (_BLOCK_BYTES - 1)) // _BLOCK_BYTES, offsets_of(lengths)
-        owners = owners_of(counts)
-        within = (np.arange(len(owners)) - offsets_of(counts)[owners]) * _BLOCK_BYTES
+        offsets = offsets_of(lengths)
         output = np.empty(offsets[-1] + _BLOCK_BYTES, np.uint8)
-        _blocks(output)[offsets[owners] + within] = _blocks(self.bytes)[starts[owners] + within]
+        if lengths.max(initial=0) <= _BLOCK_BYTES:
+            targets, sources = offsets[:-1], starts
+        else:
+            counts = (lengths + (_BLOCK_BYTES - 1)) // _BLOCK_BYTES
+            owners = owners_of(counts)
+            within = (np.arange(len(owners)) - offsets_of(counts)[owners]) * _BLOCK_BYTES
+            targets, sources = offsets[owners] + within, starts[owners] + within
+        _blocks(output)[targets] = _blocks(self.bytes)[sources]
         return output[:-_BLOCK_BYTES]
 
     def string_ends(self, starts: Ints) -> Ints:
@@ -189,8 +194,8 @@ class BsonValues:
         self._walks: dict[int, list[Step]] = {BSON_ARRAY: [], BSON_OBJECT: []}
 
     @staticmethod
-    def of_documents(raws: list[bytes]) -> BsonValues:
-        buffer = Buffer(raws)
+    def of_documents(raws: list[bytes], *, is_writable: bool = False) -> BsonValues:
+        buffer = Buffer(raws, is_writable=is_writable)
         return BsonValues(buffer, np.full(len(raws), BSON_OBJECT, np.uint8), buffer.starts)
 
     def __len__(self) -> int:

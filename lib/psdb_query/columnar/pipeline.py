@@ -8,11 +8,16 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_query.columnar.bson_writer import encode_documents
+from psdb_query.columnar.column import Column
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
+from psdb_query.columnar.stages.projection import Project
+from psdb_query.context import Env
+from psdb_query.projection import Projection
 from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.pipeline import Pipeline, wants_bson
 from psdb_query.stages.ports import Batch, EncodedBatch
+from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_query.stages.table import STAGES
 
 _ENCODED_ROWS_MIN: Final = 32
@@ -100,6 +105,12 @@ class ColumnPipeline:
 
     def explain(self, *, with_statistics: bool) -> list[Document]:
         return [stage.explain(with_statistics=with_statistics) for stage in self.stages]
+
+
+def projected(projection: Projection, batch: Column, env: Env) -> list[bytes] | None:
+    """Apply the projection of a `find` and return BSON, or None if it cannot be vectorized."""
+    project = Project(ProjectionStage("$project", projection.spec, projection), ())
+    return encode_documents(project.transform(batch, env)) if project.is_supported else None
 
 
 def _vectorized(stage: Stage, later: Sequence[Stage]) -> ColumnStage[Any] | None:

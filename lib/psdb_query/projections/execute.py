@@ -32,6 +32,8 @@ Locate: TypeAlias = Callable[[Document, Env], "str | None"]
 """Returns the array index at which the filter matched a document."""
 Apply: TypeAlias = Callable[[Document, Env], Document]
 
+_FEW_ELEMENTS: Final = 32
+"""So few that `paced` would not count them."""
 _COMPUTED: Final = (tree.Compute, tree.ElemMatch)
 _TRIMMING: Final = (tree.Positional, tree.Slice)
 
@@ -73,6 +75,8 @@ class _Compiler(Struct, frozen=True):
             if kind is dict:
                 return inner(value)
             if kind is list:
+                if len(value) <= _FEW_ELEMENTS and {dict}.issuperset(map(type, value)):
+                    return list(map(inner, value))
                 out = [reshape(element) for element in paced(value)]
                 if including and not placeholders:
                     out = [element for element in out if element is not MISSING]
@@ -129,6 +133,9 @@ def _include(
     kept: frozenset[str], nested: dict[str, Callable[[Any], Any]], computed: frozenset[str]
 ) -> Reshape:
     """Compile an inclusion. A field in `computed` keeps its position until step 2 replaces it."""
+    if len(kept) == 1 and not nested:
+        (only,) = kept
+        return lambda document: {only: document[only]} if only in document else {}
     if not nested:
         return lambda document: {n: v for n, v in document.items() if n in kept}
 
@@ -147,17 +154,21 @@ def _include(
 
 
 def _exclude(dropped: frozenset[str], nested: dict[str, Callable[[Any], Any]]) -> Reshape:
-    if not nested:
-        if not dropped:
-            return dict
-        return lambda document: {n: v for n, v in document.items() if n not in dropped}
+    if not dropped and not nested:
+        return dict
 
     def exclude(document: Document) -> Document:
-        return {
-            name: nested[name](value) if name in nested else value
-            for name, value in document.items()
-            if name not in dropped
-        }
+        if len(document) < len(dropped) + len(nested):
+            out = {name: value for name, value in document.items() if name not in dropped}
+            return out | {name: nested[name](out[name]) for name in out if name in nested}
+        out = document.copy()
+        for name in dropped:
+            if name in out:
+                del out[name]
+        for name, reshape in nested.items():
+            if name in out:
+                out[name] = reshape(out[name])
+        return out
 
     return exclude
 

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 _ROWS_MIN: Final = 512
 """A plan that returns fewer records is faster as rows."""
+_UNWOUND_ROWS_MIN: Final = 256
+"""The same for a pipeline that multiplies its rows with `$unwind`."""
 _BATCH_ROWS: Final = 4096
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 
@@ -52,20 +54,22 @@ class ColumnSource:
         return execution.root.offers_batches
 
     @pausable
-    async def is_large(self, op: Operation) -> bool:
+    async def is_large(self, op: Operation, pipeline: Pipeline | None = None) -> bool:
         """Return whether to call `batches`. If not, `read_ahead` precedes the plan's other rows."""
-        if not may_vectorize(self._query):
+        rows_min = _rows_min(pipeline)
+        if not may_vectorize(self._query, rows_min):
             return False
         if self.is_cached:
             return True
         if self._query.count:  # its rows may be index entries, and nothing reads their fields
             return False
-        await self._gather(op, _ROWS_MIN)
-        return not self._execution.done and has_numpy()
+        await self._gather(op, rows_min or _ROWS_MIN)
+        is_enough = rows_min is not None and len(self.read_ahead) >= rows_min
+        return (is_enough or not self._execution.done) and has_numpy()
 
     async def _gather(self, op: Operation, count: int) -> None:
         execution, size = self._execution, 0
-        while len(self.read_ahead) < count and size < _BATCH_BYTES:
+        while len(self.read_ahead) < count and size < _BATCH_BYTES and not execution.done:
             records = await next_records(execution, op, YIELD_DOCUMENTS)
             self.read_ahead += records
             if execution.done:
@@ -86,7 +90,7 @@ class ColumnSource:
             return
         self._query.filter.context.note_vectorized()
         reader = columns.reader.ColumnReader(self._query.state)
-        while not execution.done:
+        while self.read_ahead or not execution.done:
             await self._gather(current_op(), _BATCH_ROWS)
             records, self.read_ahead = self.read_ahead, []
             if records:
@@ -95,7 +99,8 @@ class ColumnSource:
 
 def may_use_columns(pipeline: Pipeline, found: PlannedSource, *, encodes: bool) -> bool:
     """Return whether a pipeline is a candidate for vectorized execution, without loading NumPy."""
-    if found.near is not None or found.wanted or not may_vectorize(found.plan.query):
+    is_large = may_vectorize(found.plan.query, _rows_min(pipeline))
+    if found.near is not None or found.wanted or not is_large:
         return False
     leading, stages = pipeline.leading(), pipeline.stages[found.done :]
     if leading.limit is not None and (leading.sort is None or found.plan.sorted_by_index):
@@ -103,3 +108,9 @@ def may_use_columns(pipeline: Pipeline, found: PlannedSource, *, encodes: bool) 
     scripts = pipeline.context.expressions.javascript
     has_loops = scripts is not None and scripts.used  # they can cost more than decoding
     return has_loops or gains_from_columns(stages, encodes=encodes)
+
+
+def _rows_min(pipeline: Pipeline | None) -> int | None:
+    """Return the number of records that suffices for a pipeline, if that is lower than usual."""
+    unwinds = pipeline is not None and any(stage.name == "$unwind" for stage in pipeline.stages)
+    return _UNWOUND_ROWS_MIN if unwinds else None

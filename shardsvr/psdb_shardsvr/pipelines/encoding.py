@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
+from psdb_base.encoding.shared_arrays import SharedArrays
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_BYTES
 from psdb_base.scheduling.pausing import pausable
@@ -20,13 +20,14 @@ async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIt
     Documents that share values can be small in memory yet many megabytes each when encoded. Raises
     BSONObjectTooLarge (10334) for a document that cannot fit in a reply.
     """
-    encode = bson_codec.encode
+    shared = SharedArrays()
     async for batch in batches:
         if type(batch) is EncodedBatch:
             yield batch
             continue
         chunk: list[bytes] = []
         size = 0
+        encode = shared.encoder_for(batch)
         for document in batch:
             raw = encode(document)
             if len(raw) > DOCUMENT_INTERNAL_BYTES_MAX:

@@ -433,7 +433,7 @@ async def _run_adaptively(
 ) -> AsyncIterator[Batch]:
     """Run a pipeline on columns, or on rows if its plan turns out to return few documents."""
     source = ColumnSource(found.plan.query, execution)
-    if await source.is_large(ports.op):
+    if await source.is_large(ports.op, pipeline):
         batches = source.batches(lambda: ports.op)
         results = columnar.pipeline.ColumnPipeline(pipeline, found.done).run(
             batches, run, encodes=encodes

@@ -32,6 +32,7 @@ from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order
 from psdb_shardsvr.planning.lookups import Lookup, bind_lookup, order_of
 from psdb_shardsvr.planning.prepared import has_only_fields, plain_projection
 from psdb_shardsvr.planning.statement_cache import cache_of
+from psdb_shardsvr.reads.field_copying import copy_fields
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_store.records.collection import Collection
@@ -91,14 +92,17 @@ class PreparedRead(Struct):
                 and self.collation == state.collection.collation
             ):
                 record = state.by_id(order.key(spec["_id"], self.collation))
-                raws = self._output([] if record is None else [record], ownership)
+                raws = self._output(op, [] if record is None else [record], ownership)
                 if raws is not None:
                     op.looked_up(found=record is not None)
                 return raws
             lookup = bind_lookup(op, state, spec, self.order, self.hint, self.collation)
             if lookup is None or self.skip > KEYS_MAX:
                 return None
-            raws = (self._counted if self.counted else self._listed)(lookup, ownership)
+            if self.counted:
+                raws = self._counted(lookup, ownership)
+            else:
+                raws = self._listed(op, lookup, ownership)
         except MongoError as error:
             without_traceback(error)
             return None
@@ -129,15 +133,19 @@ class PreparedRead(Struct):
         count = count - self.skip if self.limit is None else min(count - self.skip, self.limit)
         return [bson_codec.encode({**self.others, self.counted or "": count})] if count > 0 else []
 
-    def _listed(self, lookup: Lookup, ownership: Ownership | None) -> list[bytes] | None:
+    def _listed(
+        self, op: Operation, lookup: Lookup, ownership: Ownership | None
+    ) -> list[bytes] | None:
         records = lookup.records(self.skip + min(self.limit or self.batch_size, self.batch_size))
         if records is None or (len(records) - self.skip == self.batch_size and not self.closes):
             return None
         if self.skip and ownership is not None and not _are_owned(records, ownership):
             return None
-        return self._output(records[self.skip :] if self.skip else records, ownership)
+        return self._output(op, records[self.skip :] if self.skip else records, ownership)
 
-    def _output(self, records: list[Record], ownership: Ownership | None) -> list[bytes] | None:
+    def _output(
+        self, op: Operation, records: list[Record], ownership: Ownership | None
+    ) -> list[bytes] | None:
         raws = [record.raw for record in records]
         is_stored = self.projector is None and not self.stages
         if not (is_stored and ownership is None and len(raws) <= 1):
@@ -149,8 +157,15 @@ class PreparedRead(Struct):
             if ownership is not None and not _are_owned(records, ownership):
                 return None
         if self.projector is not None:
-            return list(map(self.projector, records))
+            return _projected(op, self.projector, records)
         return raws if is_stored else _reshaped(records, self.stages)
+
+
+def _projected(op: Operation, projector: Projector, records: list[Record]) -> list[bytes]:
+    if len(records) == 1:
+        return [projector(records[0])]
+    copied = copy_fields(projector.projection, records) if op.optimizations.vectorizes else None
+    return copied or projector.batch(records) or list(map(projector, records))
 
 
 def _are_owned(records: list[Record], ownership: Ownership) -> bool:

@@ -145,8 +145,13 @@ class UnwindStage(Transform):
     def _unwind(self, doc: Document) -> Iterator[Document]:
         value = self._value(doc)
         if type(value) is list:
-            for at, element in enumerate(paced(value, 3), getattr(doc, "first_index", 0)):
-                yield self.with_index(replace_at(doc, self.parts, element), at)
+            elements = enumerate(paced(value, 3), getattr(doc, "first_index", 0))
+            path, index = self.path, self.index
+            if len(self.parts) == 1 and index is not None and "." not in index:
+                yield from [{**doc, path: element, index: Int64(at)} for at, element in elements]
+            else:
+                for at, element in elements:
+                    yield self.with_index(replace_at(doc, self.parts, element), at)
             if not value and self.preserve:
                 yield self.with_index(remove_at(doc, self.parts), None)
         elif value is None or value is MISSING or value is UNDEFINED:

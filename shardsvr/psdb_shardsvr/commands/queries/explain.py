@@ -256,7 +256,7 @@ async def _run_stages(
         if execution is None:
             return columns.explain(with_statistics=False), []
         source = ColumnSource(found.plan.query, execution)
-        if await source.is_large(ports.op):
+        if await source.is_large(ports.op, pipeline):
             results = columns.run_vectorized(source.batches(lambda: ports.op), run)
             count = sum([len(batch) async for batch in results])
             return columns.explain(with_statistics=True), [count] * (len(columns.stages) == 1)

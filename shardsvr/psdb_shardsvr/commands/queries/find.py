@@ -113,6 +113,9 @@ class FindSource:
     @pausable
     def _project_some(self, records: list[Any], result: list[bytes]) -> int:
         """Project records up to a size limit, buffer the rest, and return the projected bytes."""
+        if self._projector is not None and (raws := self._projector.batch(records)) is not None:
+            result += raws
+            return sum(map(len, raws))
         size, project = 0, self._projector or self._project
         for index, record in enumerate(records):
             raw = project(record)

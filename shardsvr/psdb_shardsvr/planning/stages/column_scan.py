@@ -29,10 +29,10 @@ _PULL_MAX: Final = 1024
 """The work after which the executor yields. A whole segment counts as this much."""
 
 
-def may_vectorize(query: Query) -> bool:
+def may_vectorize(query: Query, documents_min: int | None = None) -> bool:
     """Return whether a query's collection is large enough to repay the fixed costs of columns."""
     collection = query.collection
-    is_large = collection.count >= _DOCUMENTS_MIN or (
+    is_large = collection.count >= (documents_min or _DOCUMENTS_MIN) or (
         collection.count >= _LARGE_DOCUMENTS_MIN
         and collection.data_size_bytes >= _LARGE_DOCUMENTS_BYTES
     )
