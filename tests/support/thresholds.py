@@ -293,7 +293,7 @@ _BY_MODULE = {
     },
     "psdb_store.repair.scratch": {"_BUFFER_BYTES": SIZES, "_PAGES_BYTES": SIZES},
     "psdb_store.transactions.staged": {"_FEW_KEYS": FEW, "_MANY_INTENTS": FEW},
-    "psdb_store.transactions.transaction": {"_SMALL_STEPS": FEW},
+    "psdb_store.transactions.transaction": {"_DECODED_BYTES_MAX": SIZES, "_SMALL_STEPS": FEW},
     "psdb_store.write_plan": {"PLAN_ATTEMPTS_MAX": (1, 2)},
 }
 DOCUMENT_CACHE_BYTES = "psdb_store.records.record.CACHE_BYTES"

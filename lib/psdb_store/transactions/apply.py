@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 import orjson
 
@@ -23,6 +23,9 @@ if TYPE_CHECKING:
     from psdb_store.write_plan import WritePlan
 
 
+Decoded: TypeAlias = tuple[Document | None, Document | None, bytes | None]
+
+
 class Step(NamedTuple):
     """One staged write.
 
@@ -31,6 +34,8 @@ class Step(NamedTuple):
         kind: The update type for the log, or `upsert` for an insert made by an update.
         along: The paths that the update operators wrote.
         at: Cluster time at which the write was staged, as an integer.
+        decoded: What a small transaction keeps so that its commit need not compute it again: the
+            new document, the old one and the new one's JSON, where they are known.
     """
 
     collection: Collection
@@ -39,6 +44,7 @@ class Step(NamedTuple):
     kind: str = ""
     along: WrittenPathsGetter | None = None
     at: int = 0
+    decoded: Decoded = (None, None, None)
 
 
 def apply_steps(
@@ -46,25 +52,25 @@ def apply_steps(
 ) -> None:
     """Replay staged writes in order. `in_catalog` maps private collections to catalog ones."""
     final_rids: dict[int, int] = {}  # temporary record id -> final record id
-    for collection, new, old, kind, along, _at in steps:
+    for collection, new, old, kind, along, _at, (doc, old_doc, line) in steps:
         c = in_catalog.get(collection, collection)
         if old is None:
             assert new is not None
-            record = unit.insert(c, new.raw, new.document(), upsert=kind == "upsert")
+            record = unit.insert(c, new.raw, doc or new.peek(), upsert=kind == "upsert", line=line)
             final_rids[new.rid] = record.rid
             continue
         latest = c.records[final_rids.get(old.rid, old.rid)]
         if new is None:
             unit.delete(c, latest)
         else:
-            unit.update(c, latest, new.raw, new.document(), kind=kind, along=along)
+            unit.update(c, latest, new.raw, doc or new.peek(), old_doc, kind=kind, along=along)
 
 
 @pausable
 def plan_steps(plan: WritePlan, steps: Iterable[Step], check: Callable[[], None]) -> None:
     """Plan what `apply_steps` does, with pause points. `check` raises once the steps are void."""
     final_rids: dict[int, int] = {}
-    for c, new, old, kind, along, _at in steps:
+    for c, new, old, kind, along, *_ in steps:
         check()
         if old is None:
             assert new is not None

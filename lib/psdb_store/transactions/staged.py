@@ -172,7 +172,12 @@ class StagedCollection(Snapshot):
 
     @pausable
     def claim(
-        self, rid: int, old: Record | None, doc: Document | None, id_key: bytes = b""
+        self,
+        rid: int,
+        old: Record | None,
+        doc: Document | None,
+        id_key: bytes = b"",
+        old_doc: Document | None = None,
     ) -> None:
         """Check a write against the indexes and acquire its intents.
 
@@ -187,12 +192,16 @@ class StagedCollection(Snapshot):
             assert doc is not None
             # As in MongoDB, a conflict on `_id` takes precedence over a duplicate in another index.
             self._claim_id(id_key, doc)
+        if doc is None or not c.secondary:
+            return
+        if old is not None and old_doc is None:
+            old_doc = old.document()
         for index in c.secondary:
-            if index.ready and doc is not None:
-                keys, paths = checked_keys(index, doc, None if old is None else old.document())
+            if index.ready and (old_doc is None or not index.has_same_keys(old_doc, doc)):
+                keys, paths = checked_keys(index, doc, old_doc)
                 index.note_paths(paths)
                 if index.rejects_duplicates:
-                    self._claim_keys(index, keys, rid, old, doc)
+                    self._claim_keys(index, keys, rid, old_doc, doc)
 
     def _claim_id(self, id_key: bytes, doc: Document) -> None:
         c = self.collection
@@ -207,9 +216,9 @@ class StagedCollection(Snapshot):
 
     @pausable
     def _claim_keys(
-        self, index: Index, keys: list[bytes], rid: int, old: Record | None, doc: Document
+        self, index: Index, keys: list[bytes], rid: int, old: Document | None, doc: Document
     ) -> None:
-        before = () if old is None else set(paced(index.keys_of(old.document())))
+        before = () if old is None else set(paced(index.keys_of(old)))
         if len(keys) > _FEW_KEYS:
             self._entries(index)  # built now, because `_claim_key` cannot pause
         for chunk in chunks(paced_sorted(keys), 16) if len(keys) > _FEW_KEYS else (sorted(keys),):
@@ -219,6 +228,12 @@ class StagedCollection(Snapshot):
 
     def _claim_key(self, index: Index, key: bytes, rid: int) -> bool:
         """Acquire the intent on a unique key. Return False if a visible record has the key."""
+        end = key + b"\xff"
+        if index.conflict([key], 0) is None and not any(
+            next(tree.irange(key, end), None) for tree in self._differences(index)[0]
+        ):  # no version of any record has the key
+            self._acquire_key_intent(index.name, key)
+            return True
         for _, holder in self.index_scan(index, key, key, after=None, limit=2):
             if holder != rid:
                 return False

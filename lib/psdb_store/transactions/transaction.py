@@ -28,17 +28,24 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.state_machine import StateMachine
-from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps, writes_of
+from psdb_store.transactions.apply import (
+    Decoded,
+    Step,
+    apply_steps,
+    effects_of,
+    plan_steps,
+    writes_of,
+)
 from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.transactions.staging_plan import StagingPlan
-from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan
+from psdb_store.write_plan import EXACT_PREFIX, PLAN_ATTEMPTS_MAX, WritePlan
 from psdb_store.write_unit import WriteUnit
 from psdb_world.collector import release_later
-from psdb_world.hybrid_clock import timestamp_to_int
 
 _SMALL_STEPS: Final = 500
+_DECODED_BYTES_MAX: Final = 64 * 1024
 
 
 class Transaction:
@@ -87,6 +94,7 @@ class Transaction:
         self._states: dict[Collection, StagedCollection] = {}
         self.next_rid = FIRST_TEMPORARY_RID
         self.has_large_steps = False
+        self._staged_bytes = 0
         self._planned: tuple[WritePlan, Writes] | None = None
 
     def check(self) -> None:
@@ -137,19 +145,22 @@ class Transaction:
         line: bytes | None = None,
     ) -> Record:
         """Stage an insert; see `WriteUnit.insert`."""
-        del line
         state = self.writable(c)
         if doc is None:
             doc = decode(raw)
         rid = self.next_rid
-        record, id_key = self.version(rid, raw, doc), c.key_of(doc, rid)
+        id_key = c.key_of(doc, rid)
+        if line is None:
+            record = self.version(rid, raw, doc)
+        else:
+            record = Record(rid, raw, self.view.at)
+            record.doc = NOT_PLAIN if line.startswith(EXACT_PREFIX) else None
         state.claim(rid, None, doc, id_key)
         state.stage(rid, record, doc, None)
         state.note_insert(rid, id_key)
         self.next_rid += 1
-        self.steps.append(
-            Step(c, record, None, "upsert" if upsert else "", at=self._next_timestamp())
-        )
+        kind, decoded = "upsert" if upsert else "", self._kept(raw, (doc, None, line))
+        self.steps.append(Step(c, record, None, kind, None, self._next_timestamp(), decoded))
         return record
 
     def update(
@@ -164,13 +175,13 @@ class Transaction:
         along: WrittenPathsGetter | None = None,
     ) -> Record:
         """Stage an update; see `WriteUnit.update`."""
-        del old_doc
         if doc is None:
             doc = decode(raw)
         new, state = self.version(record.rid, raw, doc), self.writable(c)
-        state.claim(record.rid, record, doc)
+        state.claim(record.rid, record, doc, old_doc=old_doc)
         state.stage(record.rid, new, doc, None)
-        self.steps.append(Step(c, new, record, kind, along, self._next_timestamp()))
+        decoded = self._kept(raw, (doc, old_doc, None))
+        self.steps.append(Step(c, new, record, kind, along, self._next_timestamp(), decoded))
         return new
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
@@ -197,9 +208,15 @@ class Transaction:
         self.has_large_steps = True
         return True
 
+    def _kept(self, raw: bytes, decoded: Decoded) -> Decoded:
+        """Return what a step keeps of its decoded documents, which take much more memory."""
+        self._staged_bytes += len(raw)
+        return decoded if self._staged_bytes < _DECODED_BYTES_MAX else (None, None, None)
+
     def _next_timestamp(self) -> int:
         """Return a timestamp that orders staged writes within and across shards."""
-        return timestamp_to_int(self._writer.clock.tick())
+        self._writer.clock.advance(at := self._writer.clock.next())
+        return at
 
     @pausable
     def version(self, rid: int, raw: bytes, doc: Document) -> Record:

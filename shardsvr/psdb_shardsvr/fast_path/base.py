@@ -16,14 +16,12 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.replies import close_body, document_elements, success
+from psdb_server.dispatch.replies import document_elements, success
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.node import Node
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
@@ -74,12 +72,6 @@ class FastPathContext(Struct, frozen=True):
     validators: Validators
     contexts: QueryContexts
     versions: ShardVersionCheck
-
-
-def varying_fields(template: RequestTemplate) -> Document:
-    """Return the request's variable fields, or {} if their names differ from the template's."""
-    fields = bson_codec.decode(close_body(template.elements))
-    return fields if tuple(fields) == template.varying else {}
 
 
 class _RepeatedOperation(Operation):

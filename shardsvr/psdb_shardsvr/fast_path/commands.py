@@ -12,10 +12,16 @@ from psdb_query.updates import Update
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
-from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
+from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
 from psdb_shardsvr.fast_path.reads import Aggregate, Find
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare
-from psdb_shardsvr.writes.statement_runs import DELETED, MODIFIED, StatementRun, count_result
+from psdb_shardsvr.writes.statement_runs import (
+    DELETED,
+    FIND_AND_MODIFY_FIELDS,
+    MODIFIED,
+    StatementRun,
+    count_result,
+)
 from psdb_shardsvr.writes.storing import store_now
 from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
 from psdb_shardsvr.writes.writer import Unit
@@ -169,8 +175,12 @@ class FindAndModify(_Write):
     is_statement = False
 
     def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
-        fields = varying_fields(template)
-        if not fields or (fields.get("upsert") and not template.may("insert")):
+        fields = bson_codec.decode(close_body(template.elements))
+        if not FIND_AND_MODIFY_FIELDS.issuperset(fields):
+            return None
+        if not template.may("remove" if fields.get("remove") else "update"):
+            return None
+        if fields.get("upsert") and not template.may("insert"):
             return None
         self.result, reply = self.run_in(unit, state, template).find_and_modify(fields)
         if fields.get("new") and self.result["n"]:  # the oplog shows which image was returned

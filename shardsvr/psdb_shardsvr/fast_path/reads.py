@@ -10,9 +10,9 @@ from bson.int64 import Int64
 from psdb_base.documents import order
 from psdb_base.encoding import bson_codec
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_server.dispatch.replies import document_elements
+from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import RequestTemplate
-from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext, varying_fields
+from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
 from psdb_shardsvr.reads.prepared_reads import (
     SECOND_STAGES,
     PreparedRead,
@@ -123,7 +123,8 @@ class Aggregate(_Read):
         rest = elements[_FIRST_STAGE_AT + size :]
         if rest != b"\0" and not rest.startswith(_SECOND_STAGES, _SECOND_NAME_AT):
             return None
-        pipeline = varying_fields(template).get("pipeline")
+        fields = bson_codec.decode(close_body(elements))
+        pipeline = fields.get("pipeline") if len(fields) == 1 else None
         if type(pipeline) is not list or not elements.startswith(b"\x030\0", _FIRST_STAGE_AT - 3):
             return None
         name, spec = stage_of(pipeline[0])

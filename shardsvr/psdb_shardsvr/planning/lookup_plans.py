@@ -41,6 +41,7 @@ KEYS_MAX: Final = 256
 """A lookup gives up after this many keys."""
 _PASS_THROUGH: Final = (
     nodes.Count, nodes.Covered, nodes.Fetch, nodes.Limit, nodes.Project, nodes.Skip,
+    nodes.Subplan,
 )  # fmt: skip
 
 Order: TypeAlias = tuple[tuple[str, int], ...] | None
@@ -58,6 +59,8 @@ class LookupPlan(Struct):
             filter constrains. Only the last can have a range.
         simple, others: The remaining conditions, which are checked on the documents.
         sorter: Sorts the matches, if the index does not provide the wanted order.
+        branch: For an `$or` of filters that the index answers exactly, their common shape.
+        sorts_ranges: The branches are read in the order of the index, and not in their own.
         summary: The `planSummary` for the slow-query log.
         skips: The number of queries for which the plan is still suspended.
     """
@@ -70,11 +73,28 @@ class LookupPlan(Struct):
     reverse: bool = False
     keys_max: int = KEYS_MAX
     sorter: Sorter | None = None
+    branch: FilterShape | None = None
+    sorts_ranges: bool = False
     summary: str = ""
     skips: int = 0
 
     def ranges(self, spec: Document) -> list[Range] | None:
-        """Return a filter's key ranges in ascending order, or None if it needs the planner."""
+        """Return a filter's key ranges for a forward scan, or None if it needs the planner."""
+        if self.branch is None:
+            return self._ranges(spec)
+        ranges: list[Range] = []
+        for branch in spec["$or"][: KEYS_MAX + 1]:
+            found = parameterize(branch) if type(branch) is dict else None
+            if found is None or found[0] != self.branch or (own := self._ranges(found[1])) is None:
+                return None
+            ranges += own
+            if len(ranges) > KEYS_MAX:
+                return None
+        if len(spec["$or"]) > KEYS_MAX:
+            return None
+        return sorted(set(ranges)) if self.sorts_ranges else ranges
+
+    def _ranges(self, spec: Document) -> list[Range] | None:
         prefixes, collation = [b""], self.collation
         for path, kind, column in self.bounded:
             if kind is RANGE:
@@ -137,7 +157,7 @@ def remember_lookup(
     """Cache a lookup plan for a query's shape, if its plan is a single scan and perhaps a sort.
 
     `entry` is the cached winner, if the plan had competitors. The lookup then does no more work
-    than that may.
+    than that may, apart from one key for each range.
     """
     found = parameterize(query.filter.spec) if _has_no_options(query) else None
     if found is None:
@@ -147,6 +167,9 @@ def remember_lookup(
     while isinstance(scan, (*_PASS_THROUGH, nodes.Sort)):
         sorter = query.sort if isinstance(scan, nodes.Sort) else sorter
         scan = scan.children[0]
+    is_or = [name for name, _ in shape] == ["$or"]
+    if is_union := is_or and isinstance(scan, nodes.Or):
+        scan = scan.children[0]
     index = scan.index if isinstance(scan, (nodes.IndexScan, nodes.CountScan)) else None
     keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, max(entry.allowance, FIRST_ROUND) // 2)
     key = lookup_key(shape, wanted, query.hint or None, query.collation)
@@ -154,7 +177,10 @@ def remember_lookup(
     if known is not None and known.index is index and known.keys_max == keys_max:
         return
     plan = None
-    if index is not None:
+    if index is not None and is_or:
+        if sorter is not None or not wanted:
+            plan = _union(index, found[1]["$or"][0], query.collation, in_order=not is_union)
+    elif index is not None:
         plan = derive(index, shape, wanted if sorter is None else (), query.collation)
     elif isinstance(scan, nodes.CollectionScan) and _must_scan(query, shape):
         plan = _with_residual(None, [], shape, query.collation)
@@ -222,6 +248,20 @@ def derive(
         return None
     plan = _with_residual(index, bounded, shape, collation)
     plan.reverse = sort != forward
+    return plan
+
+
+def _union(
+    index: Index, branch: Document, collation: Collation | None, *, in_order: bool
+) -> LookupPlan | None:
+    """Return the plan for an `$or` whose branches all have the shape of this one."""
+    found = parameterize(branch)
+    plan = None if found is None else derive(index, found[0], (), collation)
+    if found is None or plan is None or plan.simple or plan.others or not plan.bounded:
+        return None
+    if in_order and plan.bounded[-1][1] is RANGE:  # the ranges could overlap
+        return None
+    plan.branch, plan.sorts_ranges = found[0], in_order
     return plan
 
 

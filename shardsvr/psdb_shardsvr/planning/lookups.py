@@ -79,9 +79,9 @@ class Lookup:
 
     def _matches(self, limit: int) -> list[Record] | None:
         plan = self.plan
-        most = plan.keys_max + 1
+        most = min(KEYS_MAX, plan.keys_max + len(self._ranges) - 1) + 1
         if plan.simple or plan.others:
-            found = self._filtered(self._candidates(most), limit)
+            found = self._filtered(self._candidates(most), limit, most - 1)
         else:
             wanted = min(limit, most)
             found = list(islice(self._candidates(wanted), wanted))
@@ -91,9 +91,11 @@ class Lookup:
             self.keys_examined = self.docs_examined
         return None if self.docs_examined >= most else found
 
-    def _filtered(self, candidates: Iterable[Record], limit: int) -> list[Record] | None:
+    def _filtered(
+        self, candidates: Iterable[Record], limit: int, keys_max: int
+    ) -> list[Record] | None:
         found: list[Record] = []
-        size, matches, keys_max = 0, None, self.plan.keys_max
+        size, matches = 0, None
         for record in candidates:
             self.docs_examined += 1
             size += (length := len(record.raw))
@@ -142,17 +144,17 @@ class Lookup:
         if index is None:
             return _scanned(state, limit)
         ranges, collection = self._ranges[::-1] if reverse else self._ranges, state.collection
-        if index is collection.id_index and all(starmap(is_point, ranges)):
-            return filter(None, map(state.by_id, [low for low, _ in ranges]))
         records: Iterator[Record]
-        if isinstance(state, Snapshot):
+        if index is collection.id_index and all(starmap(is_point, ranges)):
+            records = filter(None, map(state.by_id, [low for low, _ in ranges]))
+        elif isinstance(state, Snapshot):
             records = state.index_records(index, ranges, reverse=reverse)
         elif len(ranges) == 1:
             records = map(collection.records.__getitem__, index.rids(*ranges[0], reverse=reverse))
         else:
             rids = chain.from_iterable(index.rids(*each, reverse=reverse) for each in ranges)
             records = map(collection.records.__getitem__, rids)
-        return _distinct(records) if index.multikey else records
+        return _distinct(records) if index.multikey or self.plan.branch else records
 
     def count(self) -> int | None:
         """Return the number of matches, from the index alone if it answers the whole filter."""
@@ -163,6 +165,7 @@ class Lookup:
             or plan.simple
             or plan.others
             or index.multikey
+            or plan.branch
             or index is state.collection.id_index
             or not sees_latest(state)
         ):
