@@ -36,17 +36,21 @@ if TYPE_CHECKING:
 
 
 class WriteUnit:
-    """The writes of one log entry; see `Engine.unit`. As a context manager it aborts on exit."""
+    """The writes of one log entry; see `Engine.unit`. As a context manager it aborts on exit.
+
+    Attributes:
+        effects: The encoded log effects of the writes so far.
+    """
 
     __slots__ = (
         "_applied",
         "_at",
         "_by",
         "_cached_key",
-        "_effects",
         "_open",
         "_statements",
         "_writer",
+        "effects",
     )
 
     def __init__(self, writer: LogWriter, by: str, unsharded: Collection | None = None) -> None:
@@ -60,7 +64,7 @@ class WriteUnit:
         self._at = writer.clock.next()
         self._open = True
         self._applied: list[Applied] = []
-        self._effects: list[bytes] = []
+        self.effects: list[bytes] = []
         self._statements: dict[int, Document] = {}
 
     # -- effects -------------------------------------------------------------------------------
@@ -98,13 +102,16 @@ class WriteUnit:
         if line.startswith(EXACT_PREFIX):
             record.doc = NOT_PLAIN
         c.put(record, id_key, line)
-        change_keys(planned, rid)
+        if planned:
+            change_keys(planned, rid)
         self._applied.append((c, record, None))
-        pattern = self._shard_key(c)
+        cached, pattern = self._cached_key
+        if cached is not c:
+            pattern = self._shard_key(c)
         if (pattern is None and not upsert) or self._writer.entry_format == 1:
-            self._effects.append(b'%b%d,"o":%b}' % (c.log_insert, rid, line))
+            self.effects.append(b'%b%d,"o":%b}' % (c.log_insert, rid, line))
         else:
-            self._effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
+            self.effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
         if c.is_capped:
             self._evict(c, rid)
         return record
@@ -133,7 +140,7 @@ class WriteUnit:
         if applied is None:
             return False
         self._applied += applied
-        self._effects += encoded
+        self.effects += encoded
         return True
 
     def update(
@@ -177,9 +184,10 @@ class WriteUnit:
         plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
         new = Record(rid, raw, self._at, record, doc=None if plain else NOT_PLAIN)
         c.replace(new, record)
-        change_keys(planned, rid)
+        if planned:
+            change_keys(planned, rid)
         self._applied.append((c, new, record))
-        self._effects.append(effect)
+        self.effects.append(effect)
         return new
 
     def fields_for_update(self, c: Collection, names: frozenset[str]) -> list[str] | None:
@@ -218,7 +226,7 @@ class WriteUnit:
         for new, old in zip(versions, records, strict=True):
             c.replace(new, old)
         self._applied += zip(repeat(c), versions, records)
-        self._effects += effects.all_updated(c, rids, keys, diffs)
+        self.effects += effects.all_updated(c, rids, keys, diffs)
         return True
 
     def delete_all(self, c: Collection, records: list[Record]) -> bool:
@@ -240,7 +248,7 @@ class WriteUnit:
         for record, id_key in zip(records, id_keys, strict=True):
             c.mark_deleted(record, id_key, self._at)
         self._applied += zip(repeat(c), repeat(None), records)
-        self._effects += encoded
+        self.effects += encoded
         return True
 
     def _takes_batches(self, c: Collection) -> bool:
@@ -267,13 +275,13 @@ class WriteUnit:
         c.mark_deleted(record, c.key_of(doc, rid), self._at)
         self._applied.append((c, None, record))
         if self._writer.entry_format == 1:
-            self._effects.append(effects.deleted(c, rid, key_line(None, doc)))
+            self.effects.append(effects.deleted(c, rid, key_line(None, doc)))
         else:
             key = key_line(self._shard_key(c), doc)
             effect = effects.deleted(c, rid, key, by)
             if c.keeps_pre_images:
                 effect = effects.with_pre_image(effect, record.raw, doc)
-            self._effects.append(effect)
+            self.effects.append(effect)
 
     def apply(self, plan: WritePlan, *, holds_intents: bool = False) -> bool:
         """Apply a finished plan. Return False, changing nothing, if it is stale or may conflict.
@@ -287,7 +295,7 @@ class WriteUnit:
             return False
         published = plan.changes.publish(self._at)
         self._applied = self._applied + published if self._applied else published
-        self._effects += plan.effects
+        self.effects += plan.effects
         return True
 
     def put(self, c: Collection, doc: Document) -> None:
@@ -328,11 +336,6 @@ class WriteUnit:
         """Record the same result for several statements."""
         self._statements.update(dict.fromkeys(stmt_ids, result))
 
-    @property
-    def effects(self) -> list[bytes]:
-        """The encoded log effects of the writes so far."""
-        return self._effects
-
     # -- rollback and commit ---------------------------------------------------------------------
 
     def savepoint(self) -> tuple[int, dict[int, Document]]:
@@ -344,7 +347,7 @@ class WriteUnit:
         count, statements = mark
         undo_effects(self._applied[count:])
         self._applied = self._applied[:count]
-        del self._effects[count:]
+        del self.effects[count:]
         self._statements = dict(statements)
 
     def abort(self) -> None:
@@ -370,7 +373,7 @@ class WriteUnit:
         """
         assert self._open, "a unit is committed once"
         retryable = lsid is not None and txn_number is not None
-        if not self._effects and not (retryable and self._statements):
+        if not self.effects and not (retryable and self._statements):
             self._close()
             return self._writer.end
         session = None
@@ -378,7 +381,7 @@ class WriteUnit:
             session = SessionPart(lsid, txn_number, pack_statements(self._statements))
         try:
             index = self._writer.append_write(
-                self._at, self._effects, self._applied, session, wall_ms, self._by
+                self._at, self.effects, self._applied, session, wall_ms, self._by
             )
         except BaseException:
             self.abort()
@@ -390,7 +393,7 @@ class WriteUnit:
         self, session: SessionPart | None, wall_ms: int, acknowledge: Acknowledge
     ) -> None:
         """Commit a unit that holds the single effect of a single-statement command."""
-        (effect,) = self._effects
+        (effect,) = self.effects
         self._writer.append_statement(
             self._at, wall_ms, effect, self._applied, session, self._by, acknowledge
         )

@@ -208,7 +208,7 @@ def decode_many(
     A document is unsuitable if it is malformed, is nested too deeply, does not round-trip, or has a
     field name that begins with `$`. `decoded` is the result of `try_decode_batch`, if available.
     """
-    if not _are_shallow(raws, depth_max):
+    if len(joined) > NESTED_LEVEL_BYTES_MIN * depth_max and not _are_shallow(raws, depth_max):
         return None
     docs = _decode_joined(raws, joined) if decoded is None else decoded
     if docs is None or b"$" not in joined:
@@ -233,6 +233,9 @@ def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
 
 def _decode_joined(raws: list[bytes], joined: bytes) -> list[Document] | None:
     try:
+        if len(raws) == 1 and len(joined) < LONG_SCAN_BYTES:
+            doc = _c_decode(joined, OPTIONS)
+            return [doc] if _c_encode(doc, False, OPTIONS, False) == joined else None
         docs: list[Document] = _c_decode_all(joined, OPTIONS)
         pace(len(joined) // BYTES_PER_STEP)
         reencoded = _c_encode({"": docs}, False, OPTIONS, False)

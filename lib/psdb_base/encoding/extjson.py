@@ -244,7 +244,10 @@ def plain_lines(
     if docs is None:
         return None
     try:
-        if len(joined) >= _SEPARATE_LINE_BYTES * len(docs):
+        if len(docs) == 1:  # the copy releases the rest of orjson's buffer
+            lines = [b"%b" % orjson.dumps(docs[0], _hook, _OPTIONS)]
+            may_have_null = b"null" in lines[0]
+        elif len(joined) >= _SEPARATE_LINE_BYTES * len(docs):
             lines = [b"%b" % orjson.dumps(doc, _hook, _OPTIONS) for doc in docs]
             may_have_null = True
         else:

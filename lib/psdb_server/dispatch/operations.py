@@ -295,7 +295,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     def looked_up(self, *, found: bool) -> None:
         """Count a lookup by `_id` that needed no plan."""
         self.by_id = True
-        self.add_examined(found, found)
+        self._keys += found
+        self._docs += found
 
     def examined(self) -> tuple[int, int]:
         """Return the numbers of keys and documents examined by all its plans."""

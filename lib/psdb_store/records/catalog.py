@@ -35,7 +35,7 @@ from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.pages.tables import PagedIds, PagedRecords
 from psdb_store.records.catalog_history import CatalogHistory
-from psdb_store.records.collection import Collection, split_options
+from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.records.sessions import SessionTable
 
@@ -131,7 +131,7 @@ class Catalog:
         if "index" in change:
             c.indexes[change["index"]].update_spec(change["spec"])
         else:
-            c.options, c.search_indexes = split_options(change["options"])
+            c.set_options(change["options"])
             if c.search_indexes is not None:
                 self.on_search_change(c)
 

@@ -63,6 +63,8 @@ class Collection:
     Attributes:
         uuid: A subtype 4 binary. It changes if the collection is dropped and recreated.
         options: The options given to `create` and `collMod`.
+        is_ordinary: Whether no option changes how documents are compared, ordered or evicted.
+        keeps_pre_images: Whether the log records the pre-image of each update and delete.
         search_indexes: The definitions of its search indexes, as `{revision, indexes}`, or None.
         observers: Notified of every change to its records, including an undo.
         indexes: The ready indexes by name, `_id_` first.
@@ -100,7 +102,7 @@ class Collection:
         options: Document,
         collation: order.Collation | None = None,
     ) -> None:
-        self.options, self.search_indexes = split_options(options)
+        self.set_options(options)
         self.observers: tuple[Observer, ...] = ()
         self.collation = collation
         self.is_timeseries = "timeseries" in options
@@ -163,27 +165,15 @@ class Collection:
         """The options as they are logged, saved and copied to other shards."""
         return join_options(self.options, self.search_indexes)
 
-    @property
-    def is_view(self) -> bool:
-        return "viewOn" in self.options
-
-    @property
-    def has_validator(self) -> bool:
-        return bool(self.options.get("validator"))
-
-    @property
-    def is_ordinary(self) -> bool:
-        """Whether no option changes how documents are compared, ordered or evicted."""
-        return _ORDINARY_OPTIONS.issuperset(self.options)
-
-    @property
-    def keeps_pre_images(self) -> bool:
-        """Whether the log records the pre-image of each update and delete."""
-        return "changeStreamPreAndPostImages" in self.options
-
-    @property
-    def is_capped(self) -> bool:
-        return bool(self.options.get("capped", False))
+    def set_options(self, stored: Document) -> None:
+        """Adopt options in their stored form. Every write reads the attributes derived here."""
+        options, self.search_indexes = split_options(stored)
+        self.options = options
+        self.is_view = "viewOn" in options
+        self.has_validator = bool(options.get("validator"))
+        self.is_ordinary = _ORDINARY_OPTIONS.issuperset(options)
+        self.keeps_pre_images = "changeStreamPreAndPostImages" in options
+        self.is_capped = bool(options.get("capped", False))
 
     def exceeds_cap(self, size_bytes: int, count: int) -> bool:
         """Return whether documents of this total size and number overfill a capped collection."""

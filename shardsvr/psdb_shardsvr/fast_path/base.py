@@ -38,7 +38,6 @@ from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.sessions import Transactions
-from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.new_documents import DocumentPreparer
 from psdb_shardsvr.writes.statement_runs import NotSimpleError
 from psdb_shardsvr.writes.validation import Validators
@@ -100,6 +99,7 @@ class FastPathCommand:
 
     Attributes:
         returns: The number of documents in the latest cursor reply.
+        validators: None with `bypassDocumentValidation`.
         op: Collects the work of the latest request.
         statements: The number of statements in the latest request.
         is_unsharded: The log identifies the collection's documents by `_id` alone.
@@ -141,7 +141,7 @@ class FastPathCommand:
         )
         is_majority = template.generic.read_concern.get("level") == "majority"
         self.op.committed = is_majority and not self.in_transaction
-        self._validators = (
+        self.validators = (
             None if template.body.get("bypassDocumentValidation") else context.validators
         )
 
@@ -156,9 +156,6 @@ class FastPathCommand:
 
     def count_result(self, counters: Counters) -> None:
         """Count the documents that the latest request wrote."""
-
-    def target(self, collection: Collection) -> Target:
-        return Target(collection, self._validators, None, self.ownership)
 
     def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
         """Execute a request, or return None if it must take the general path."""

@@ -15,6 +15,7 @@ from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
 from psdb_shardsvr.fast_path.reads import Aggregate, Find
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare
+from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.statement_runs import (
     DELETED,
     FIND_AND_MODIFY_FIELDS,
@@ -29,20 +30,17 @@ from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 from psdb_store.transactions.transaction import Transaction
+from psdb_store.write_unit import WriteUnit
 from psdb_wire.frames import parse
 
 _ONE: Final = DELETED
-_ONE_RAW: Final = bson_codec.encode(_ONE)
-_MODIFIED_RAW: Final = bson_codec.encode(MODIFIED)
+_ENCODED: Final = {id(result): bson_codec.encode(result) for result in (_ONE, MODIFIED)}
+"""The BSON of the most common results, which are constants."""
+_N_IS_ONE: Final = document_elements(_ONE)
+_ONE_MODIFIED: Final = document_elements(MODIFIED)
 _SIZE_BYTES: Final = 4
 _QUERY: Final = b"\x03q\0"
 _QUERY_AT: Final = _SIZE_BYTES + len(_QUERY)
-
-
-def _encoded(result: Document) -> bytes:
-    if result is _ONE:
-        return _ONE_RAW
-    return _MODIFIED_RAW if result is MODIFIED else bson_codec.encode(result)
 
 
 class _Write(FastPathCommand):
@@ -55,42 +53,56 @@ class _Write(FastPathCommand):
     is_statement = True
     result: Document = _ONE
 
-    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+    def write(
+        self, unit: Unit, target: Target, state: State, template: RequestTemplate
+    ) -> bytes | None:
         """Write, set `result`, and return the reply's elements; see `execute`."""
         raise NotImplementedError
 
     def execute(
         self, state: State, template: RequestTemplate, transaction: Transaction | None
     ) -> bytes | None:
-        c = state.collection
+        c = state if type(state) is Collection else state.collection
         if c.busy is not None:
             return None
+        target = Target(c, self.validators, None, self.ownership)
         if transaction is not None:
             transaction.check_writable(c)
-            return self.write(transaction, state, template)
-        engine, lsid, number = self.context.storage.engine, template.lsid, template.txn_number
-        with engine.unit(template.name, c if self.is_unsharded else None) as unit:
-            reply = self.write(unit, c, template)
+            return self.write(transaction, target, state, template)
+        writer, lsid, number = (
+            self.context.storage.engine.writer,
+            template.lsid,
+            template.txn_number,
+        )
+        unit = WriteUnit(writer, template.name, c if self.is_unsharded else None)
+        try:
+            reply = self.write(unit, target, c, template)
             if reply is None:
-                return None
-            if len(unit.effects) == 1:
+                unit.abort()
+            elif len(unit.effects) == 1:
                 session = None
                 if lsid is not None and number is not None:
-                    session = SessionPart(lsid, number, [(0, 0, _encoded(self.result))])
+                    result = _ENCODED.get(id(self.result)) or bson_codec.encode(self.result)
+                    session = SessionPart(lsid, number, [(0, 0, result)])
                 acknowledge = partial(self.acknowledge, template, reply)
                 unit.commit_statement(session, self.wall_ms(), acknowledge)
             else:
                 if self.result["n"]:
                     unit.statements(range(self.statements), self.result)
                 unit.commit(lsid, number)
+        except BaseException:
+            unit.abort()
+            raise
         return reply
 
-    def run_in(self, unit: Unit, state: State, template: RequestTemplate) -> StatementRun:
+    def run_in(
+        self, unit: Unit, target: Target, state: State, template: RequestTemplate
+    ) -> StatementRun:
         context = self.context
         return StatementRun(
             self.op,
             unit,
-            self.target(state.collection),
+            target,
             state,
             context.preparer,
             context.contexts.env,
@@ -98,7 +110,10 @@ class _Write(FastPathCommand):
         )
 
     def count_result(self, counters: Counters) -> None:
-        count_result(counters, self.result)
+        if self.result is MODIFIED:
+            counters.updated(1, upserted=False)
+        else:
+            count_result(counters, self.result)
 
 
 class Insert(_Write):
@@ -107,17 +122,23 @@ class Insert(_Write):
     def count_result(self, counters: Counters) -> None:
         counters.inserted(self.statements)
 
-    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+    def write(
+        self,
+        unit: Unit,
+        target: Target,
+        state: State,  # noqa: ARG002
+        template: RequestTemplate,
+    ) -> bytes | None:
         if template.is_batch:
             ((_, raws),) = parse(template.raw).sequences
             if len(raws) > fitting(list(map(len, raws[:DOCUMENTS_MAX]))) or not self.is_unsharded:
                 return None
             reply = document_elements({"n": len(raws)})
         elif raw := template.statement or template.only_element():
-            raws, reply = [raw], _ONE_RAW[4:-1]
+            raws, reply = [raw], _N_IS_ONE
         else:
             return None
-        target, self.statements = self.target(state.collection), len(raws)
+        self.statements = len(raws)
         batch = self.context.preparer.inserts(target, raws)
         return reply if store_now(unit, target, batch, self.op.optimizations) else None
 
@@ -133,14 +154,16 @@ class UpdateOne(_Write):
         if collection.collation is not self._collation:
             self._rest, self._collation = b"", collection.collation
 
-    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+    def write(
+        self, unit: Unit, target: Target, state: State, template: RequestTemplate
+    ) -> bytes | None:
         raw = template.statement or template.only_element()
         if raw is None or not raw.startswith(_QUERY, _SIZE_BYTES):
             return None
         # Successive statements often differ only in their filter, so the rest is decoded once.
         end = _QUERY_AT + int.from_bytes(raw[_QUERY_AT : _QUERY_AT + _SIZE_BYTES], "little")
         query, rest = bson_codec.decode(raw[_QUERY_AT:end]), raw[end:]
-        run = self.run_in(unit, state, template)
+        run = self.run_in(unit, target, state, template)
         if not rest.endswith(b"\0"):
             return None
         if rest != self._rest:
@@ -153,10 +176,11 @@ class UpdateOne(_Write):
             return None
         update, multi, upsert = self._bound
         result = self.result = run.update(query, update, multi=multi, upsert=upsert)
-        if "upserted" not in result:
-            return _encoded(result)[4:-1]
-        upserted = [{"index": 0, "_id": result["upserted"]}]
-        return document_elements({**result, "upserted": upserted})
+        if result is MODIFIED:
+            return _ONE_MODIFIED
+        if "upserted" in result:
+            result = {**result, "upserted": [{"index": 0, "_id": result["upserted"]}]}
+        return document_elements(result)
 
 
 def _bound(
@@ -174,7 +198,9 @@ def _bound(
 class FindAndModify(_Write):
     is_statement = False
 
-    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+    def write(
+        self, unit: Unit, target: Target, state: State, template: RequestTemplate
+    ) -> bytes | None:
         fields = bson_codec.decode(close_body(template.elements))
         if not FIND_AND_MODIFY_FIELDS.issuperset(fields):
             return None
@@ -182,7 +208,7 @@ class FindAndModify(_Write):
             return None
         if fields.get("upsert") and not template.may("insert"):
             return None
-        self.result, reply = self.run_in(unit, state, template).find_and_modify(fields)
+        self.result, reply = self.run_in(unit, target, state, template).find_and_modify(fields)
         if fields.get("new") and self.result["n"]:  # the oplog shows which image was returned
             self.result = {**self.result, "new": True}
         return reply
@@ -191,12 +217,16 @@ class FindAndModify(_Write):
 class Delete(_Write):
     """`delete` with one statement."""
 
-    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+    def write(
+        self, unit: Unit, target: Target, state: State, template: RequestTemplate
+    ) -> bytes | None:
         raw = template.statement or template.only_element()
         if raw is None:
             return None
-        self.result = self.run_in(unit, state, template).delete_statement(bson_codec.decode(raw))
-        return _encoded(self.result)[4:-1]
+        self.result = self.run_in(unit, target, state, template).delete_statement(
+            bson_codec.decode(raw)
+        )
+        return _N_IS_ONE if self.result is _ONE else document_elements(self.result)
 
 
 _STATEMENTS: Final[dict[str, type[FastPathCommand]]] = {

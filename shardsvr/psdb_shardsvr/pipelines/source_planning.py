@@ -18,7 +18,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
 from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
-from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups, sort_order
+from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
 from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.planning.nodes import CollectionScan, Node
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
@@ -71,7 +71,7 @@ def look_up_source(
     lookup = bind_lookup(op, state, leading.match.spec, wanted, hint or None, collation)
     if lookup is None or "$meta" in repr(pipeline.spec):
         return None
-    records = lookup.records(leading.limit or KEYS_MAX + 1)
+    records = lookup.records(leading.limit)
     if records is None or sum([len(record.raw) for record in records]) > _SOURCE_BYTES_MAX:
         lookup.give_up()
         return None

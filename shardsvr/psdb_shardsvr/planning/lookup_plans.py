@@ -71,7 +71,7 @@ class LookupPlan(Struct):
     others: tuple[str, ...]
     collation: Collation | None
     reverse: bool = False
-    keys_max: int = KEYS_MAX
+    keys_max: int = 1
     sorter: Sorter | None = None
     branch: FilterShape | None = None
     sorts_ranges: bool = False

@@ -64,10 +64,10 @@ class Lookup:
         self._others = others
         self.keys_examined = self.docs_examined = 0
 
-    def records(self, limit: int = KEYS_MAX + 1) -> list[Record] | None:
-        """Return the first `limit` matches, or None if finding them takes too much work."""
+    def records(self, limit: int | None = None) -> list[Record] | None:
+        """Return all matches or the first `limit`, or None if that takes too much work."""
         sorter = self.plan.sorter
-        found = self._matches(limit if sorter is None else KEYS_MAX + 1)
+        found = self._matches(limit if limit and sorter is None else KEYS_MAX + 1)
         if found is not None and sorter is not None and (len(found) > 1 or not sorter.single):
             if sum([len(record.raw) for record in found]) > SORTED_BYTES_MAX:
                 found = None

@@ -65,7 +65,12 @@ class Batch(Struct):
 
     def add(self, record: Record | None, old: Document | None, new: Document) -> Batch:
         """Add the result of an update, or of an upsert if there is no record. Returns the batch."""
-        raw = b"" if new is old else self._encoded(record, old, new)
+        if new is old:
+            raw = b""
+        elif record is not None and len(record.raw) >= PATCHED_BYTES_MIN:
+            raw = self._encoded(record, old, new)
+        else:
+            raw, self.is_patched = bson_codec.encode(new), False
         if raw and self.kind in ("pipeline", "upsert"):
             is_new = old is None or (len(raw) >= LARGE_BYTES and not self.is_patched)
             new = bson_codec.decode(raw) if is_new else _with_stored_types(new, old or {})
@@ -76,8 +81,8 @@ class Batch(Struct):
         self.documents.append(new)
         return self
 
-    def _encoded(self, record: Record | None, old: Document | None, new: Document) -> bytes:
-        if record is not None and old is not None and len(record.raw) >= PATCHED_BYTES_MIN:
+    def _encoded(self, record: Record, old: Document | None, new: Document) -> bytes:
+        if old is not None:
             if record.is_plain and self.kind != "replacement" and not self.raws:
                 if (raw := patched(record.raw, old, new)) is not None:
                     self.is_patched = True

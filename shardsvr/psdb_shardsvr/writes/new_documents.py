@@ -6,6 +6,7 @@ and the exact one. The first two apply only if nothing but an `_id` needs comple
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import Any, Final
 
 from bson.objectid import ObjectId
@@ -30,6 +31,7 @@ _ID_ELEMENT: Final = b"\x07_id\x00"
 _ID_NAME: Final = _ID_ELEMENT[1:]
 _PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
 """The first bytes of documents whose `_id` is a number, string, binary, ObjectId or date."""
+_first_bytes: Final = itemgetter(slice(4, 9))
 _EMPTY_TIMESTAMP: Final = b'{"t":0,"i":0}'
 
 
@@ -38,7 +40,7 @@ def try_plain_documents(
 ) -> tuple[list[Document], list[bytes]] | None:
     """Return documents and their JSON lines, if all are plain and complete."""
     joined = b"".join(raws)
-    if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset([raw[4:9] for raw in raws]):
+    if len(joined) > DOCUMENT_BYTES_MAX or not _PLAIN_IDS.issuperset(map(_first_bytes, raws)):
         return None
     found = extjson.plain_lines(raws, joined, NESTING_STORED_MAX, decoded)
     if found is None or (0x11 in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):

@@ -31,7 +31,7 @@ from psdb_shardsvr.catalog.collections import (
 )
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query
-from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups, sort_order
+from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
 from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.planning.prepared import Compiler
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
@@ -97,7 +97,7 @@ async def planned(state: State, selection: Selection, *, limit: int | None) -> A
 
 
 def _looked_up(
-    op: Operation, state: State, selection: Selection, limit: int
+    op: Operation, state: State, selection: Selection, limit: int | None
 ) -> list[Record] | None:
     """Return a statement's first matches, or None if its filter must be planned."""
     sorter, collation = selection.sorter, selection.context.collation
@@ -258,7 +258,7 @@ class DocumentSelector:
         async def change_all() -> None:
             op, seen = request.op, set[int]()
             state = self._collections.state_of(op, collection)
-            if (few := _looked_up(op, state, selection, KEYS_MAX + 1)) is not None:
+            if (few := _looked_up(op, state, selection, None)) is not None:
                 await self._change_few(request, collection, selection, change, few)
                 return
             execution = await planned(state, selection, limit=None)

@@ -118,7 +118,7 @@ def store_now(unit: Unit, target: Target, batch: Batch, optimizations: Optimizat
             return False
     except TooLongError:
         return False
-    if batch.count > 1:
+    if len(batch.records or batch.raws) > 1:
         return _apply_together(unit, target.collection, batch, optimizations)
     _apply_one(unit, target.collection, batch, 0)
     return True
@@ -238,7 +238,8 @@ def _apply_one(unit: Unit, c: Collection, batch: Batch, at: int) -> None:
     elif raw := batch.raws[at]:
         if batch.is_patched and type(unit) is WriteUnit and _update_all(unit, c, batch):
             return
-        batch.decode()
+        if batch.fields is not None:
+            batch.decode()
         document, kind = batch.documents[at], batch.kind
         if batch.records:
             record, old = batch.records[at], batch.olds[at]

@@ -23,8 +23,9 @@ from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 @pausable
 def updated(target: Target, record: Record, update: Update, position: str | None = None) -> Batch:
     """Return the batch that updates one document."""
-    if record.doc is None and (batch := _try_excerpt(target, record, update)) is not None:
-        return batch
+    if record.doc is None and len(record.raw) >= PATCHED_BYTES_MIN:
+        if (batch := _try_excerpt(target, record, update)) is not None:
+            return batch
     old = record.peek() if len(record.raw) < LARGE_BYTES else record.document()
     new = update.apply(old, target.update_env, position=position)
     return Batch(update.kind, along=update.along).add(record, old, new)
@@ -34,7 +35,7 @@ def updated(target: Target, record: Record, update: Update, position: str | None
 def _try_excerpt(target: Target, record: Record, update: Update) -> Batch | None:
     """Apply operators to the values on their paths, or return None if the whole is needed."""
     raw, names, along = record.raw, update.names, update.along
-    if len(raw) < PATCHED_BYTES_MIN or names is None or along is None or update.needs_position:
+    if names is None or along is None or update.needs_position:
         return None
     affected = [index for index in target.collection.secondary if index.depends_on(names)]
     if target.collection.has_validator or not all(index.is_ordinary for index in affected):
