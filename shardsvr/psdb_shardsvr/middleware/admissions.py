@@ -11,6 +11,7 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
+from psdb_server.diagnostics.counters import READS, WRITES
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, Settings, default_concern
@@ -30,6 +31,7 @@ _SORT_MEMORY_BYTES_MIN: Final = 1024 * 1024
 """Far above what a lookup sorts. With a lower limit, a planned sort might spill or fail."""
 _LOOKUP_MICROS_MAX: Final = 4_000
 """A generous bound on the duration of a lookup."""
+_LOOKING_UP: Final = READS | WRITES | {"_shardsvrFindForWrite"}
 _ON_ADMIN: Final = ("bulkWrite", "renameCollection")
 """Commands that run on `admin` but write to user databases."""
 
@@ -114,7 +116,7 @@ class Admissions:
         profiler, op = self._profiler, request.op
         if profiler.active and profiler.level(request.db).level:
             op.profiled = True
-        elif op.name != "explain":
+        elif op.name in _LOOKING_UP:
             op.may_look_up = allows_lookups(request.node)
 
     def is_unprofiled(self, _template: RequestTemplate) -> bool:

@@ -16,7 +16,7 @@ from psdb_query.stages.model import NOTHING
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
-from psdb_shardsvr.pipelines.sources import group_keys, shown_fields
+from psdb_shardsvr.pipelines.sources import group_keys, group_path, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
 from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
 from psdb_shardsvr.planning.lookups import bind_lookup
@@ -65,6 +65,8 @@ def look_up_source(
     ):
         return None
     sorter = None if leading.sort is None else leading.sort.sorter
+    if sorter is None and group_path(state, pipeline) is not None:
+        return None  # a distinct scan reads less
     if sorter is not None and sorter.needs_meta:
         return None
     wanted, collation = sort_order(sorter), pipeline.context.expressions.collation
@@ -75,7 +77,7 @@ def look_up_source(
     if records is None or sum([len(record.raw) for record in records]) > _SOURCE_BYTES_MAX:
         lookup.give_up()
         return None
-    lookup.charge(op)
+    lookup.charge(op, needed_paths(pipeline.stages[leading.after_match :]))
     return records, leading.after_sort
 
 

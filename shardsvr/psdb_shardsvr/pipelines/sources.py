@@ -63,18 +63,23 @@ def group_keys(
     A multikey index is unsuitable, because an array is one group key but many index keys. So are
     sparse and partial indexes, which omit documents. The planner may still choose another plan.
     """
-    context = pipeline.context.expressions
-    stage = next((stage for stage in pipeline.stages if stage.name != "$match"), None)
-    if not isinstance(stage, GroupStage) or stage.accumulators or stage.merging:
-        return None
-    path = stage.key.path
-    if path is None or "." in path or context.collation is not None or chosen.is_scripted:
-        return None
-    if not any(_holds_all(index, path) for index in state.indexes.values()):
+    path = group_path(state, pipeline)
+    if path is None or chosen.is_scripted:
         return None
     plan = plan_query(Query(state, chosen, env, hint=hint, distinct=path, projection=shown))
     scan = _distinct_scan(plan.winner)
     return plan if scan is None or _holds_all(scan.index, path) else None
+
+
+def group_path(state: State, pipeline: Pipeline) -> str | None:
+    """Return the key of a leading `$group` without accumulators, if an index has all its values."""
+    stage = next((stage for stage in pipeline.stages if stage.name != "$match"), None)
+    if not isinstance(stage, GroupStage) or stage.accumulators or stage.merging:
+        return None
+    path = stage.key.path
+    if path is None or "." in path or pipeline.context.expressions.collation is not None:
+        return None
+    return path if any(_holds_all(index, path) for index in state.indexes.values()) else None
 
 
 def _holds_all(index: Index, path: str) -> bool:

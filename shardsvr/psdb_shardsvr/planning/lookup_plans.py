@@ -78,6 +78,15 @@ class LookupPlan(Struct):
     summary: str = ""
     skips: int = 0
 
+    def covers(self, paths: frozenset[str]) -> bool:
+        """Return whether the index keys suffice to find the matches and their values at `paths`."""
+        index = self.index
+        if index is None or self.simple or self.others or self.sorter is not None:
+            return False
+        return not paths or (
+            index.key_pattern.keys() >= paths and not index.multikey and index.collation is None
+        )
+
     def ranges(self, spec: Document) -> list[Range] | None:
         """Return a filter's key ranges for a forward scan, or None if it needs the planner."""
         if self.branch is None:

@@ -186,9 +186,15 @@ class Lookup:
         else:
             index.accesses += 1
 
-    def charge(self, op: Operation) -> None:
-        """Count all the work, once the result has been used."""
+    def charge(self, op: Operation, needed: frozenset[str] | None = None) -> None:
+        """Count all the work, once the result has been used.
+
+        `needed` has the paths that the caller reads. As in a covered plan, documents do not count
+        as examined if the index has those paths.
+        """
         self.count_access()
+        if needed is not None and self.plan.covers(needed):
+            self.docs_examined = 0
         op.optimizations.count("preparedStatements")
         op.add_examined(self.keys_examined, self.docs_examined)
         op.lookup = self.plan

@@ -24,6 +24,7 @@ from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projection import compile_project
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.model import Transform
+from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.table import STAGES
 from psdb_server.dispatch.operations import Operation
 from psdb_server.node import Node
@@ -62,6 +63,7 @@ class PreparedRead(Struct):
     Attributes:
         closes: The cursor is closed after a full first batch.
         stages: The compiled stages that reshape the matches.
+        needed: The paths that the result depends on, or None for whole documents.
         counted: If they are only counted, the name of the result's field.
         others: The fields that precede that one.
     """
@@ -75,6 +77,7 @@ class PreparedRead(Struct):
     hint: Any = None
     projector: Projector | None = None
     stages: tuple[Transform, ...] = ()
+    needed: frozenset[str] | None = None
     counted: str | None = None
     others: Document = field(default_factory=dict)
 
@@ -109,7 +112,7 @@ class PreparedRead(Struct):
         if raws is None:
             lookup.give_up()
         else:
-            lookup.charge(op)
+            lookup.charge(op, self.needed)
         return raws
 
     @property
@@ -215,6 +218,7 @@ def prepare_find(
         )
         if spec := args.get("projection"):
             read.projector = _projector(collection, spec)
+            read.needed = read.projector.projection.paths
     except (MongoError, ValueError):
         return None
     is_limited = read.limit is not None and read.limit <= read.batch_size
@@ -277,6 +281,7 @@ def _read_of_stages(specs: list[Any], source: bytes, context: CompileContext) ->
     if scripts is None or scripts.used:  # the engine is what detects slow expressions
         raise ValueError
     read.stages = cast("tuple[Transform, ...]", pipeline.stages)
+    read.needed = needed_paths(pipeline.stages)
     return read
 
 
@@ -299,8 +304,9 @@ def _take_selection(stages: list[tuple[str, Any]], read: PreparedRead) -> None:
         read.limit = _amount(stages.pop(0)[1], 1)
     if is_next("$project") and len(stages) == 1 and has_only_fields(stages[0][1]):
         read.projector = Projector(compile_project(stages.pop(0)[1], DEFAULT_CONTEXT), {})
+        read.needed = read.projector.projection.paths
     elif not read.order and (is_next("$count") or is_next("$group")):
-        read.order = COUNT
+        read.order, read.needed = COUNT, frozenset()
         read.others, read.counted = _count_result(*stages.pop(0))
 
 

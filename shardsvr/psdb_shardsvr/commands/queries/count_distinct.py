@@ -107,7 +107,7 @@ def is_whole(request: Request[Member]) -> bool:
 async def _count_matching(request: Request[Member], collection: Collection, enough: int) -> int:
     lookup = query_lookup(request, collection, COUNT)
     if lookup is not None and (counted := lookup.count()) is not None:
-        lookup.charge(request.op)
+        lookup.charge(request.op, frozenset())
         return counted
     plan = query_plan(request, collection)
     execution = plan.open()
