@@ -113,7 +113,9 @@ class InterleavingScenario:
             self.check_indexes()
         self.is_over = True
         await asyncio.gather(*tasks)
+        self.loop.delayed_share = 0.0
         await asyncio.sleep(1)
+        await self._secondaries_caught_up()
         self.check_indexes()
         self._check_secondaries()
 
@@ -171,6 +173,12 @@ class InterleavingScenario:
                     expect(not problems, f"{c.ns}: {problems}")
                     keys = [entry[:-8] for entry in index.entries()] if index.unique else []
                     expect(len(set(keys)) == len(keys), f"{c.ns}: {index.name} has duplicates")
+
+    async def _secondaries_caught_up(self):
+        async with asyncio.timeout(60):
+            for group in self.deployment.groups.values():
+                while len({node.member.engine.commit_index for node in group}) > 1:
+                    await asyncio.sleep(0.1)
 
     def _check_secondaries(self):
         for group in self.deployment.groups.values():
