@@ -277,7 +277,7 @@ def divide(left: Any, right: Any) -> Any:
 
 def modulo(left: Any, right: Any) -> Any:
     """Return the remainder with the sign of the dividend. Raises MongoError for a zero divisor."""
-    widest = max(rank(left), rank(right))
+    widest = DOUBLE if type(left) is float is type(right) else max(rank(left), rank(right))
     if widest == DECIMAL:
         divisor = to_decimal(right)
         if divisor.is_zero():

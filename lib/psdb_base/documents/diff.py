@@ -19,7 +19,7 @@ Field names are literal: `.`, `$` and the empty name have no special meaning.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import compress, islice
 from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -106,6 +106,8 @@ def oplog_form(delta: Document) -> Document:
         shown: Document = {"a": True}
         if delta.get("t", not changed and not inner):
             shown["l"] = delta["l"]
+        if not inner:  # `diff` lists the positions in order
+            return shown | {f"u{position}": value for position, value in changed.items()}
         for position in sorted([*changed, *inner], key=int):
             if position in changed:
                 shown[f"u{position}"] = changed[position]
@@ -213,7 +215,11 @@ def _diff_arrays(
     updated: Document = {}
     inner: Document = {}
     written = {} if along is None else along()
-    for index, (value, other) in enumerate(zip(paced(old, 2), new, strict=False)):
+    positions: Iterable[int] = paced(range(min(len(old), len(new))), 2)
+    if not written:
+        positions = compress(positions, map(is_not, old, new))
+    for index in positions:
+        value, other = old[index], new[index]
         if value is not other or (value is None and str(index) in written):
             _diff_values(str(index), value, other, updated, inner, levels, along)
     for index in paced(range(len(old), len(new))):

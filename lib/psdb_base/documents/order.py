@@ -194,6 +194,8 @@ def compare(a: Any, b: Any, collation: Collation | None = None) -> int:
     if kind is type(b):
         if kind is int or kind is Int64 or (kind is str and collation is None):
             return int(a > b) - int(a < b)
+        if kind is float and a == a and b == b:
+            return -1 if a < b else 1 if a > b else 0
     left, right = type_rank(a), type_rank(b)
     if left != right:
         return -1 if left < right else 1
@@ -217,6 +219,8 @@ def identical(a: Any, b: Any) -> bool:
     if kind is type(b):
         if kind in _IDENTICAL_IF_EQUAL or (kind is float and a and a == a):
             return bool(a == b)
+        if kind is float and a == 0:
+            return bool(b == 0 and math.copysign(1, a) == math.copysign(1, b))
         if (kind is dict or kind is list) and len(a) != len(b):
             return False
         if kind is dict and len(a) <= _SHARED_FIELDS_MAX:
@@ -224,6 +228,10 @@ def identical(a: Any, b: Any) -> bool:
             changed = list(compress(a, map(is_not, a.values(), b.values())))
             if (len(changed) == 1 or 2 * len(changed) <= len(a)) and list(a) == list(b):
                 return all(identical(a[name], b[name]) for name in changed)
+        if kind is list and len(a) <= _SHARED_FIELDS_MAX:
+            positions = list(compress(range(len(a)), map(is_not, a, b)))
+            if 4 * len(positions) <= len(a):
+                return all(identical(a[at], b[at]) for at in positions)
     elif kind is Missing or type(b) is Missing:
         return False
     return bson_codec.encode({"": a}) == bson_codec.encode({"": b})

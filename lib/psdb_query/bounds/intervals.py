@@ -49,6 +49,13 @@ class Interval(Struct, frozen=True):
 Intervals: TypeAlias = tuple[Interval, ...]
 """Disjoint intervals in ascending order."""
 
+
+class _Points(tuple[Interval, ...]):
+    """Intervals that are known to be points."""
+
+    __slots__ = ()
+
+
 MIN_KEY: Final = order.key(MinKey())
 MAX_KEY: Final = order.key(MaxKey())
 NULL_KEY: Final = order.key(None)
@@ -78,7 +85,8 @@ class FieldBounds(Struct, frozen=True):
     @property
     def is_points(self) -> bool:
         """Whether all intervals are points."""
-        return all(part.low[0] == part.high[0] for part in paced(self.intervals))
+        parts = self.intervals
+        return type(parts) is _Points or all(part.low[0] == part.high[0] for part in paced(parts))
 
 
 UNBOUNDED: Final = FieldBounds(ALL)
@@ -299,7 +307,7 @@ def _points(values: Sequence[Any], scope: Scope) -> FieldBounds:
     ]
     if len(points) > CHUNK:
         retain(points)
-    return FieldBounds(tuple(intervals), exact, present=NULL_KEY not in points)
+    return FieldBounds(_Points(intervals), exact, present=NULL_KEY not in points)
 
 
 def _indexed_as(value: Any) -> tuple[Any, ...]:

@@ -758,8 +758,8 @@ def null_or_raise(error: MongoError, remaining: Iterable[Evaluate], doc: Any, en
 
 def truthy(value: Any) -> bool:
     """Coerce to a boolean as MongoDB does: null, missing, undefined and zero are false."""
-    if value is True:
-        return True
+    if type(value) is bool:
+        return value
     if not value:  # empty strings, objects, arrays and bytes are falsy only in Python
         return not (value is None or value is MISSING or isinstance(value, (int, float)))
     if value is UNDEFINED:

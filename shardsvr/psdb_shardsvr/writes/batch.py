@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import repeat
-from typing import Literal, TypeAlias
+from operator import is_
+from types import NoneType
+from typing import Any, Final, Literal, TypeAlias
 
 from msgspec import Struct
 
@@ -21,6 +23,8 @@ from psdb_store.records.record import Record
 declare_pure(__name__)
 
 Kind: TypeAlias = Literal["delete", "insert", "operators", "pipeline", "replacement", "upsert"]
+_UNAMBIGUOUS: Final = frozenset((bool, float, NoneType, str))
+"""The types that encoding and decoding never change, as they do a large `int`."""
 
 
 class Batch(Struct):
@@ -127,6 +131,16 @@ def _with_stored_types(document: Document, old: Document) -> Document:
             continue
         if type(value) is dict and type(before) is dict:
             result[name] = _with_stored_types(value, before)
-        else:
+        elif type(value) is list and type(before) is list and _is_prefix(before, value):
+            result[name] = before + _stored({"": value[len(before) :]})[""]
+        elif type(value) not in _UNAMBIGUOUS:
             computed[name] = value
-    return result | bson_codec.decode(bson_codec.encode(computed)) if computed else result
+    return result | _stored(computed) if computed else result
+
+
+def _is_prefix(before: list[Any], array: list[Any]) -> bool:
+    return len(before) <= len(array) and all(map(is_, before, array))
+
+
+def _stored(fields: Document) -> Document:
+    return bson_codec.decode(bson_codec.encode(fields))

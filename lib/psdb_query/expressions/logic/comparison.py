@@ -60,7 +60,9 @@ def _general(left: Evaluate, right: Evaluate, test: Test, ctx: CompileContext) -
         first = left(doc, env)
         second = right(doc, env)
         kind = type(first)
-        if kind is type(second) and kind in direct:
+        if kind is type(second) and (
+            kind in direct or (kind is float and first == first and second == second)
+        ):
             return test(first, second)
         return test(compare(first, second, collation), 0)
 

@@ -41,7 +41,7 @@ from psdb_store.records.states import State
 rid_of_entry: Final = itemgetter(1)
 _AFTER_ALL_KEYS: Final = b"\xff" * 8
 _CHUNK_MIN: Final = 8
-"""The entries that an index scan reads after a seek. Reading this many costs less than a seek."""
+"""The entries that an index scan reads at least, unless it has just met nothing but a gap."""
 _SELECTED_FIELDS_MAX: Final = 4
 _SEARCH_SPEEDUP: Final = 4
 """Locating that many fields in a document is at least this much faster than decoding it."""
@@ -412,7 +412,8 @@ class IndexScan(Stage):
         else:
             self.keys_examined += gaps
         self.seeks += gaps
-        self._chunk = max(_CHUNK_MIN, 2 * (end if is_inside else start))
+        used = end if is_inside else start
+        self._chunk = max(_CHUNK_MIN, 2 * used) if used else 1
         if not is_inside:
             self._low, self._high = (self._low, edge) if reverse else (edge, self._high)
             self.done = self.done or self._low >= self._high
