@@ -47,9 +47,7 @@ def project(raws: list[bytes], selection: Selection, *, including: bool = True) 
     documents = BsonValues.of_documents(raws, is_writable=True)
     cutter = _Cutter(documents.buffer, including=including)
     cutter.cut(documents, selection)
-    sizes = documents.buffer.int32[documents.offsets]
-    output = cutter.rest(sum(map(len, raws)))
-    return [output[start:end] for start, end in pairwise(offsets_of(sizes).tolist())]
+    return cutter.documents(sum(map(len, raws)))
 
 
 class _Cutter:
@@ -118,15 +116,20 @@ class _Cutter:
             self._starts.append(starts)
             self._ends.append(ends)
 
-    def rest(self, size: int) -> bytes:
-        """Return the first `size` bytes without the removed ranges."""
+    def documents(self, size: int) -> list[bytes]:
+        """Return the buffer's documents, which have `size` bytes, without the removed ranges."""
+        buffer = self._buffer
         # The ranges are disjoint, so their starts and their ends sort in the same order.
-        starts = np.sort(np.concatenate([[0], *self._ends]), kind="stable")
-        ends = np.sort(np.concatenate([*self._starts, [size]]), kind="stable")
+        starts = np.sort(np.concatenate([buffer.starts, *self._ends]), kind="stable")
+        ends = np.sort(np.concatenate([*self._starts, buffer.starts[1:], [size]]), kind="stable")
         if size < len(starts) * _SLICED_BYTES_MIN:
-            return self._buffer.copied(starts, ends - starts).tobytes()
-        view, spans = self._buffer.bytes.data, zip(starts.tolist(), ends.tolist(), strict=True)
-        return b"".join([view[start:end] for start, end in spans])
+            output = buffer.copied(starts, ends - starts).tobytes()
+            edges = offsets_of(buffer.int32[buffer.starts]).tolist()
+            return [output[start:end] for start, end in pairwise(edges)]
+        view, spans = buffer.bytes.data, zip(starts.tolist(), ends.tolist(), strict=True)
+        parts = [view[start:end] for start, end in spans]
+        firsts = [*np.searchsorted(starts, buffer.starts).tolist(), len(parts)]
+        return [b"".join(parts[first:end]) for first, end in pairwise(firsts)]
 
 
 def _named(step: Step, names: dict[bytes, str], buffer: Buffer) -> list[tuple[str, Array | slice]]:
