@@ -27,6 +27,7 @@ def test_placements_give_the_same_answers(seed):
     assert topologies.compare(seed)[1] == []
 
 
-@pytest.mark.long
+@pytest.mark.workload
+@pytest.mark.timeout(600)
 def test_optimizations_and_thresholds_change_no_answer():
     assert itself.main(["--count", str(2 * len(itself.ROTATION))]) == 0
