@@ -214,6 +214,7 @@ def main() -> None:
     parser.add_argument("--mongod")
     parser.add_argument("--documents", type=int, default=1_000_000)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--keep", help="move PSDB's data directory here at the end")
     parser.add_argument("--publish", action="store_true")
     options = parser.parse_args()
     commands = {"PSDB": [options.psdb, "up", "--replset=rs0", "--replicas=1", "--cacheSizeMB=256"]}
@@ -228,13 +229,17 @@ def main() -> None:
             try:
                 reports.append(run(server, options.documents, options.seed))
             finally:
-                server.stop(signal.SIGKILL)
+                server.stop(signal.SIGTERM)
+            if name == "PSDB" and options.keep:
+                Path(directory).rename(options.keep)
     show(servers)
     if reports[0] != reports[-1]:
         raise SystemExit("the servers' final reports differ")
     if options.publish:
         results = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
-        results[str(options.documents)] = {name: one.rows for name, one in servers.items()}
+        results[str(options.documents)] = {
+            name: one.rows | {"cpu": one.cpu} for name, one in servers.items()
+        }
         RESULTS.write_text(json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
 
 

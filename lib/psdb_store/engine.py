@@ -126,11 +126,12 @@ class Engine:
         )  # fmt: skip
         self.release_lock = release_lock
         self.record_cache.other_bytes = self._other_bytes
+        self.record_cache.on_superseded = self.schedule.note_superseded
 
     def _other_bytes(self) -> int:
         """Return the memory that counts toward the cache size, apart from records and pages."""
-        caches = COLUMN_BUDGET.measured_bytes + self.versions.kept_bytes
-        return caches + self.checkpointer.fixed_bytes
+        caches = COLUMN_BUDGET.measured_bytes + record.DOCUMENT_CACHE.memory_bytes
+        return caches + self.versions.kept_bytes + self.checkpointer.fixed_bytes
 
     # -- lifecycle -------------------------------------------------------------------------------
 
@@ -158,7 +159,7 @@ class Engine:
         release = _lock(world, dbpath)
         try:
             with collector.paused():
-                record.DOCUMENT_CACHE.set_limit(min(record.CACHE_BYTES, options.cache_bytes // 8))
+                record.DOCUMENT_CACHE.set_limit(min(record.CACHE_BYTES, options.cache_bytes // 32))
                 COLUMN_BUDGET.bytes_max = options.cache_bytes // 4
                 recovered = await recover(world, dbpath, clock, options)
                 engine = cls(world, dbpath, clock, options, recovered, release)
@@ -397,7 +398,8 @@ class Engine:
         return WriteUnit(self.writer, by, unsharded)
 
     async def throttle(self) -> None:
-        """Apply backpressure before a large write: wait while too much log is uncommitted."""
+        """Apply backpressure before a large write, if too much is unsaved or uncommitted."""
+        await self.schedule.throttle()
         while self.versions.tail_bytes > self.options.uncommitted_bytes:
             await self.committed(self.versions.tail[0].index)
 

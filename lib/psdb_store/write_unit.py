@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from psdb_base.documents import order
 from psdb_base.documents.diff import WrittenPathsGetter, diff
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode, is_plain
 from psdb_base.encoding.extjson import document_line, document_lines
 from psdb_base.errors import Code, MongoError
@@ -24,7 +24,7 @@ from psdb_store.indexes.maintenance import change_keys, keys_or_none, plan_write
 from psdb_store.log import effects
 from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
-from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
+from psdb_store.records.bulk_writes import delete_batch, insert_batch, supports_batch_insert
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
@@ -242,12 +242,7 @@ class WriteUnit:
         docs = peek_all(records, fields)
         rids = [record.rid for record in records]
         encoded = effects.all_deleted(c, rids, effects.key_lines(self._shard_key(c), docs))
-        for index, (entries, _) in [(index, index.entries_of(docs, rids)) for index in c.secondary]:
-            index.discard_all(entries)
-        id_keys = order.keys([doc.get("_id", MISSING) for doc in docs], c.collation)
-        for record, id_key in zip(records, id_keys, strict=True):
-            c.mark_deleted(record, id_key, self._at)
-        self._applied += zip(repeat(c), repeat(None), records)
+        self._applied += delete_batch(c, records, docs, self._at)
         self.effects += encoded
         return True
 

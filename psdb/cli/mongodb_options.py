@@ -157,7 +157,7 @@ WITHOUT_EFFECT: Final = [
         f"--zstdDefaultCompressionLevel= {_ENGINE}.zstdCompressionLevel",
     ),
     *_options(
-        "indexes are kept in memory",
+        "indexes have a fixed place and format",
         f"--wiredTigerDirectoryForIndexes {_ENGINE}.directoryForIndexes",
         "--wiredTigerIndexPrefixCompression= storage.wiredTiger.indexConfig.prefixCompression",
     ),

@@ -287,7 +287,7 @@ def _add_storage(parser: argparse.ArgumentParser, dbpath: str) -> None:
         "--cacheSizeMB",
         type=types.megabytes,
         metavar="MB",
-        help="size of the document cache (default: half of RAM above 1 GB, at least 256)",
+        help="memory for documents and indexes (default: half of RAM above 1 GB, at least 256)",
     )
     cache.add_argument(
         "--wiredTigerCacheSizeGB",

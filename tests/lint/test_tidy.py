@@ -53,6 +53,7 @@ PROCESS = {
     "psdb/container/health_settings.py",
     "psdb/launch/system_log.py",
     "psdb/tools/ping.py",
+    "psdb/launch/orphans.py",
     "psdb/launch/serve.py",
     "psdb/launch/spawner.py",
     "psdb/launch/supervisor.py",

@@ -55,6 +55,8 @@ class ColumnReader:
         self._opened: tuple[Chunk, BsonValues | Column | Excerpts] | None = None
         self._last_changes: tuple[Chunk, Array, Ints, Chunk] | None = None
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
+        self._parsed: dict[tuple[str, ...], list[Any]] = {}
+        self._parsed_from: Excerpts | None = None
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
         COLUMN_BUDGET.scans += 1
@@ -131,12 +133,22 @@ class ColumnReader:
             self._opened = chunk, self._open(chunk)
         source = self._opened[1]
         if isinstance(source, Excerpts):
-            return Packed.extract(batch_of(source.documents([str(path[0])])), path)
+            return self._excerpted(source, path)
         try:
             return Packed.extract(source, path)
         except UnsupportedError:
             self._opened = chunk, (source := batch_of(self.documents(chunk.records[:], None)))
             return Packed.extract(source, path)
+
+    def _excerpted(self, excerpts: Excerpts, path: Any) -> Packed:
+        """Parse a column, together with those that the scan has needed so far."""
+        if any(isinstance(step, Into) for step in path):
+            return Packed.extract(batch_of(excerpts.documents([path[0]])), path)
+        if self._parsed_from is not excerpts or path not in self._parsed:
+            paths = [*self._parsed, path] if path not in self._parsed else list(self._parsed)
+            self._parsed = dict(zip(paths, excerpts.values(paths), strict=True))
+            self._parsed_from = excerpts
+        return Packed.of(Column.of(self._parsed[path]), None)
 
     def _open(self, chunk: Chunk) -> BsonValues | Column | Excerpts:
         if type(chunk.records) is PagedRows and (excerpts := chunk.records.excerpts()):

@@ -22,7 +22,7 @@ import asyncio
 import posixpath
 from collections.abc import Awaitable, Callable
 from itertools import islice
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
 
 from bson.timestamp import Timestamp
 from msgspec import Struct
@@ -72,7 +72,6 @@ from psdb_store.state_machine import StateMachine
 from psdb_world.log import Logger
 
 Unsaved: TypeAlias = dict[int, Record | bytes | None]
-_UNSAVED_BYTES_PER_LOG_BYTE: Final = 3
 
 
 class _CapturedCollection(Struct):
@@ -123,7 +122,6 @@ class Checkpointer:
         log: Logger,
     ) -> None:
         self._log, self._pager = log, recovered.pager
-        self._saving_bytes = 0
         self._space, self._disk, self._dbpath = space, space.disk, space.dbpath
         self._options = options
         self._state, self._member = recovered.state, recovered.member
@@ -165,8 +163,8 @@ class Checkpointer:
     @property
     def fixed_bytes(self) -> int:
         """Estimated memory that cannot be evicted: unsaved records, tables and outlines."""
-        unsaved = self._schedule.log_bytes + self._saving_bytes
-        return _UNSAVED_BYTES_PER_LOG_BYTE * unsaved + self._pager.fixed_bytes
+        schedule = self._schedule
+        return schedule.unsaved_bytes + schedule.saving_bytes + self._pager.fixed_bytes
 
     async def run(self, *, is_closing: bool = False) -> None:
         """Save the state as of the end of the log; return once the manifest is durable.
@@ -203,7 +201,7 @@ class Checkpointer:
             _mark_dirty_again(capture, self._state)
             raise
         finally:
-            self._saving_bytes = 0
+            self._schedule.saving_bytes = 0
         self.position = capture.position
         self.count += 1
         await self._member.record(self.position.index)
@@ -262,7 +260,7 @@ class Checkpointer:
             )
         discarded = state.catalog.discarded
         state.catalog.discarded = []
-        self._saving_bytes, self._schedule.log_bytes = self._schedule.log_bytes, 0
+        self._schedule.note_capture()
         position = state.applier.applied
         return _Capture(
             position, state.last_time, captured,

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, Final
 
 from psdb_store.options import StoreOptions
 
 _UNSAVED_BYTES_MIN: Final = 4 * 1024 * 1024
 _UNSAVED_SHARE: Final = 16
-"""A divisor of the cache size. Unsaved records take about three times the size of their log."""
+"""A divisor of the cache size."""
+_BYTES_PER_LOG_BYTE: Final = 3
+_PAUSE_SECONDS_MAX: Final = 1.0
 
 
 class CheckpointSchedule:
@@ -20,6 +23,7 @@ class CheckpointSchedule:
         log_bytes: Bytes logged since the last checkpoint began. Code that increases it calls
             `start` once it reaches `log_bytes_max`.
         log_bytes_max: The amount of log that triggers a checkpoint.
+        saving_bytes: The `unsaved_bytes` of the checkpoint in progress.
     """
 
     def __init__(self, options: StoreOptions, log_bytes: int) -> None:
@@ -29,12 +33,36 @@ class CheckpointSchedule:
             options.checkpoint_log_bytes,
             max(options.cache_bytes // _UNSAVED_SHARE, _UNSAVED_BYTES_MIN),
         )
+        self._superseded_bytes = self.saving_bytes = 0
+        self._backlog_bytes_max = max(options.cache_bytes // 4, 4 * self.log_bytes_max)
         self._seconds = options.checkpoint_seconds
         self._checkpoint: Callable[[], Coroutine[Any, Any, None]] | None = None
         self._running: asyncio.Task[None] | None = None
         self._ready: Callable[[], Coroutine[Any, Any, None]] | None = None
         self._is_waiting = False
         self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def unsaved_bytes(self) -> int:
+        """Estimated memory of the records that have changed since the last checkpoint began."""
+        return _BYTES_PER_LOG_BYTE * self.log_bytes + self._superseded_bytes
+
+    def note_superseded(self, size_bytes: int) -> None:
+        """Account for the change of a saved record, which may be far larger than its log entry."""
+        self._superseded_bytes += size_bytes
+        if self._superseded_bytes >= 2 * self.log_bytes_max:
+            self.start()
+
+    def note_capture(self) -> None:
+        self.saving_bytes, self.log_bytes, self._superseded_bytes = self.unsaved_bytes, 0, 0
+
+    async def throttle(self) -> None:
+        """Slow a writer down that is far ahead of the running checkpoint."""
+        if self._running is not None and self.unsaved_bytes > self._backlog_bytes_max:
+            if not self._is_waiting:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_PAUSE_SECONDS_MAX):
+                        await asyncio.shield(self._running)
 
     def begin(
         self,

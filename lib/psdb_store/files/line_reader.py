@@ -6,13 +6,16 @@ of the line's checksum. Those show whether the file is still the one that the en
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
+from functools import reduce
 from itertools import accumulate
+from operator import or_, xor
 from typing import Final
 
 from psdb_base.encoding.extjson import EXACT
 from psdb_store.errors import StorageDamagedError, unreadable
-from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, have_valid_checksums
+from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, valid_checksums
 from psdb_world.ports import DiskFile
 
 IS_EXACT: Final = 1 << 23
@@ -23,7 +26,8 @@ _EXACT_MARK: Final = b',"o":{"%b"' % EXACT.encode()
 _HEAD_BYTES: Final = PREFIX_BYTES + len('"rid":') + 20 + len(_EXACT_MARK)
 _GAP_BYTES: Final = 16 * 1024
 """Lines closer together than this are fetched by one read."""
-_PIECE_BYTES: Final = 1024 * 1024
+_PIECE_BYTES: Final = 120 * 1024
+"""A read stays in the processor's cache, and below the size for which `malloc` maps new memory."""
 
 
 def entries_of(lines: list[bytes], offset: int, *, newline_bytes: int = 0) -> list[int]:
@@ -40,15 +44,14 @@ def entries_of(lines: list[bytes], offset: int, *, newline_bytes: int = 0) -> li
 def pieces(entries: list[int]) -> Iterator[slice]:
     """Divide sorted entries into runs that are read together."""
     gap, piece, start = _GAP_BYTES << _OFFSET_SHIFT, _PIECE_BYTES << _OFFSET_SHIFT, 0
-    if entries and entries[-1] - entries[0] < min(piece, gap * len(entries) // 4):
-        yield slice(None)
-        return
-    for at in range(1, len(entries)):
-        if entries[at] - entries[at - 1] >= gap or entries[at] - entries[start] >= piece:
-            yield slice(start, at)
-            start = at
-    if entries:
-        yield slice(start, None)
+    while start < len(entries):
+        end = bisect_left(entries, entries[start] + piece, start + 1)
+        if entries[end - 1] - entries[start] >= gap * (end - start) // 4:  # they may be far apart
+            end = next(
+                (at for at in range(start + 1, end) if entries[at] - entries[at - 1] >= gap), end
+            )
+        yield slice(start, end)
+        start = end
 
 
 class LineReader:
@@ -64,7 +67,7 @@ class LineReader:
         """
         try:
             lines = self._lines(file, [entry >> _OFFSET_SHIFT for entry in entries])
-            if not (have_valid_checksums(lines) and _are_listed(lines, entries)):
+            if not _are_listed(lines, entries):
                 raise _damage(file, path, lines, entries)
         except OSError as error:
             raise unreadable(path, error) from error
@@ -87,8 +90,8 @@ class LineReader:
 
 
 def _are_listed(lines: list[bytes], entries: list[int]) -> bool:
-    tags = [int(line[_TAG], 16) & _TAG_MASK for line in lines]
-    return tags == [entry & _TAG_MASK for entry in entries]
+    sums = valid_checksums(lines)
+    return sums is not None and not reduce(or_, map(xor, sums, entries)) & _TAG_MASK
 
 
 def _damage(
@@ -98,7 +101,7 @@ def _damage(
     line, offset = next(
         (line, entry >> _OFFSET_SHIFT)
         for line, entry in zip(lines, entries, strict=True)
-        if not (has_valid_checksum(line) and _are_listed([line], [entry]))
+        if not _are_listed([line], [entry])
     )
     number = 1
     for start in range(0, offset, _PIECE_BYTES):

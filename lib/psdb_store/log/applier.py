@@ -44,7 +44,7 @@ from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.entry import parse_in_slices
 from psdb_store.log.lines import line_hash
-from psdb_store.log.record_effects import apply_effect, apply_inserts, plan_effects
+from psdb_store.log.record_effects import apply_changes, apply_inserts, plan_effects
 from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalog
 from psdb_store.records.catalog import Catalog, attach_index
 from psdb_store.records.change_set import ChangeSet, NotPlannableError
@@ -238,7 +238,7 @@ class Applier:
             if op == "i":
                 entry.applied += apply_inserts(c, effects, at)
             else:
-                entry.applied += [apply_effect(c, effect, at) for effect in effects]
+                entry.applied += apply_changes(c, effects, at)
         if changes:
             entry.on_commit = lambda: self._apply_catalog_changes(changes, body["wall"])
             entry.changes_catalog = True

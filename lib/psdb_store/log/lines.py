@@ -10,6 +10,7 @@ line can therefore be verified without parsing it, and a flipped bit anywhere in
 
 from __future__ import annotations
 
+import struct
 from binascii import hexlify
 from hashlib import blake2b
 from typing import Final
@@ -48,11 +49,12 @@ def has_valid_checksum(line: bytes) -> bool:
     return line[:PREFIX_BYTES] == _PREFIX % crc32(memoryview(line)[PREFIX_BYTES:])
 
 
-def have_valid_checksums(lines: list[bytes]) -> bool:
-    """Return whether every line in a non-empty list has a valid checksum."""
-    sums = b"".join([crc32(line[PREFIX_BYTES:]).to_bytes(4) for line in lines])
-    wanted = b'{"c":"%b",' % hexlify(sums, b" ", 4).replace(b" ", b'",{"c":"')
-    return wanted == b"".join([line[:PREFIX_BYTES] for line in lines])
+def valid_checksums(lines: list[bytes]) -> list[int] | None:
+    """Return the checksums of a non-empty list of lines, or None if one is not valid."""
+    sums = [crc32(line[PREFIX_BYTES:]) for line in lines]
+    digits = hexlify(struct.pack(f">{len(sums)}I", *sums), b" ", 4)
+    wanted = b'{"c":"%b",' % digits.replace(b" ", b'",{"c":"')
+    return sums if wanted == b"".join([line[:PREFIX_BYTES] for line in lines]) else None
 
 
 def line_hash(line: bytes) -> str:

@@ -15,17 +15,28 @@ from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.kinds import make_index
 from psdb_store.indexes.maintenance import keys_during_build, keys_or_none
-from psdb_store.records.bulk_insert import insert_batch, supports_batch_insert
+from psdb_store.records.bulk_writes import delete_batch, insert_batch, supports_batch_insert
 from psdb_store.records.catalog import Catalog, attach_index, make_collection
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied
-from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.records.record import NOT_PLAIN, Record, peek_all, pieces_of
 
 
 def apply_effect(c: Collection, effect: dict[str, Any], at: int) -> Applied:
     """Apply an insert, update or delete with timestamp `at`, keeping the superseded version."""
     return _APPLY[effect["op"]](c, effect, at)
+
+
+def apply_changes(c: Collection, effects: list[dict[str, Any]], at: int) -> list[Applied]:
+    """Apply updates, or deletes, to one collection. Their records are read together."""
+    if len(effects) == 1:
+        return [apply_effect(c, effects[0], at)]
+    records = c.get_all([effect["rid"] for effect in effects])
+    c.warm(records)
+    if effects[0]["op"] != "d" or c.building or c.is_timeseries or len(records) < len(effects):
+        return [apply_effect(c, effect, at) for effect in effects]
+    return [one for part in pieces_of(records) for one in delete_batch(c, part, peek_all(part), at)]
 
 
 def apply_inserts(c: Collection, effects: list[dict[str, Any]], at: int) -> list[Applied]:

@@ -71,6 +71,9 @@ class Directory:
             entries = self.pages[number].content
         return entries
 
+    def _entries_or_zeros(self, number: int) -> array[int]:
+        return self._entries(number) if number in self.pages else _empty()[0]
+
     def _rebuild(
         self, store: PageStore, batches: Iterator[tuple[list[int], list[int]]], needed: int
     ) -> None:
@@ -110,13 +113,18 @@ class Directory:
 
     def get_all(self, rids: Sequence[int]) -> list[int]:
         found: list[int] = []
+        if len(rids) > 1 and list(rids) == list(range(rids[0], rids[0] + len(rids))):
+            while (left := len(rids) - len(found)) > 0:  # consecutive ids, a page at a time
+                number, slot = divmod(rids[len(found)], PAGE_RECORDS)
+                found += self._entries_or_zeros(number)[slot : slot + left]
+            return found
         first = end = 0
         entries = array("Q")
         for rid in rids:
             if not first <= rid < end:
                 number = rid // PAGE_RECORDS
                 first, end = number * PAGE_RECORDS, (number + 1) * PAGE_RECORDS
-                entries = self._entries(number) if number in self.pages else _empty()[0]
+                entries = self._entries_or_zeros(number)
             found.append(entries[rid - first])
         return found
 

@@ -6,17 +6,20 @@ BSON, only to decode a part of that again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
-from typing import Any, TypedDict
+from itertools import chain
+from typing import Any, Final, TypedDict
 
 import msgspec
 from msgspec import Struct
 
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_store.files.data_file import Line, parse_lines
 from psdb_store.files.document_json import read_plain
-from psdb_store.records.record import Record
+from psdb_store.records.record import Record, peek_all
+
+_EMPTY: Final[Document] = {}
 
 
 @lru_cache(maxsize=64)
@@ -33,19 +36,42 @@ class Excerpts(Struct, frozen=True):
     """A sequence of documents.
 
     Attributes:
-        text: The verified lines of most of them, none of which is in the exact form.
-        records: The others, by their ascending positions in the sequence.
+        texts: Blocks of the verified lines of most of them, none of which is in the exact form.
+        records: The others.
+        places: The position in the sequence of each line, and then of each record.
     """
 
-    text: bytes
-    records: dict[int, Record]
+    texts: list[bytes]
+    records: list[Record]
+    places: Sequence[int]
 
-    def documents(self, names: Iterable[str] | None) -> list[Document]:
-        """Return the documents, or at least their top-level fields `names`."""
+    def _batches(self, names: list[str] | None) -> Iterator[list[Document]]:
         parse = parse_lines if names is None else _parser(frozenset(names))
-        found: list[Document] = [line.o for line in parse(self.text)]
-        if b'{"$' in msgspec.json.encode(found):
-            found = list(map(read_plain, found))
-        for at, record in self.records.items():
-            found.insert(at, record.peek())
-        return found
+        for text in self.texts:
+            values = [line.o for line in parse(text)]
+            yield list(map(read_plain, values)) if b'{"$' in msgspec.json.encode(values) else values
+        yield peek_all(self.records, names)
+
+    def _in_order(self, columns: list[list[Any]]) -> list[list[Any]]:
+        if type(self.places) is range:
+            return columns
+        order = sorted(range(len(self.places)), key=self.places.__getitem__)
+        return [list(map(column.__getitem__, order)) for column in columns]
+
+    def documents(self, names: list[str] | None) -> list[Document]:
+        """Return the documents, or at least their top-level fields `names`."""
+        return self._in_order([list(chain.from_iterable(self._batches(names)))])[0]
+
+    def values(self, paths: list[tuple[str, ...]]) -> list[list[Any]]:
+        """Return the values at paths that pass through objects only. Objects come back empty.
+
+        The documents of one block are released before the next, so they stay in the CPU cache.
+        """
+        columns: list[list[Any]] = [[] for _ in paths]
+        for documents in self._batches([path[0] for path in paths]):
+            for path, column in zip(paths, columns, strict=True):
+                found: list[Any] = documents
+                for name in path:
+                    found = [v.get(name, MISSING) if type(v) is dict else MISSING for v in found]
+                column += [_EMPTY if type(v) is dict else v for v in found]
+        return self._in_order(columns)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from functools import reduce
+from operator import or_
 from sys import getrefcount
 from typing import Any, Final
 from weakref import WeakSet
@@ -75,34 +77,39 @@ class PagedRecords(MutableMapping[int, Record]):
     def existing(self, rids: Sequence[int]) -> list[int]:
         """Return the ids of those records that exist, without creating any."""
         loaded, gone = self.loaded, self.gone
-        pairs = zip(rids, self._cached_file.directory.get_all(rids), strict=True)
+        entries = self._cached_file.directory.get_all(rids)
+        if all(entries) and gone.isdisjoint(rids):
+            return list(rids)
+        pairs = zip(rids, entries, strict=True)
         return [rid for rid, entry in pairs if (entry and rid not in gone) or rid in loaded]
 
     def excerpts(self, rids: list[int], held: Mapping[int, Record]) -> Excerpts | None:
         """Return the documents of existing records, as far as possible from their lines.
 
-        Return None if most are in memory, or if one is so long that it needs pause points.
+        Return None if one is so long that it needs pause points.
 
         Args:
             held: The versions to use instead of the latest ones.
         """
-        known = list(filter(None, map(self.loaded.get, rids)))
-        if 2 * list(map(type, known)).count(Record) > len(rids):
-            return None
+        known = filter(None, map(self.loaded.get, rids))
         others = {record.rid: record for record in known if record.cached_file is None}
         others.update(held)
         entries = self._cached_file.directory.get_all(rids)
-        if exact := [rid for rid, entry in zip(rids, entries, strict=True) if entry & IS_EXACT]:
+        if reduce(or_, entries, 0) & IS_EXACT:
+            exact = [rid for rid, entry in zip(rids, entries, strict=True) if entry & IS_EXACT]
             others = {record.rid: record for record in self.get_all(exact)} | others
+        places: Sequence[int] = range(len(rids))
         records = (
             {at: others[rid] for at, rid in enumerate(rids) if rid in others} if others else {}
         )
-        if records:
-            entries = [entry for at, entry in enumerate(entries) if at not in records]
-        lines = self._cached_file.lines(entries, LONG_SCAN_BYTES)
-        if lines is None or any(len(one.raw) >= LONG_SCAN_BYTES for one in records.values()):
+        if records or entries != sorted(entries):
+            places = sorted([at for at in places if at not in records], key=entries.__getitem__)
+            entries = list(map(entries.__getitem__, places))
+            places += records
+        texts = self._cached_file.texts(entries, LONG_SCAN_BYTES)
+        if texts is None or any(len(one.raw) >= LONG_SCAN_BYTES for one in records.values()):
             return None
-        return Excerpts(b"\n".join(lines), records)
+        return Excerpts(texts, list(records.values()), places)
 
     def _create(self, entries: dict[int, int]) -> list[Record]:
         rids = list(entries)
@@ -199,6 +206,9 @@ class PinnedRecords:
         return [self.superseded.get(rid) or self._records[rid] for rid in rids]
 
     def excerpts(self, rids: list[int]) -> Excerpts | None:
+        """Like `PagedRecords.excerpts`, but also None if most records are in memory."""
+        if 2 * list(map(type, map(self._records.loaded.get, rids))).count(Record) > len(rids):
+            return None
         return self._records.excerpts(rids, self.superseded)
 
 

@@ -29,7 +29,7 @@ from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.latch import Latch
 from psdb_store.pages.store import PageStore
-from psdb_store.pages.tables import PagedIds, PagedRecords
+from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.pages.tree import PagedTree
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 
@@ -411,19 +411,16 @@ class Collection:
         for record in records:
             if record.cached_file is not None:
                 record.cached_file.detach(record)
-        index = self.id_index
-        if (
-            self.observers
-            or self.column_cache is not None
-            or (index is not None and index.needs_updates)
-        ):
-            for id_key, rid in ids.items():
-                self._unlink(id_key, rid)
-        elif type(self.ids) is PagedIds:
+        if type(self.ids) is PagedIds:
             self.ids.remove_all(ids)
         else:
             for id_key in ids:
                 del self.ids[id_key]
+        if (index := self.id_index) is not None and index.needs_updates:
+            index.discard_all(id_entries(ids))
+        if self.observers or self.column_cache is not None:
+            for rid in rids:
+                self._notify_deleted(rid)
         self.tombstones.update(zip(rids, zip(repeat(at), records), strict=True))
         self.dirty.update(zip(rids, repeat(None)))
         self.count -= len(records)
@@ -443,13 +440,16 @@ class Collection:
             self.ids.remove_all({id_key: rid})
         else:
             del self.ids[id_key]
+        self._notify_deleted(rid)
+        index = self.id_index
+        if index is not None and index.needs_updates:
+            index.discard((id_key,), rid)
+
+    def _notify_deleted(self, rid: int) -> None:
         for observer in self.observers:
             observer(rid, None)
         if self.column_cache is not None:
             self.column_cache.changed(rid)
-        index = self.id_index
-        if index is not None and index.needs_updates:
-            index.discard((id_key,), rid)
 
     def purge_tombstone(self, rid: int) -> None:
         """Discard the tombstone of a deleted record that no reader can see any longer."""

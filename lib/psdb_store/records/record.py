@@ -28,6 +28,7 @@ NOT_PLAIN: Final[Any] = object()
 
 CACHE_BYTES: Final = 8 * 1024 * 1024
 """Process-wide limit, in BSON bytes, on cached decoded documents, which take 5 to 10 times that."""
+_DECODED_RATIO: Final = 7
 _INHERITED_BYTES_MIN: Final = 1024
 """A smaller document is decoded again almost as fast as its changes are found."""
 
@@ -151,6 +152,10 @@ class DocumentCache:
         self.bytes_max = bytes_max
         self._bytes = self._discarded = 0
         self._records: deque[Record] = deque()
+
+    @property
+    def memory_bytes(self) -> int:
+        return self._bytes * _DECODED_RATIO
 
     def set_limit(self, bytes_max: int) -> None:
         """Set the size limit. It is enforced at the next insertion."""

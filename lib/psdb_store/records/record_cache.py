@@ -33,8 +33,11 @@ RECORD_BYTES: Final = 250
 _PAGES_SHARE: Final = 3
 _RECORDS_SHARE_MIN: Final = 16
 """Divisors of the cache size: the most that pages take, and the least that records get."""
+_BATCH_BYTES: Final = 4 * 1024 * 1024
 _OPEN_FILES: Final = 16
 _STALE_SLACK: Final = 1024
+_SKIPS_MAX: Final = 64
+"""An eviction ends after this many decoded records. They may be all that is left in the cache."""
 _EVICTION_DIVISOR: Final = 64
 _EVICTION_BYTES_MAX: Final = 1024 * 1024
 """An eviction frees at least the smaller of this and `bytes_max // _EVICTION_DIVISOR`."""
@@ -47,6 +50,7 @@ class RecordCache:
         bytes_max: The limit on `used_bytes`.
         pages: The pages of indexes and record directories.
         other_bytes: Returns the memory of the other parts of the engine.
+        on_superseded: Receives the memory of each checkpointed record that is changed.
         lent_bytes: The memory of search indexes.
         resident_bytes, resident_count: BSON size and number of the checkpointed records in memory.
         reads: Number of records read back.
@@ -59,6 +63,7 @@ class RecordCache:
         self.bytes_max = bytes_max
         self.pages = PageCache(bytes_max // _PAGES_SHARE, self.make_room)
         self.other_bytes: Callable[[], int] = int
+        self.on_superseded: Callable[[int], object] = int
         self.resident_bytes = self.resident_count = self.lent_bytes = 0
         self.reads = 0
         self.evictions = 0
@@ -189,6 +194,7 @@ class CachedFile:
     def detach(self, record: Record) -> None:
         """Make a record that is being superseded permanently resident, reading it if needed."""
         self._account(-len(record.raw), -1)
+        self._cache.on_superseded(len(record.raw) + RECORD_BYTES)
         record.cached_file = None
         self._stale += 1
         if self._stale > _STALE_SLACK and self._stale * 2 > len(self._resident):
@@ -200,14 +206,14 @@ class CachedFile:
     def evict(self, wanted: int) -> int:
         """Evict records until `wanted` bytes of memory are freed; return their number."""
         size, rids, queue = 0, list[int](), self._resident
-        for _ in range(len(queue)):
-            if size + len(rids) * RECORD_BYTES >= wanted:
-                break
+        skips = min(len(queue), _SKIPS_MAX)
+        while queue and skips and size + len(rids) * RECORD_BYTES < wanted:
             record = queue.popleft()
             if record.cached_file is not self:
                 self._stale -= 1
             elif record.is_decoded:
                 queue.append(record)
+                skips -= 1
             elif record.__class__ is Record:
                 size += len(record.raw)
                 del record.raw
@@ -254,8 +260,13 @@ class CachedFile:
 
     def read_back_all(self, records: list[Record]) -> None:
         """Make the evicted ones among these records resident."""
+        room = 0
         for evicted, raws in self._read_evicted(records):
-            self._restore(evicted, raws)
+            if room <= 0:  # not for each read, or a batch would evict its own beginning
+                size = sum(map(len, raws)) // len(raws) + RECORD_BYTES
+                self._cache.make_room(min(size * len(records), _BATCH_BYTES))
+                room = _BATCH_BYTES
+            room -= self._restore(evicted, raws)
 
     def peek_all(self, records: list[Record]) -> list[bytes]:
         """Return the BSON of records, leaving the evicted ones evicted unless there is room.
@@ -269,17 +280,15 @@ class CachedFile:
             read.update(zip(evicted, raws, strict=True))
         return [read.get(record) or record.raw for record in records]
 
-    def lines(self, entries: list[int], bytes_max: int) -> list[bytes] | None:
-        """Return the lines of directory entries, or None if one is longer than `bytes_max`."""
-        ordered, found = sorted(entries), []
-        for piece in pieces(ordered):
-            lines = self._read(ordered[piece])
+    def texts(self, entries: list[int], bytes_max: int) -> list[bytes] | None:
+        """Return the lines of sorted entries in blocks, or None if one exceeds `bytes_max`."""
+        found = []
+        for piece in pieces(entries):
+            lines = self._read(entries[piece])
             if max(map(len, lines)) > bytes_max:
                 return None
-            found += lines
-        if ordered == entries:
-            return found
-        return list(map(dict(zip(ordered, found, strict=True)).__getitem__, entries))
+            found.append(b"\n".join(lines))
+        return found
 
     def _read(self, entries: list[int]) -> list[bytes]:
         if self._dropped:
@@ -300,9 +309,8 @@ class CachedFile:
             part = entries[piece]
             yield list(map(by_entry.__getitem__, part)), _raws(self._read(part))
 
-    def _restore(self, records: list[Record], raws: list[bytes]) -> None:
+    def _restore(self, records: list[Record], raws: list[bytes]) -> int:
         total = sum(map(len, raws))
-        self._cache.make_room(total)
         for record, raw in zip(records, raws, strict=True):
             record.raw = raw
             record.__class__ = Record
@@ -310,6 +318,7 @@ class CachedFile:
         self.evicted_count -= len(records)
         self.evicted_bytes -= total
         self._account(total, len(records))
+        return total
 
 
 def _raws(lines: list[bytes]) -> list[bytes]:

@@ -63,6 +63,11 @@ class CollectionAccess:
         self._snapshots = snapshots
         self._log = log.bind(component="ACCESS")
 
+    async def throttle(self) -> None:
+        """Apply backpressure between the batches of a long write; see `Engine.throttle`."""
+        with waiting():
+            await self._storage.engine.throttle()
+
     def check_granted(self, op: Operation, db: str, name: str, access: Access) -> None:
         """Raise Unauthorized (13) unless the grants of the operation cover a collection.
 

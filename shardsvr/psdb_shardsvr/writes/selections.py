@@ -279,6 +279,7 @@ class DocumentSelector:
                     done = await change(records[:count])
                     records = records[done:]
                 if records or not execution.done:
+                    await self._collections.throttle()
                     await op.yield_point()
 
         selection.scope.check()

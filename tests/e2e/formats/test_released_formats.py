@@ -29,6 +29,7 @@ from psdb_router.server import Router
 from psdb_router.servers.shards import connect_over_network
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
+from psdb_store.options import StoreOptions
 from psdb_wire.server import Server as Listener
 from psdb_world.ports import World
 from sim.client import ConnectionLost, SimClient
@@ -168,6 +169,8 @@ class Site:
         if below is not None:
             machine.disk.load(self.stored.files(below, "/data"))
         node: SimNode = kind(machine, PORT, make)
+        if len(self.nodes) % 2:  # every other server builds derived files for all collections
+            node.store_options = StoreOptions(eager_documents=0)
         self.nodes.append(node)
         return node
 

@@ -64,16 +64,18 @@ def shown(batch, depth=3):
 
 def check(state, after=0, limit=None, depth=3):
     batches = batches_of(state, after, limit)
+    seen = [shown(batch, depth) for batch in batches]  # before a scan loads the records
     assert [one for batch in batches for one in records_of(batch)] == state.scan(after, 10_000)
-    for batch in batches:
+    for batch, found in zip(batches, seen, strict=True):
         documents = [record.peek() for record in records_of(batch)]
-        assert shown(batch, depth) == shown(batch_of(documents), depth)
+        assert found == shown(batch_of(documents), depth)
 
 
 @pytest.mark.slow
-def test_columns_follow_writes_their_undoing_and_snapshots():
+@pytest.mark.parametrize("options", [{}, {"eager_documents": 0, "unpaged_ratio": 0}])
+def test_columns_follow_writes_their_undoing_and_snapshots(options):
     async def scenario(world):
-        engine, rng = await open_engine(world), random.Random(1)
+        engine, rng = await open_engine(world, **options), random.Random(1)
         c = await engine.create_collection("db", "c", {})
         await put(engine, c, *({"_id": n, "a": {"b": n}} for n in range(400)))
         for turn in range(24):
@@ -87,6 +89,9 @@ def test_columns_follow_writes_their_undoing_and_snapshots():
                 check(c, after=rng.randrange(300), limit=rng.choice([None, 100]), depth=0)
                 if turn % 3:
                     unit.commit()
+            if options and turn % 4 != 1:
+                await engine.checkpoint()
+                engine.record_cache.make_room(10**9)
             check(rng.choice([c, Snapshot(c, view)]))
             view.close()
 

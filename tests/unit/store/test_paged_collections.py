@@ -7,7 +7,7 @@ import random
 import pytest
 
 from psdb_base.documents.order import key
-from psdb_base.encoding.bson_codec import decode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code
 from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.errors import StorageDamagedError
@@ -258,5 +258,28 @@ def test_many_small_collections_are_paged_until_startup_is_short():
         await engine.close()
         engine = await open_engine(world, eager_documents=COUNT)
         assert engine.stats()["cache"]["pagedCollections"] == 3
+
+    run(scenario, SimDisk())
+
+
+def test_small_changes_of_large_documents_trigger_a_checkpoint_and_throttle_the_writer():
+    async def scenario(world):
+        engine = await open_engine(
+            world, background=True, checkpoint_log_bytes=10**5, cache_bytes=0
+        )
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "n": 0, "pad": "x" * 10_000} for n in range(60)))
+        await engine.checkpoint()
+        await engine.schedule.finish()
+        before, peak = engine.checkpointer.count, 0
+        for n in range(60):
+            with engine.unit() as unit:
+                record = c.by_id(key(n))
+                unit.update(c, record, encode(record.peek() | {"n": 1}), kind="operators")
+                unit.commit()
+            await engine.throttle()
+            peak = max(peak, len(c.dirty))
+        assert engine.schedule.log_bytes < 10**4
+        assert (engine.checkpointer.count, peak < 45) == (before + 1, True)
 
     run(scenario, SimDisk())

@@ -1,4 +1,4 @@
-"""The fast path for bulk inserts, shared by write units and the log applier."""
+"""Inserts and deletes of many records at once, shared by write units and the log applier."""
 
 from __future__ import annotations
 
@@ -39,3 +39,18 @@ def insert_batch(
     records = list(map(Record, rids, raws, repeat(at)))
     c.extend(ids, records, lines, sum(map(len, raws)))
     return list(zip(repeat(c), records, repeat(None)))
+
+
+def delete_batch(
+    c: Collection, records: list[Record], docs: list[Document], at: int
+) -> list[Applied]:
+    """Delete distinct records, given with at least their indexed fields.
+
+    The collection must be no time series, and must have no index build in progress.
+    """
+    rids = [record.rid for record in records]
+    for index, (entries, _) in [(index, index.entries_of(docs, rids)) for index in c.secondary]:
+        index.discard_all(entries)
+    id_keys = order.keys([doc.get("_id", MISSING) for doc in docs], c.collation)
+    c.mark_all_deleted(dict(zip(id_keys, rids, strict=True)), at)
+    return list(zip(repeat(c), repeat(None), records))
