@@ -113,10 +113,21 @@ class Batch(Struct):
                 self.documents = [bson_codec.decode(raw) if raw else {} for raw in self.raws]
             self.olds, self.fields = olds, None
         elif missing := [name for name in fields if name not in self.fields]:
-            self.documents[0] |= fields_of(self.raws[0], missing)
-            for record, old in zip(self.records, self.olds, strict=True):
-                old.update(fields_of(record.raw, missing))
+            self.documents[0] = _completed(self.documents[0], fields_of(self.raws[0], missing))
+            self.olds = [
+                _completed(old, fields_of(record.raw, missing))
+                for record, old in zip(self.records, self.olds, strict=True)
+            ]
             self.fields = self.fields.union(missing)
+
+
+def _completed(excerpt: Document, fields: Document) -> Document:
+    """Add fields to an excerpt.
+
+    They precede any field that an update has appended. Otherwise the diff would move them.
+    """
+    leading = {"_id": None} if "_id" in excerpt else {}
+    return leading | {name: None for name in fields if name not in excerpt} | excerpt | fields
 
 
 def _with_stored_types(document: Document, old: Document) -> Document:
