@@ -71,7 +71,7 @@ def range_edges(values: Column, partitions: Ints, bounds: Bounds, *, is_upper: b
     # Complex numbers sort by their real part first.
     keys, thresholds = partitions + 1j * numbers, partitions + 1j * (numbers + offset)
     require((keys[1:] >= keys[:-1]).all())
-    if offset % 1 == 0 and not (numbers % 1).any():
+    if offset % 1 == 0 or values.kinds == {DOUBLE}:
         exact: Ints = np.searchsorted(keys, thresholds, side="right" if is_upper else "left")
         return exact
     margins = 1j * (np.abs(numbers) + abs(offset)) * ROUNDING_MARGIN

@@ -32,7 +32,7 @@ CURRENT: Final = "current"
 EXACT_MAX: Final = 10**14
 """Whole numbers below this size, and their sums, are the same as doubles and as decimals."""
 ROUNDING_MARGIN: Final = 1e-13
-"""MongoDB adds a bound in decimal arithmetic. This covers its relative difference from binary."""
+"""MongoDB adds a bound to an integer as a decimal. This covers the difference from doubles."""
 _PLAIN_ROWS_MAX: Final = 1 << 18
 """The largest partition that is examined in single library calls."""
 _UNIT_MS: Final = {
@@ -119,7 +119,7 @@ class Bounds(Struct, frozen=True):
             return iter(range(is_upper, count + 1))
         offsets = self.range_offsets()
         if numbers is None or offsets is None:
-            return self._decimal_edges(values, bound, is_upper=is_upper)
+            return self._keyed_edges(values, bound, is_upper=is_upper)
         return self._plain_edges(numbers, offsets[is_upper], is_upper=is_upper)
 
     def _plain_numbers(self, values: list[Any]) -> list[Any] | None:
@@ -140,7 +140,7 @@ class Bounds(Struct, frozen=True):
         """Search in binary arithmetic, unless a value is so near the edge that rounding matters."""
         search = bisect_right if is_upper else bisect_left
         for base in numbers:
-            if base % 1 == 0 == offset % 1:
+            if type(base) is float or offset % 1 == 0:
                 yield search(numbers, base + offset)
                 continue
             margin = (abs(base) + abs(offset)) * ROUNDING_MARGIN
@@ -152,7 +152,7 @@ class Bounds(Struct, frozen=True):
                 )
             yield low
 
-    def _decimal_edges(self, values: list[Any], bound: Any, *, is_upper: bool) -> Iterator[int]:
+    def _keyed_edges(self, values: list[Any], bound: Any, *, is_upper: bool) -> Iterator[int]:
         keys = order.keys(values)
         is_before = le if is_upper else lt
         edge = 0
@@ -163,6 +163,8 @@ class Bounds(Struct, frozen=True):
             yield edge
 
     def _moved(self, base: Any, difference: Any) -> Any:
+        if type(base) is float:
+            return base + numeric.to_double(difference)
         if self.unit is None:
             left, right = numeric.to_decimal(base), numeric.to_decimal(difference)
             return numeric.decimal128(numeric.CONTEXT.add(left, right))

@@ -78,7 +78,7 @@ BOUNDS = [
     ),
     window(
         SUM,
-        [0.1, 0.30000000000000004, 0.5],
+        [0.30000000000000004, 0.30000000000000004, 0.5],
         0.1,
         0.2,
         0.5,
@@ -102,6 +102,9 @@ BOUNDS = [
         sort={"v": 1},
         page=B,
     ),
+    # A bound is added to a double in binary arithmetic, and to an integer in decimal.
+    window(SUM, [2.1, 1.1], 1.0, 1.1, bounds=range_(0, 0.1), sort={"v": 1}, page=B),
+    window(SUM, [1, 1.1], 1, 1.1, bounds=range_(0, 0.1), sort={"v": 1}, page=B),
     window(SUM, Fails(5429414), 1, "x", bounds=range_(0, 1), sort={"v": 1}, page=B),
     window(SUM, Fails(5429414), None, bounds=range_(0, 1), sort={"v": 1}, page=B),
     window(SUM, Fails(5429413), DatetimeMS(0), bounds=range_(0, 1), sort={"v": 1}, page=B),

@@ -31,6 +31,7 @@ POSITIONS = {
     "int": lambda rng: rng.randrange(20),
     "whole": lambda rng: float(rng.randrange(-9, 9)),
     "tenths": lambda rng: rng.randrange(30) / 10,
+    "mixed": lambda rng: rng.choice([rng.randrange(3), rng.randrange(30) / 10]),
     "any": lambda rng: rng.random() * 9,
     "date": lambda rng: DatetimeMS(rng.randrange(20) * 500),
     "invalid": lambda rng: rng.choice([1, 2, None]),
