@@ -282,6 +282,7 @@ _BY_MODULE = {
     "psdb_store.records.record_cache": {"_OPEN_FILES": FEW, "_STALE_SLACK": FEW},
     "psdb_store.files.line_reader": {"_GAP_BYTES": SIZES, "_PIECE_BYTES": SIZES},
     "psdb_store.pages.directory": {"PAGE_RECORDS": SEVERAL},
+    "psdb_store.pages.page_files": {"_OPEN_FILES_MAX": FEW},
     "psdb_store.pages.pager": {"_PENDING_BYTES_AT_CLOSE": SIZES},
     "psdb_store.pages.store": {"_GARBAGE_BYTES_MIN": SIZES},
     "psdb_store.pages.tables": {"SWEEP_RECORDS": FEW},

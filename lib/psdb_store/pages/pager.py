@@ -26,8 +26,9 @@ from psdb_store.indexes.key_version import key_version
 from psdb_store.options import StoreOptions
 from psdb_store.pages import roots
 from psdb_store.pages.directory import Directory
+from psdb_store.pages.page_files import PageFile, PageFiles
 from psdb_store.pages.roots import Root
-from psdb_store.pages.store import PageFile, PageStore
+from psdb_store.pages.store import PageStore
 from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.pages.tree import Outline, PagedTree
 from psdb_store.records.collection import Collection
@@ -44,7 +45,7 @@ _PENDING_BYTES_AT_CLOSE: Final = 1024 * 1024
 _STARTUP_COLLECTIONS: Final = 5
 """After a shutdown, startup loads at most as much as this many of the largest small collections."""
 _LOAD_COST_MIN: Final = 0.1
-"""A paged collection holds a file open, which one far below the limits does not justify."""
+"""A collection this far below the limits is loaded about as fast as its root."""
 _STEPS_PER_PAGE: Final = 16
 
 
@@ -67,6 +68,7 @@ class Pager:
         self._log = world.log.bind(component="STORAGE")
         self._cache, self._versions = cache, versions
         self._roots: dict[bytes, tuple[str, str]] = {}  # by UUID, the names of a root and its pages
+        self._files = PageFiles(world.disk)
         self.fixed_bytes = 0
 
     # -- making a collection paged -----------------------------------------------------------------
@@ -112,7 +114,9 @@ class Pager:
             return False
         name, path = roots.root_name(row), f"{self._dbpath}/{c.data.path}"
         try:
-            root, file = roots.read_root(self._disk, self._dbpath, name, key_version(c))
+            root, file = roots.read_root(
+                self._disk, self._files, self._dbpath, name, key_version(c)
+            )
         except DerivedFileError as error:
             self._log.warning(7100014, "Rebuilding derived files", ns=c.ns, error=str(error))
             return False
@@ -129,7 +133,9 @@ class Pager:
         return True
 
     def _store(self, c: Collection, file: PageFile | None = None) -> PageStore:
-        new_file = partial(roots.new_page_file, self._disk, self._dbpath, bytes(c.uuid))
+        new_file = partial(
+            roots.new_page_file, self._disk, self._files, self._dbpath, bytes(c.uuid)
+        )
         return PageStore(self._cache.pages, new_file, file)
 
     def _attach(
@@ -241,14 +247,20 @@ class Pager:
             if isinstance(error, DerivedFileError):
                 _read_damaged_pages(c)
             return
+        if len(store.files) > 1:
+            store.release_other_files()
         self._roots[bytes.fromhex(row["uuid"])] = name, posixpath.basename(file.path)
 
     async def remove_unused(self, collections: list[Collection], uuids: set[bytes]) -> None:
         """Remove the files that neither the manifest's collections nor the current ones need."""
         self._roots = {uuid: names for uuid, names in self._roots.items() if uuid in uuids}
         names = {name for pair in self._roots.values() for name in pair}
-        files = [c.pages.file for c in collections if c.pages is not None]
-        names.update(posixpath.basename(file.path) for file in files if file is not None)
+        names.update(
+            posixpath.basename(file.path)
+            for c in collections
+            if c.pages is not None
+            for file in c.pages.files
+        )
         directory = f"{self._dbpath}/{roots.DIRECTORY}"
         for name in [name for name in self._disk.list(directory) if name not in names]:
             remove = partial(derived.remove_derived, self._disk, f"{directory}/{name}")

@@ -12,7 +12,7 @@ from array import array
 from collections.abc import Iterable
 from contextlib import closing
 from hashlib import blake2b
-from itertools import chain
+from itertools import chain, count, filterfalse
 from typing import Any, Final
 
 import orjson
@@ -22,7 +22,8 @@ from xxhash import xxh3_64_intdigest
 from psdb_store.files import derived
 from psdb_store.files.derived import DerivedFileError
 from psdb_store.indexes.index import Multikey
-from psdb_store.pages.store import LOCATION, Page, PageFile
+from psdb_store.pages.page_files import LOCATION, PageFile, PageFiles
+from psdb_store.pages.store import Page
 from psdb_store.pages.tree import Outline
 from psdb_world.ports import Disk
 
@@ -86,14 +87,15 @@ def tail_checksum(disk: Disk, path: str, size: int) -> int:
         return xxh3_64_intdigest(file.read_at(max(0, size - _TAIL_BYTES), min(size, _TAIL_BYTES)))
 
 
-def new_page_file(disk: Disk, dbpath: str, uuid: bytes) -> PageFile:
+def new_page_file(disk: Disk, files: PageFiles, dbpath: str, uuid: bytes) -> PageFile:
     """Create a file for a collection's pages. Raises OSError."""
     directory, prefix = f"{dbpath}/{DIRECTORY}", f"{uuid.hex()}-"
     disk.make_dirs(directory)
     names = [name.removeprefix(prefix) for name in disk.list(directory) if name.startswith(prefix)]
     numbers = [int(text) for name in names if (text := name.partition(".")[0]).isdecimal()]
-    path = f"{directory}/{prefix}{max(numbers, default=0) + 1}.pages"
-    return PageFile(disk.open(path), path)
+    # Pages may still refer to a file that the user has deleted.
+    paths = (f"{directory}/{prefix}{n}.pages" for n in count(max(numbers, default=0) + 1))
+    return files.open(next(filterfalse(files.paths_in_use.__contains__, paths)))
 
 
 def _locations(pages: Iterable[Page]) -> bytes:
@@ -131,13 +133,15 @@ def write_root(disk: Disk, name: str, identity: str, content: bytes, pages_path:
     disk.fsync_dir(directory)
 
 
-def read_root(disk: Disk, dbpath: str, name: str, identity: str) -> tuple[Root, PageFile]:
+def read_root(
+    disk: Disk, files: PageFiles, dbpath: str, name: str, identity: str
+) -> tuple[Root, PageFile]:
     """Return a stored root and the open file of its pages. Raises DerivedFileError."""
     path = f"{dbpath}/{DIRECTORY}/{name}"
     try:
         root = msgpack.decode(derived.open_derived(disk, path, identity).page(0), type=_StoredRoot)
         path = f"{dbpath}/{DIRECTORY}/{posixpath.basename(root.file)}"
-        if not disk.exists(path) or (file := PageFile(disk.open(path), path)).size < root.size:
+        if not disk.exists(path) or (file := files.open(path)).size < root.size:
             raise DerivedFileError(path, "the file is missing or incomplete")
     except (OSError, DecodeError) as error:
         raise DerivedFileError(path, str(error)) from error

@@ -1,4 +1,4 @@
-"""Pages, the append-only file that holds them, and the cache of those that are in memory.
+"""Pages, and the cache of those that are in memory.
 
 A page is never overwritten. A change makes a new, dirty page, which is appended to the file when a
 checkpoint saves it or the cache evicts it. The pages that a root lists (see `roots`) therefore stay
@@ -10,39 +10,19 @@ Pages are derived data. If the file cannot be written, they stay in memory.
 
 from __future__ import annotations
 
-import struct
-import weakref
 from collections import OrderedDict
 from collections.abc import Callable
 from copy import copy
 from typing import Any, Final
+from weakref import WeakSet
 
 from msgspec import Struct
-from xxhash import xxh3_64_intdigest
 
 from psdb_base.errors import Code, MongoError
 from psdb_store.files.derived import DerivedFileError
-from psdb_world.ports import DiskFile
+from psdb_store.pages.page_files import LOCATION, PageFile
 
-LOCATION: Final = struct.Struct("<QIQ")
-"""The offset, size and checksum of a stored page."""
 _GARBAGE_BYTES_MIN: Final = 16 * 1024 * 1024
-
-
-class PageFile:
-    """An open file of pages. It stays readable after its removal, while a page refers to it."""
-
-    def __init__(self, handle: DiskFile, path: str) -> None:
-        self.handle, self.path = handle, path
-        self.size = handle.size()
-        self.close = weakref.finalize(self, handle.close)
-
-    def append(self, data: bytes) -> bytes:
-        """Return the location at which `data` was written. Raises OSError."""
-        location = LOCATION.pack(self.size, len(data), xxh3_64_intdigest(data))
-        self.handle.write(data)
-        self.size += len(data)
-        return location
 
 
 class Page(Struct, eq=False, gc=False):
@@ -71,14 +51,7 @@ class Page(Struct, eq=False, gc=False):
     def read(self) -> bytes:
         """Return the stored bytes. Raises DerivedFileError."""
         assert self.file is not None
-        offset, size, checksum = LOCATION.unpack(self.location)
-        try:
-            data = self.file.handle.read_at(offset, size)
-        except OSError as error:
-            raise DerivedFileError(self.file.path, str(error)) from error
-        if xxh3_64_intdigest(data) != checksum:
-            raise DerivedFileError(self.file.path, f"the page at byte {offset} is damaged")
-        return data
+        return self.file.read(self.location)
 
     @property
     def is_damaged(self) -> bool:
@@ -133,6 +106,7 @@ class PageStore:
 
     Attributes:
         file: The file that pages are appended to; None until one is needed, and after a failure.
+        files: That one, and the earlier ones to which a page still refers.
         epoch: Increases with each snapshot. A dirty page of an earlier epoch is copied on write.
     """
 
@@ -143,6 +117,7 @@ class PageStore:
         self._touch = cache.resident.move_to_end
         self._new_file = new_file
         self.file = file
+        self.files = WeakSet(() if file is None else [file])
         self.epoch = 0
         self._has_failed = self.is_closed = False
 
@@ -215,6 +190,7 @@ class PageStore:
             return False
         try:
             file = self.file = self.file or self._new_file()
+            self.files.add(file)
             page.location = file.append(data)
         except OSError:
             self.file, self._has_failed = None, True  # until the next snapshot
@@ -229,11 +205,17 @@ class PageStore:
         if self.file is not None and self.file.size > max(2 * live_bytes, _GARBAGE_BYTES_MIN):
             self.file = None
 
+    def release_other_files(self) -> None:
+        """Drop the cached pages of earlier files. Unused ones would keep those files in use."""
+        for page, owner in list(self._cache.resident.items()):
+            if owner is self and page.file is not None and page.file is not self.file:
+                self._cache.release(page)
+
     def close(self) -> None:
         """Release the memory and the file. Further reads raise QueryPlanKilled (175)."""
         self.is_closed = True
         for page in [page for page, owner in self._cache.resident.items() if owner is self]:
             self._cache.release(page)
             page.content = None
-        if self.file is not None:
-            self.file.close()
+        for file in self.files:
+            file.close()

@@ -4,11 +4,11 @@ The list, with a fence key and a count for each page, is always in memory. It ta
 for each thousand entries, and makes range counts exact without a scan.
 
 Reading and rewriting a page for each random key would make writes slow. As in a buffered tree, a
-few changes to a stored page are therefore only appended to its list of *pending changes*. A read
+few changes to a page are therefore only appended to its list of *pending changes*. A read
 applies them to the cached copy, and the page is rewritten once the list is long.
 
-Invariants: `fences[n]` is greater than every entry of page n, and no entry of page n + 1 is less
-than it. A dirty page has no pending changes.
+Invariant: `fences[n]` is greater than every entry of page n, and no entry of page n + 1 is less
+than it. A page may already include some of its pending changes, which can be applied again.
 """
 
 from __future__ import annotations
@@ -105,13 +105,16 @@ class PagedTree:
 
     # -- reading ---------------------------------------------------------------------------------
 
-    def _block(self, number: int) -> BTree:
+    def _block(self, number: int, *, is_current: bool = True) -> BTree:
         page = self._pages[number]
         try:
             block: BTree = self._store.content(page, _unpack)
         except DerivedFileError as error:
             return self._rebuild(error, number)
-        if len(pending := self._pending[number]) > page.applied:
+        if is_current and len(pending := self._pending[number]) > page.applied:
+            if page.file is None:  # a snapshot may have yet to save it as it is
+                page = self._pages[number] = self._store.writable(page)
+                block = page.content
             _apply_pending(block, pending, page.applied)
             page.applied = len(pending)
             self._store.recharge(page, _charge(block))
@@ -178,6 +181,11 @@ class PagedTree:
         first = bisect_right(self._fences, low)
         last = len(self._fences) if high is None else bisect_right(self._fences, high)
         if first >= last:
+            pending = self._pending[first]
+            if pending and high is not None and high.startswith(low) and low not in pending:
+                # No pending change has this prefix, so a uniqueness check need not apply them.
+                block = self._block(first, is_current=False)
+                return iter(list(block.irange(low, high, inclusive, reverse)))
             return self._block(first).irange(low, high, inclusive, reverse)
         numbers = range(last, first - 1, -1) if reverse else range(first, last + 1)
         return chain.from_iterable(
@@ -210,13 +218,10 @@ class PagedTree:
             end = bisect_left(ordered, fences[number], at) if number < len(fences) else len(ordered)
             part, at = ordered[at:end], end
             size = sum(map(len, part))
-            if (
-                is_certain
-                and len(pending[number]) + size <= _PENDING_BYTES_MAX
-                and self._pages[number].file is not None
-            ):
+            count = self._counts[number] + sign * len(part)  # an empty page must be removed
+            if is_certain and count > 0 and len(pending[number]) + size <= _PENDING_BYTES_MAX:
                 pending[number] += b"".join([_LENGTH.pack(sign * len(e)) + e for e in part])
-                self._counts[number] += sign * len(part)
+                self._counts[number] = count
                 self.count += sign * len(part)
                 self.size_bytes += sign * size
             else:
@@ -239,6 +244,7 @@ class PagedTree:
         self.count += block.count - self._counts[number]
         self.size_bytes += block.size_bytes - size_bytes
         self._counts[number], self._pending[number] = block.count, b""
+        page.applied = 0
         self._store.recharge(page, _charge(block))
         if not block.count and self._fences and not self._lost:
             self._store.discard(page)
@@ -259,9 +265,7 @@ class PagedTree:
 
     def absorb(self, bytes_min: int) -> Iterator[None]:
         """Rewrite the pages with at least this much pending. The tree may change at each yield."""
-        number = 0
-        while number < len(self._pages):
-            if len(self._pending[number]) >= bytes_min:
+        for number in reversed(range(len(self._pages))):
+            if number < len(self._pages) and len(self._pending[number]) >= bytes_min:
                 self._rewrite(number, [], 1)
                 yield
-            number += 1

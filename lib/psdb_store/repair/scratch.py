@@ -9,7 +9,8 @@ from typing import Final, NoReturn
 from psdb_store.files.derived import DerivedFileError
 from psdb_store.indexes.btree import BTree
 from psdb_store.pages.directory import PAGE_RECORDS, Directory
-from psdb_store.pages.store import PageCache, PageFile, PageStore
+from psdb_store.pages.page_files import PageFile
+from psdb_store.pages.store import PageCache, PageStore
 from psdb_store.pages.tree import PagedTree
 from psdb_world.ports import Disk
 

@@ -13,7 +13,7 @@ from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.errors import StorageDamagedError
 from psdb_store.indexes import key_version
 from psdb_store.maintenance import compact, verify_files
-from psdb_store.pages import roots
+from psdb_store.pages import page_files, roots
 from psdb_store.transactions.snapshot import Snapshot
 from support.simdisk import SimDisk
 from support.store_kit import by_id, check_consistent, open_engine, put, run, state_of
@@ -93,7 +93,9 @@ def test_startup_reads_neither_documents_nor_pages(monkeypatch):
 )
 @pytest.mark.parametrize("suffix", [".root", ".pages"])
 @pytest.mark.parametrize("while_running", [False, True])
-def test_derived_files_are_rebuilt(edit, suffix, while_running):
+def test_derived_files_are_rebuilt(edit, suffix, while_running, monkeypatch):
+    monkeypatch.setattr(page_files, "_OPEN_FILES_MAX", 1)  # so that no handle outlives its file
+
     async def scenario(world):
         def damage():
             for path in paths(world.disk, suffix):

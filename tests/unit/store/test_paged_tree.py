@@ -9,7 +9,8 @@ import pytest
 
 from psdb_store.indexes.btree import BTree, SortedRuns
 from psdb_store.pages.directory import Directory
-from psdb_store.pages.store import PageCache, PageFile, PageStore
+from psdb_store.pages.page_files import PageFile
+from psdb_store.pages.store import PageCache, PageStore
 from psdb_store.pages.tree import PagedTree
 from support.simdisk import SimDisk
 from support.slices import size
@@ -37,6 +38,8 @@ def change(rng, tree, model):
 def compare(rng, tree, model):
     low, high = sorted((entry(rng), entry(rng)))
     assert tree.count == len(model)
+    prefixed = sorted(one for one in model if low <= one <= low + b"\xff")
+    assert list(tree.irange(low, low + b"\xff")) == prefixed
     assert tree.between(low, high) == sum(low <= one < high for one in model)
     assert (low in tree) == (low in model)
     within = sorted((one for one in model if low < one <= high), reverse=True)
@@ -78,6 +81,9 @@ def test_scattered_changes_of_stored_pages_read_and_write_nothing():
     tree.remove_present(entries[::50])
     assert (store.file.size, reads, tree.count) == (written, [], 20_100)
     assert len(list(tree)) == 20_100
+    for one in list(tree):
+        tree.remove_present([one])
+    assert len(tree.outline().pages) == 1
 
 
 @pytest.mark.parametrize("seed", range(size(6, 60)))
