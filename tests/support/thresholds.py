@@ -31,7 +31,7 @@ STEPS = (5, 40, 400)
 _BY_MODULE = {
     "psdb_base.scheduling.batching": {"_PIECE_BYTES": SIZES, "_PIECE_DOCUMENTS_MIN": FEW},
     "psdb_base.encoding.bson_codec": {"_CROWDED_BYTES": LARGE, "_CROWDED_CONTAINERS": FEW},
-    "psdb_base.encoding.exact_codec": {"_PACE_BYTES": SIZES, "_SKIPPING_BYTES_MIN": SIZES},
+    "psdb_base.encoding.exact_codec": {"_PACE_BYTES": SIZES, "_SEARCHED_BYTES_MIN": SIZES},
     "psdb_base.encoding.extjson": {"_SEPARATE_LINE_BYTES": SIZES},
     "psdb_base.scheduling.large_requests": {"_RETAINED_MAX": FEW},
     "psdb_base.limits": {"YIELD_BYTES": SIZES, "YIELD_DOCUMENTS": FEW},
@@ -97,7 +97,7 @@ _BY_MODULE = {
         "_FEW_ROWS": FEW,
         "_PREFETCHED_FIELDS_MAX": FEW,
     },
-    "psdb_query.columnar.windows": {"_SORTED_ELEMENTS_MAX": FEW},
+    "psdb_query.columnar.windows": {"_SORTED_ELEMENTS_MAX": FEW, "_SORTED_WINDOW_MAX": FEW},
     "psdb_query.event_prefilter": {"_STAGES_MAX": (0, 1)},
     "psdb_query.expressions.containers.array_loops": {"_SIZE_CHECK_MIN_STEPS": FEW},
     "psdb_query.expressions.core": {

@@ -343,8 +343,8 @@ def iterate(raw: bytes) -> Iterator[tuple[str, int, int, int]]:
 
 
 _PACE_BYTES: Final = 16 * 1024
-_SKIPPING_BYTES_MIN: Final = 8 * 1024
-"""A smaller document is not worth the setup of the searches that skip many bytes at a time."""
+_SEARCHED_BYTES_MIN: Final = 8 * 1024
+"""In a smaller document, one pass over all bytes is faster than a search for each type."""
 _LEAVES: Final = re.compile(
     any_number_of(
         rb"[\x01\x09\x11\x12][^\0]*+\0.{8}|\x10[^\0]*+\0.{4}|\x07[^\0]*+\0.{12}"
@@ -357,7 +357,7 @@ _LEAVES: Final = re.compile(
 
 def _nested_type_bytes(raw: bytes, limit: int) -> int:
     """Count the bytes that could be the type of a nested value; stop at any count from `limit`."""
-    if len(raw) < _SKIPPING_BYTES_MIN:
+    if len(raw) < _SEARCHED_BYTES_MIN:
         return len(raw.translate(None, _NOT_NESTED))
     count = 0
     for kind in _NESTED:  # `find` skips ten times as many bytes per second as `translate`
@@ -387,12 +387,12 @@ def check_depth(raw: bytes, limit: int) -> None:
     # A nested document up to this size cannot exceed the limit.
     safe_size = NESTED_LEVEL_BYTES_MIN * (limit - 1)
     find, size_at, match_leaves = raw.find, _int32.unpack_from, _LEAVES.match
-    counted, skips = 0, len(raw) >= _SKIPPING_BYTES_MIN
+    counted = 0
     while True:
         if position - counted > _PACE_BYTES:
             pace((position - counted) // BYTES_PER_STEP)
             counted = position
-        if skips and safe_size >= SHORT_VALUE_BYTES:
+        if safe_size >= SHORT_VALUE_BYTES:
             position = skip_short_elements(raw, position, min(end, position + _PACE_BYTES))
         position = match_leaves(raw, position, end).end()  # type: ignore[union-attr]
         while position >= end:

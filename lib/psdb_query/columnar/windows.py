@@ -32,6 +32,8 @@ from psdb_query.windows.bounds import EXACT_MAX, ROUNDING_MARGIN, Bounds
 
 _SORTED_ELEMENTS_MAX: Final = 1 << 20
 """The most rows, summed over all windows, that one step sorts."""
+_SORTED_WINDOW_MAX: Final = 256
+"""Above this mean length, row code that keeps one window sorted is faster."""
 _COMPENSATED_BITS: Final = 104
 """Row code's compensated sum is exact while all of its terms fit in this many bits."""
 
@@ -216,7 +218,7 @@ def _ranked_rows(
 ) -> tuple[Ints, Ints]:
     """Sort each window stably, and return the numbers and the rows of their first or last `n`."""
     lengths, size = ends - starts, len(keys[0])
-    require(lengths.sum() <= _SORTED_ELEMENTS_MAX)
+    require(lengths.sum() <= min(_SORTED_ELEMENTS_MAX, _SORTED_WINDOW_MAX * len(lengths)))
     rows, ranks = np.lexsort(keys[::-1]), np.empty(size, np.int64)
     ranks[rows] = np.arange(size)
     ordered = np.sort(owners_of(lengths) * size + ranks[ranges(starts, lengths)])

@@ -194,6 +194,8 @@ def _sorted_numbers(value: Any) -> list[float]:
     """Return the numbers of an array, without NaN, or a single number, which may be NaN."""
     if type(value) is not list:
         return list(doubles_of([value]))
+    if value and type(value[0]) is not str and is_native(value):
+        return paced_sorted(list(map(float, value)))
     return paced_sorted([number for number in paced(doubles_of(value)) if not math.isnan(number)])
 
 

@@ -244,6 +244,7 @@ VECTORIZED: Final[dict[str, str]] = {
     "$round": "arithmetic",
     "$second": "dates",
     "$size": "arrays",
+    "$slice": "arrays",
     "$split": "strings",
     "$sqrt": "arithmetic",
     "$stdDevPop": "arrays",

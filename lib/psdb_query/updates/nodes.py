@@ -230,13 +230,19 @@ class ArrayNode:
 
     def selects(self, element: Any) -> bool:
         """Return whether any child applies to an element. An array filter reads no variables."""
-        return any(not name or self.tests[name](element, {}) for name in self.children)
+        for name in self.children:  # noqa: SIM110 -- a generator would double the cost
+            if not name or self.tests[name](element, {}):
+                return True
+        return False
 
     def _node_for(self, element: Any, env: Env, path: Path, index: int) -> Node | None:
         items = self._items
         if items is None:
             items = self._items = paced_sorted(self.children.items(), key=itemgetter(0))
         tests = self.tests
+        if len(items) == 1:
+            name, node = items[0]
+            return node if not name or tests[name](element, env) else None
         chosen = tuple(name for name, _ in paced(items, 5) if not name or tests[name](element, env))
         if not chosen:
             return None

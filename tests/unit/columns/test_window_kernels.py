@@ -98,3 +98,14 @@ def test_the_selections_from_arrays_agree(name):
         documents = [{"a": rng.choices(pool, k=rng.randrange(7))} for _ in range(30)]
         for argument in ({"input": "$a", "n": 3}, {"n": 100, "input": "$a"}):
             assert asyncio.run(_compare(documents, {"$project": {"r": {name: argument}}}))
+
+
+def test_the_slices_of_arrays_agree():
+    rng = random.Random(4)
+    for counts in ([1, 2.0, 9], [1, 0], [1, 1.5]):
+        documents = [
+            {"a": list(range(rng.randrange(6))), "p": rng.randint(-7, 7), "n": rng.choice(counts)}
+            for _ in range(60)
+        ]
+        for operands in (["$a", "$p"], ["$a", "$p", "$n"]):
+            asyncio.run(_compare(documents, {"$project": {"r": {"$slice": operands}}}))

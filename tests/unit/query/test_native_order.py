@@ -21,6 +21,7 @@ POOLS = [NUMBERS, STRINGS, [1, 2, 2**31 - 1], [*NUMBERS, float("nan")]]
 POOLS.append([*NUMBERS, *STRINGS, None, True, Decimal128("1"), [1]])
 EXPRESSIONS = [
     *({name: "$a"} for name in ("$min", "$max", "$stdDevPop")),
+    {"$median": {"input": "$a", "method": "approximate"}},
     *({name: {"input": "$a", "n": 3}} for name in ("$minN", "$maxN")),
     *({name: {"input": "$a", "sortBy": -1}} for name in ("$sortArray", "$top", "$bottom")),
     *({f"$set{name}": ["$a", "$b"]} for name in ("Union", "Intersection", "Difference")),

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from psdb_base.documents import native_order
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling import paced_sort, pausing
 from psdb_base.scheduling.pausing import LARGE_BYTES
@@ -36,6 +37,7 @@ def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 100)
     monkeypatch.setattr(pausing, "CHUNK", 32)
     monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
+    monkeypatch.setattr(native_order, "_VALUES_MAX", 32)
     monkeypatch.setattr(paced_sort, "RUN", 128)
     monkeypatch.setattr(btree, "RUN_ENTRIES", 64)
     for module in (index, merging_tree):

@@ -38,9 +38,10 @@ from psdb_query.columnar.ordering import compare, extremes
 from psdb_query.columnar.segments import Ints, offsets_of, owners_of, ranges, segment_sums
 from psdb_query.columnar.summation import RangeSums, range_sums
 from psdb_query.expressions.core import Expr
-from psdb_query.numeric import INT64_MAX, INT64_MIN
+from psdb_query.numeric import INT32_MAX, INT64_MAX, INT64_MIN
 
 _REDUCE_STEPS_MAX: Final = 64
+_ROWS_PER_REDUCE_STEP: Final = 4
 _PADDING_RATIO_MAX: Final = 4
 """Arrays are sorted as the rows of a matrix, if that has at most this many cells per element."""
 _MAPPED_VALUES_MAX: Final = 256
@@ -104,6 +105,22 @@ def _edge_n(expr: Expr, scope: Scope, *, last: bool) -> Column:
     counts = np.minimum(lengths, n)
     require(counts.sum() <= ELEMENTS_MAX)
     return arrays(counts, elements.take(ranges(starts + (lengths - counts) * last, counts)))
+
+
+def _slice(source: Column, *numbers: Column) -> Column:
+    require(source.kinds == {ARRAY} and all(number.kinds <= NUMBERS for number in numbers))
+    values = [number.doubles() for number in numbers]
+    require(all(((value % 1 == 0) & (np.abs(value) <= INT32_MAX)).all() for value in values))
+    position, *count = (value.astype(np.int64) for value in values)
+    starts, lengths, elements = source.spans()
+    first = np.clip(np.where(position < 0, lengths + position, position), 0, lengths)
+    if count:
+        require((count[0] > 0).all())
+        end = np.minimum(first + count[0], lengths)
+    else:
+        first, end = np.where(position < 0, first, 0), np.where(position < 0, lengths, first)
+    require((end - first).sum() <= ELEMENTS_MAX)
+    return arrays(end - first, elements.take(ranges(starts + first, end - first)))
 
 
 def _extreme_n(expr: Expr, scope: Scope, *, greatest: bool) -> Column:
@@ -171,7 +188,7 @@ def _reduce(expr: Expr, scope: Scope) -> Column:
     inputs = evaluate(source, scope)
     require(inputs.kinds <= NULLISH | {ARRAY} and "CURRENT" not in names)
     starts, lengths, elements = inputs.spans()
-    require(lengths.max() <= _REDUCE_STEPS_MAX)
+    require(lengths.max() <= max(_REDUCE_STEPS_MAX, len(lengths) // _ROWS_PER_REDUCE_STEP))
     values = evaluate(initial, scope)
     for position in range(lengths.max()):
         rows = np.flatnonzero(lengths > position)
@@ -254,6 +271,7 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$minN": partial(_extreme_n, greatest=False),
     "$reduce": _reduce,
     "$size": strict(_size),
+    "$slice": strict(_slice),
     "$stdDevPop": strict(partial(_deviation, ddof=0)),
     "$stdDevSamp": strict(partial(_deviation, ddof=1)),
     "$sum": strict(_sum),

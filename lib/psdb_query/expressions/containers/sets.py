@@ -50,7 +50,7 @@ def _keyed(arrays: list[list[Any]], collation: Collation | None) -> list[_Keyed]
 
 
 def _sorted_values(elements: _Keyed) -> list[Any]:
-    return [elements[key] for key in paced(paced_sorted(elements))]
+    return list(map(elements.__getitem__, paced(paced_sorted(elements))))
 
 
 def _not_array(code: int, name: str, value: Any) -> MongoError:
@@ -145,13 +145,10 @@ def _compile_subset(spec: Any, ctx: CompileContext) -> Expr:
         left = read_left(doc, env)
         right = read_right(doc, env) if type(left) is list else []
         _check_pair("$setIsSubset", left, right, *codes)
-        return _is_subset(*_keyed([left, right], collation))
+        keys = comparison_keys(left + right, collation)
+        return set(paced(keys[len(left) :])).issuperset(paced(keys[: len(left)]))
 
     return derive(evaluate, operands)
-
-
-def _is_subset(left: _Keyed, right: _Keyed) -> bool:
-    return all(map(right.__contains__, paced(left)))
 
 
 def _check_equals_operand(code: int, index: int, value: Any) -> None:
@@ -181,8 +178,8 @@ def _compile_equals(spec: Any, ctx: CompileContext) -> Expr:
             if first is None:
                 first = array
                 continue
-            left, right = _keyed([first, array], collation)
-            if len(left) != len(right) or not _is_subset(left, right):
+            keys = comparison_keys(first + array, collation)
+            if set(paced(keys[: len(first)])) != set(paced(keys[len(first) :])):
                 return False
         return True
 
