@@ -143,6 +143,8 @@ def _may_differ(case, difference, *, on_view):
     command = case.steps[0].command
     if on_view and difference.actual.get("error", {}).get("code") == 167:
         return "collation" in command  # OptionNotSupportedOnView: a view's collation is fixed
+    if "error" in difference.actual and difference.expected.get("error", {}).get("code") == 167:
+        return "collation" in command  # mongod reports that before a bad stage, and mongos after it
     if not on_view or "aggregate" in command:
         return False
     fails_twice = "error" in difference.expected and "error" in difference.actual
