@@ -598,7 +598,7 @@ class Journal:
         # While padding is being overwritten, a read could see an arbitrary part of the write.
         while self._padded and self._writing is not None and self.durable.index < up_to:
             await self._write_done
-        return await self._reader.read(after, up_to, bytes_max)
+        return await self._reader.read(after, up_to, self.durable.index, bytes_max)
 
     async def verify_chain(self) -> None:
         """Verify the hash chain of all durable entries. Raises StorageDamagedError if broken.

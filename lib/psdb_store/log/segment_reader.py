@@ -36,15 +36,18 @@ class SegmentReader:
         self._segments = segments
         self._block_bytes = block_bytes
 
-    async def read(self, after: int, up_to: int, bytes_max: float = math.inf) -> list[bytes]:
-        """Return the entry lines with indexes in (after, up_to], which must be on disk.
+    async def read(
+        self, after: int, up_to: int, durable: int, bytes_max: float = math.inf
+    ) -> list[bytes]:
+        """Return the entry lines with indexes in (after, up_to].
 
-        The result ends early with the line that reaches `bytes_max`.
+        The result ends early with the line that reaches `bytes_max`. It may also end after entry
+        `durable`, because the following bytes can change from padding to entries between two reads.
         """
         lines: list[bytes] = []
         while after < up_to and bytes_max > 0:
             segment = self._segment_of(after + 1)
-            found = await self._read_segment(segment, after, up_to, bytes_max=bytes_max)
+            found = await self._read_segment(segment, after, up_to, durable, bytes_max=bytes_max)
             if not found:
                 break
             lines += found
@@ -59,7 +62,7 @@ class SegmentReader:
         while after < end:
             upto = min(end, after + _VERIFY_ENTRIES)
             segment = self._segment_of(after + 1)
-            lines = await self._read_segment(segment, after, upto, _VERIFY_BLOCK_BYTES)
+            lines = await self._read_segment(segment, after, upto, end, _VERIFY_BLOCK_BYTES)
             path = f"{self._directory}/{segment.name}"
             if not lines:
                 raise StorageDamagedError(path, 0, f"entry {after + 1} is missing")
@@ -86,6 +89,7 @@ class SegmentReader:
         segment: Segment,
         after: int,
         up_to: int,
+        durable: int,
         block_bytes: int = 0,
         bytes_max: float = math.inf,
     ) -> list[bytes]:
@@ -107,6 +111,8 @@ class SegmentReader:
                     if len(line) <= LONG_LINE_BYTES
                     else await self._disk.submit(READ_THREAD, partial(has_valid_checksum, line))
                 ):
+                    if after + len(lines) >= durable:
+                        return lines
                     raise StorageDamagedError(path, 0, f"damage at byte {start}")
                 index = entry_index(line)
                 if index:

@@ -55,6 +55,22 @@ def test_the_padding_outlasts_a_short_pause_but_not_a_long_one():
     run(scenario, QuickDisk(1))
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_a_read_that_overtakes_the_write_over_the_padding_reports_no_damage(seed):
+    async def scenario(world):
+        engine, c = await ready(world, recent_bytes=0, block_bytes=1000)
+        engine.journal.is_sole_copy = False
+        for n in range(1, 12):
+            with engine.unit() as unit:
+                unit.insert(c, encode({"_id": n, "text": "x" * 3000}))
+                index = unit.commit()
+            early = await engine.journal.read(index - 1, 1, index)
+            await engine.committed(index)
+            assert early in ([], await engine.journal.read(index - 1, 1, index))
+
+    run(scenario, QuickDisk(seed))
+
+
 def test_the_log_continues_across_padding_markers_and_segments():
     async def scenario(world):
         engine, c = await ready(world, segment_bytes=150_000, recent_bytes=2000)
