@@ -66,8 +66,8 @@ class StatementRun:
     """
 
     __slots__ = (
-        "_first_new", "_is_retryable", "_last", "_lookup", "_new_env", "_op", "_preparer", "_state",
-        "_target", "_unit", "_written", "examined", "size",
+        "_bound", "_first_new", "_is_retryable", "_last", "_lookup", "_new_env", "_op", "_preparer",
+        "_state", "_target", "_unit", "_written", "examined", "size",
     )  # fmt: skip
 
     def __init__(
@@ -92,6 +92,7 @@ class StatementRun:
         self._written: set[int] = set()
         self._lookup: Lookup | None = None
         self._last: Batch | None = None
+        self._bound: tuple[Any, Update] | None = None
         self.size = self.examined = 0
 
     # -- statements ------------------------------------------------------------------------------
@@ -100,8 +101,14 @@ class StatementRun:
         multi, upsert = statement.get("multi", False), statement.get("upsert", False)
         if not _UPDATE_FIELDS.issuperset(statement) or not (type(multi) is type(upsert) is bool):
             raise NotSimpleError
-        update = self.bind(statement.get("u"))
-        return self.update(statement.get("q"), update, multi=multi, upsert=upsert)
+        spec, bound = statement.get("u"), self._bound
+        if bound is None or spec != bound[0] or not order.identical(spec, bound[0]):
+            update = self.bind(spec)
+            bound = spec, update
+            self._bound = (
+                bound if update.kind == "operators" and "$currentDate" not in spec else None
+            )
+        return self.update(statement.get("q"), bound[1], multi=multi, upsert=upsert)
 
     def delete_statement(self, statement: Document) -> Document:
         limit = statement.get("limit")
@@ -172,8 +179,8 @@ class StatementRun:
             result = self._update_all(records, update)
         elif upsert:
             new = update.upsert(query, target.env or {}, self._preparer.new_id)
-            self._store(batch := Batch("upsert").add(None, None, new))
-            result = {"n": 1, "nModified": 0, "upserted": batch.documents[0]["_id"]}
+            self._store(Batch("upsert", [bson_codec.encode(new)], [new]))
+            result = {"n": 1, "nModified": 0, "upserted": new["_id"]}
         else:
             result = {"n": 0, "nModified": 0}
         self._charge(records)
