@@ -148,6 +148,9 @@ def _inverted(interval: Interval) -> Range:
 class KeyCheck:
     """Checks the bounds of the key components that the ranges do not constrain.
 
+    Components are prefix-free, so the rest of a key compares with a bound as its first component
+    does. Only the start of a component has to be found.
+
     Args:
         fields: The encoded intervals of every field of the index.
         columns: The encoding of every field.
@@ -160,7 +163,7 @@ class KeyCheck:
         self, fields: list[list[Range]], columns: Sequence[FieldEncoding], checked: list[int]
     ) -> None:
         last = checked[-1]
-        self._descending = tuple(column.descending for column in columns[: last + 1])
+        self._descending = tuple(column.descending for column in columns[:last])
         self._fields = [
             (
                 number,
@@ -175,9 +178,9 @@ class KeyCheck:
         ends = component_ends(key, self._descending)
         for number, lows, highs in self._fields:
             start = ends[number - 1] if number else 0
-            part = key[start : ends[number]]
-            at = bisect_right(lows, part)
-            if not at or part >= highs[at - 1]:
+            rest = key[start:]
+            at = bisect_right(lows, rest)
+            if not at or rest >= highs[at - 1]:
                 return False, key[:start] + (lows[at] if at < len(lows) else PREFIX_END)
         return True, key[:start] + highs[at - 1]
 
@@ -186,8 +189,8 @@ class KeyCheck:
         ends = component_ends(key, self._descending)
         for number, lows, highs in self._fields:
             start = ends[number - 1] if number else 0
-            part = key[start : ends[number]]
-            at = bisect_right(lows, part)
-            if not at or part >= highs[at - 1]:
+            rest = key[start:]
+            at = bisect_right(lows, rest)
+            if not at or rest >= highs[at - 1]:
                 return False, key[:start] + (highs[at - 1] if at else b"")
         return True, key[:start] + lows[at - 1]

@@ -14,7 +14,7 @@ from bson.code import Code as JavaScript
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.documents.values import UNDEFINED, Document
+from psdb_base.documents.values import SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query import geo, jsonschema
@@ -275,9 +275,11 @@ def _parse_in(path: str, name: str, value: Any, scope: Scope) -> tree.In:
     values: list[Any] = []
     regexes: list[tree.Regex] = []
     for item in paced(value):
-        if is_operators(item):
+        if type(item) in SCALAR_TYPES:
+            values.append(item)
+        elif is_operators(item):
             raise bad_value("cannot nest $ under $in")
-        if is_regex(item):
+        elif is_regex(item):
             regexes.append(operands.parse_regex_value(path, item))
         elif item is UNDEFINED:
             raise bad_value("InMatchExpression equality cannot be undefined")

@@ -109,9 +109,11 @@ class LookupPlan(Struct):
             if kind is RANGE:
                 return self._with_range(prefixes, path, spec[path], column)
             if kind is IN:
-                keys = order.keys(spec[path]["$in"], collation)
+                if len(prefixes) * len(values := spec[path]["$in"]) > KEYS_MAX:
+                    return None
+                keys = order.keys(values, collation)
                 points = sorted(set(map(order.descending, keys) if column.descending else keys))
-                if len(prefixes) * len(points) > KEYS_MAX or (self.reverse and len(points) == 1):
+                if self.reverse and len(points) == 1:
                     return None  # the planner sees an equality, and may reverse the order of ties
                 prefixes = [prefix + point for prefix in prefixes for point in points]
                 continue

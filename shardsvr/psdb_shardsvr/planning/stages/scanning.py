@@ -363,6 +363,8 @@ class IndexScan(Stage):
     @pausable
     def _next(self, want: int) -> list[tuple[bytes, int]]:
         """Read one chunk, and return its entries that are in bounds."""
+        if not self._chunk:
+            return self._skip_gaps(want)
         is_contiguous = self._ranges.check is None and len(self._ranges.ranges) == 1
         limit = want if is_contiguous else min(want, self._chunk)
         pairs = self._read(self._low, self._high, self._after, limit)
@@ -374,6 +376,39 @@ class IndexScan(Stage):
             self.keys_examined += len(pairs)
             return pairs
         return self._in_bounds(pairs)
+
+    @pausable
+    def _skip_gaps(self, want: int) -> list[tuple[bytes, int]]:
+        """Read one key per seek until one is in bounds. The last chunk was all in one gap."""
+        run_of = self._ranges.behind if self._reverse else self._ranges.ahead
+        found: list[tuple[bytes, int]] = []
+        gaps = 0
+        while gaps < want and not self.done:
+            pairs = self._read(self._low, self._high, self._after, 1)
+            if not pairs:
+                self.done = True
+                break
+            self._after = pairs[0]
+            is_inside, edge = run_of(pairs[0][0])
+            if is_inside:
+                found, self._chunk = pairs, _CHUNK_MIN
+                self.keys_examined += 1
+                break
+            gaps += 1
+            self._seek(edge)
+        self._count_gaps(gaps)
+        return found
+
+    def _seek(self, edge: bytes) -> None:
+        self._low, self._high = (self._low, edge) if self._reverse else (edge, self._high)
+        self.done = self.done or self._low >= self._high
+
+    def _count_gaps(self, gaps: int) -> None:
+        if self._ranges.check is None:
+            self._range_ends += gaps
+        else:
+            self.keys_examined += gaps
+        self.seeks += gaps
 
     @pausable
     def _read(
@@ -407,16 +442,11 @@ class IndexScan(Stage):
             else:
                 gaps += 1
         self.keys_examined += len(kept)
-        if self._ranges.check is None:
-            self._range_ends += gaps
-        else:
-            self.keys_examined += gaps
-        self.seeks += gaps
+        self._count_gaps(gaps)
         used = end if is_inside else start
-        self._chunk = max(_CHUNK_MIN, 2 * used) if used else 1
+        self._chunk = max(_CHUNK_MIN, 2 * used) if used else 0
         if not is_inside:
-            self._low, self._high = (self._low, edge) if reverse else (edge, self._high)
-            self.done = self.done or self._low >= self._high
+            self._seek(edge)
         return kept
 
     @pausable
