@@ -70,7 +70,9 @@ def report(shapes: list[Shape], servers: list[Deployment], ratios: dict[str, lis
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--only", default="", help="run the rows whose group or name matches")
+    parser.add_argument(
+        "--only", default="^core", help="run the rows whose group or name matches; '.' runs all"
+    )
     parser.add_argument("--mongod", type=Path, help="the mongod to compare with")
     arguments = parser.parse_args()
     chosen = [each for each in SHAPES if re.search(arguments.only, f"{each.group} {each.name}")]
