@@ -211,7 +211,7 @@ def spread(collection: Collection) -> None:
 
 def watched_updates(db: Database, count: int) -> Operations:
     spread(db.c)
-    db.c.insert_many({"_id": i, "n": 0} for i in range(count))
+    db.c.insert_many([{"_id": i, "n": 0} for i in range(count)], ordered=False)
     events: queue.SimpleQueue[Document] = queue.SimpleQueue()
     stop = threading.Event()
 
@@ -241,7 +241,9 @@ def skipped_events(db: Database, count: int, *stages: Document) -> Operations:
     spread(db.other)
     db.create_collection("c")
     start = db.command("ping")["operationTime"]
-    db.other.insert_many({"_id": i, "name": "Ada", "n": i} for i in range(count))
+    # MongoDB's router would send an ordered insert to the shards a few documents at a time.
+    others = [{"_id": i, "name": "Ada", "n": i} for i in range(count)]
+    db.other.insert_many(others, ordered=False)
     db.c.insert_one({"_id": "wanted"})
     db.other.insert_many({"_id": -i} for i in range(1, 20))
 

@@ -20,6 +20,7 @@ OTHERS: Final = (
     ("cores", "The throughput gained from a second member or router"),
     ("live_copies", "Resharding, `movePrimary` and `psdb sync` under concurrent writes"),
     ("logins", "The cost of a login, and of `--auth` per request"),
+    ("shapes", "Server CPU time beside MongoDB 7.0 for the work that is hardest for Python"),
     ("streams", "The latency of change streams, and their cost to writers"),
     ("transactions", "A transaction relative to a plain insert, and the cost of open ones"),
 )
