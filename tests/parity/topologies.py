@@ -100,7 +100,7 @@ def _differences(collection, cases, answers):
         for case, expected, actual in pairs:
             compared = case if other == 2 else _across_shards(case)
             difference = first_difference(compared, expected, actual)
-            if difference is None or _is_null_from_index(collection, case, difference):
+            if difference is None or _is_from_index_keys(collection, case, difference):
                 continue
             if not _may_differ(case, difference, on_view=other == 2):
                 yield f"{PLACEMENTS[one]} against {PLACEMENTS[other]}", case, difference
@@ -127,12 +127,14 @@ def _across_shards(case):
     return replace(case, steps=(replace(step, leeway=(*step.leeway, *leeway)),))
 
 
-def _is_null_from_index(collection, case, difference):
-    """As in MongoDB, `distinct` returns null for a missing field only if it reads an index."""
+def _is_from_index_keys(collection, case, difference):
+    """As in MongoDB, `distinct` on an index adds null for a missing field, and omits `[]`."""
     key = case.steps[0].command.get("key")
     patterns = [collection.shard_key, *(spec["key"] for spec in collection.indexes)]
     one, other = (
-        sorted(repr(value) for value in answer.get("values", ["no values"]) if value is not None)
+        sorted(
+            repr(value) for value in answer.get("values", ["no values"]) if value not in (None, [])
+        )
         for answer in (difference.expected, difference.actual)
     )
     return any(key in pattern for pattern in patterns) and one == other
