@@ -131,13 +131,14 @@ def _is_from_index_keys(collection, case, difference):
     """As in MongoDB, `distinct` on an index adds null for a missing field, and omits `[]`."""
     key = case.steps[0].command.get("key")
     patterns = [collection.shard_key, *(spec["key"] for spec in collection.indexes)]
+    answers = difference.expected, difference.actual
+    if not any(key in each for each in patterns) or not all("values" in each for each in answers):
+        return False
     one, other = (
-        sorted(
-            repr(value) for value in answer.get("values", ["no values"]) if value not in (None, [])
-        )
-        for answer in (difference.expected, difference.actual)
+        [{"values": [value for value in answer["values"] if value not in (None, [])]}]
+        for answer in answers
     )
-    return any(key in pattern for pattern in patterns) and one == other
+    return first_difference(case, one, other) is None
 
 
 def _may_differ(case, difference, *, on_view):
