@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from psdb_store.options import StoreOptions
+from psdb_world.futures import shield
 
 _UNSAVED_BYTES_MIN: Final = 4 * 1024 * 1024
 _UNSAVED_SHARE: Final = 16
@@ -62,7 +63,7 @@ class CheckpointSchedule:
             if not self._is_waiting:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_PAUSE_SECONDS_MAX):
-                        await asyncio.shield(self._running)
+                        await shield(self._running)
 
     def begin(
         self,
