@@ -144,6 +144,7 @@ class Lookup:
         if index is None:
             return _scanned(state, limit)
         ranges, collection = self._ranges[::-1] if reverse else self._ranges, state.collection
+        may_repeat = index.multikey or self.plan.branch
         records: Iterator[Record]
         if index is collection.id_index and all(starmap(is_point, ranges)):
             records = filter(None, map(state.by_id, [low for low, _ in ranges]))
@@ -154,7 +155,7 @@ class Lookup:
         else:
             rids = chain.from_iterable(index.rids(*each, reverse=reverse) for each in ranges)
             records = map(collection.records.__getitem__, rids)
-        return _distinct(records) if index.multikey or self.plan.branch else records
+        return _distinct(records) if may_repeat else records
 
     def count(self) -> int | None:
         """Return the number of matches, from the index alone if it answers the whole filter."""

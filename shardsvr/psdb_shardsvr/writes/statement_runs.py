@@ -101,7 +101,8 @@ class StatementRun:
         multi, upsert = statement.get("multi", False), statement.get("upsert", False)
         if not _UPDATE_FIELDS.issuperset(statement) or not (type(multi) is type(upsert) is bool):
             raise NotSimpleError
-        spec, bound = statement.get("u"), self._bound
+        spec: Any = statement.get("u")
+        bound = self._bound
         if bound is None or spec != bound[0] or not order.identical(spec, bound[0]):
             update = self.bind(spec)
             bound = spec, update
