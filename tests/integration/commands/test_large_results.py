@@ -96,6 +96,9 @@ def test_others_are_served_while_a_result_explodes(numbers: Coll, server: Server
 
 
 def test_the_time_limit_holds_for_all_batches_together(numbers: Coll) -> None:
+    # Each batch takes far less than the limit, and all of them far more.
+    repeated = [{"$set": {"copy": {"$range": [0, 1000]}}}, {"$unwind": "$copy"}, *EXPLODE]
     with pytest.raises(ExecutionTimeout) as caught:
-        list(numbers.aggregate(EXPLODE, maxTimeMS=300, batchSize=1))
+        for _ in numbers.aggregate_raw_batches(repeated, maxTimeMS=300, batchSize=1):
+            pass
     assert caught.value.code == 50

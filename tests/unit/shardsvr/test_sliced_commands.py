@@ -288,7 +288,9 @@ def test_the_pipelines_of_a_facet_pause() -> None:
 def test_a_pipeline_holds_few_heavy_documents_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     sizes, add = [], GroupTable.add
     monkeypatch.setattr(
-        GroupTable, "add", lambda table, batch: sizes.append(len(batch)) or add(table, batch)
+        GroupTable,
+        "add",
+        lambda table, batch, env: sizes.append(len(batch)) or add(table, batch, env),
     )
     group = {"$group": {"_id": None, "n": {"$sum": {"$strLenBytes": "$s"}}}}
 

@@ -110,7 +110,7 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
         return None
     if index.collation is not None:
         return None
-    if position and access.bounds.fields[0].is_full:
+    if access.bounds.fields[0].is_full and (position or access.ranges.check is not None):
         return None
     descending = tuple(column.descending for column in access.columns[: position + 1])
     guard = query.filter.guard
