@@ -66,7 +66,10 @@ async def keys_of(server: Deployment) -> int:
 def test_the_keys_of_a_large_document_are_checked_in_slices_in_a_transaction() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run(INDEX)
+        # The first large write of a process also does work that is not repeated.
+        await server.run(INDEX | {"createIndexes": "first"})
         await server.run(insert({"_id": 0, "a": -1}, **FIRST))
+        await server.run(insert(LARGE, **IN_TRANSACTION) | {"insert": "first"})
         for command in (
             insert(LARGE),
             update({"$inc": {"a.$[]": COUNT // 2}}),
