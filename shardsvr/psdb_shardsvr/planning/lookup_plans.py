@@ -146,10 +146,15 @@ class LookupPlan(Struct):
         return [(prefix + low, prefix + high) for prefix in prefixes for low, high in ranges]
 
 
+def hint_key(hint: Any) -> str | None:
+    """Return None if there is no hint. An empty document is none, but an empty name is invalid."""
+    return None if hint is None or hint == {} else repr(hint)
+
+
 def lookup_key(
     shape: FilterShape, wanted: Order, hint: Any, collation: Collation | None
 ) -> tuple[Any, ...]:
-    return "lookup", shape, wanted, hint and repr(hint), collation
+    return "lookup", shape, wanted, hint_key(hint), collation
 
 
 def sort_order(sorter: Sorter | None) -> Order:
@@ -183,7 +188,7 @@ def remember_lookup(
         scan = scan.children[0]
     index = scan.index if isinstance(scan, (nodes.IndexScan, nodes.CountScan)) else None
     keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, max(entry.allowance, FIRST_ROUND) // 2)
-    key = lookup_key(shape, wanted, query.hint or None, query.collation)
+    key = lookup_key(shape, wanted, query.hint, query.collation)
     known: LookupPlan | None = cache.get(key)
     if known is not None and known.index is index and known.keys_max == keys_max:
         return

@@ -23,7 +23,14 @@ from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.build import Match, compile_match
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning.conditions import EQUALITY, IN, FilterShape, parameterize
-from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, LookupPlan, Order, derive, lookup_key
+from psdb_shardsvr.planning.lookup_plans import (
+    KEYS_MAX,
+    LookupPlan,
+    Order,
+    derive,
+    hint_key,
+    lookup_key,
+)
 from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
@@ -253,7 +260,7 @@ def bind_lookup(
     if plan is None:
         if (
             wanted != ()
-            or hint
+            or hint_key(hint)
             or (plan := _plan_by_id(collection, shape, spec, collation)) is None
         ):
             return None

@@ -29,7 +29,7 @@ from psdb_query.stages.table import STAGES
 from psdb_server.dispatch.operations import Operation
 from psdb_server.node import Node
 from psdb_shardsvr.planning.conditions import is_by_id
-from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order
+from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key
 from psdb_shardsvr.planning.lookups import Lookup, bind_lookup, order_of
 from psdb_shardsvr.planning.prepared import has_only_fields, plain_projection
 from psdb_shardsvr.planning.statement_cache import cache_of
@@ -214,7 +214,7 @@ def prepare_find(
             _amount(args.get("skip", 0), 0),
             _amount(args.get("limit", 0), 0) or None,
             _amount(args.get("batchSize", FIRST_BATCH_COUNT), 1),
-            hint=args.get("hint") or None,
+            hint=args.get("hint"),
         )
         if spec := args.get("projection"):
             read.projector = _projector(collection, spec)
@@ -244,11 +244,11 @@ def prepare_stages(
         source: The BSON of `specs`.
         options: The command's `cursor`, `hint` and `apiStrict`.
     """
-    cursor, hint = options.get("cursor"), options.get("hint") or None
+    cursor, hint = options.get("cursor"), options.get("hint")
     if len(source) > _RESHAPING_BYTES_MAX or type(cursor) is not dict:
         return None
     cache, is_strict = cache_of(collection), bool(options.get("apiStrict"))
-    key = "read", source, is_strict, repr(cursor) if cursor else None, hint and repr(hint)
+    key = "read", source, is_strict, repr(cursor) if cursor else None, hint_key(hint)
     read: PreparedRead | None = cache.get(key, _UNKNOWN)
     if read is _UNKNOWN:
         context = CompileContext(

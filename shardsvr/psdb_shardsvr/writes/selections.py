@@ -105,7 +105,7 @@ def _looked_up(
         return None
     if sorter is not None and sorter.needs_meta:
         return None
-    wanted, hint = sort_order(sorter), selection.hint or None
+    wanted, hint = sort_order(sorter), selection.hint
     lookup = bind_lookup(op, state, selection.spec, wanted, hint, collation)
     if lookup is None or (records := lookup.records(limit)) is None:
         return None

@@ -33,5 +33,5 @@ def query_lookup(request: Request[Member], collection: Collection, wanted: Order
     state, args = lookup_state(request, collection), request.args
     if state is None:
         return None
-    collation, hint = collation_of(request, collection), args.get("hint") or None
+    collation, hint = collation_of(request, collection), args.get("hint")
     return bind_lookup(request.op, state, args.get("query", {}), wanted, hint, collation)
