@@ -49,8 +49,8 @@ def _milliseconds(value: float | None) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def summary(results: Results) -> list[str]:
-    """Return the README's introduction, chart and table."""
+def summary(results: Results, large: dict[str, float]) -> list[str]:
+    """Return the README's introduction, chart and table. `large` has the ratios of large data."""
     run = results["runs"][0]
     introduction = (
         f"PSDB's time divided by that of MongoDB {results['mongodb']}, so lower is better "
@@ -58,7 +58,7 @@ def summary(results: Results) -> list[str]:
         "[method and all results](docs/reference/performance.md)):"
     )
     rows = []
-    for title, ratios in _ratios(run).items():
+    for title, ratios in (_ratios(run) | {"A million documents, cache of 256 MB": large}).items():
         worst = max(ratios, key=ratios.__getitem__)
         faster = sum(ratio < 1 for ratio in ratios.values())
         rows.append(

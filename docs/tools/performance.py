@@ -49,7 +49,7 @@ def page() -> str:
         *comparison.sections(results),
         f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
         *_measured(_footprint, "footprint"),
-        *_measured(_storage, "storage"),
+        *_measured(_large, "large"),
         *_measured(_memory, "memory"),
         "## Other benchmarks",
         "These programs have no published results. Run them on your own machine.",
@@ -73,31 +73,34 @@ def _footprint(results: Results) -> list[str]:
     return ["## Memory and startup time", method, table(("Measurement", "Value"), rows)]
 
 
-def _storage(results: Results) -> list[str]:
-    rows = []
-    for name, row in results.items():
-        if "documents" not in name:
-            continue
-        count, indexes = name.split(" documents", 1)
-        rows.append(
-            [
-                f"{int(count):,}{indexes}",
-                *(f"{row[step]['seconds']:.1f} s" for step in ("load", "start", "scan_again")),
-                f"{row['look_up']['microseconds']:.0f} µs",
-                f"{row['look_up_resident']['microseconds']:.0f} µs",
-                f"{row['scan_again']['resident_mb']:.0f} MiB",
-                f"{row['files']['data_mb']:.0f} MiB",
-            ]
-        )
-    evicted = results["1000000 documents, no index"]["scan_again"]["cold_records"]
+def _large_ratios(results: Results) -> dict[str, float]:
+    ours, theirs = results["1000000"]["PSDB"], results["1000000"]["MongoDB"]
+    return {row: value / theirs[row] for row, value in ours.items() if row != "cpu"}
+
+
+def _large(results: Results) -> list[str]:
+    def cell(value: float) -> str:
+        return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+    servers, tenfold = results["1000000"].values(), results["10000000"]["PSDB"]
+    rows = [
+        [row, *(cell(server[row]) for server in servers), f"{ratio:.2f}"]
+        for row, ratio in _large_ratios(results).items()
+    ]
     method = (
-        "`bench/storage.py` loads 200-byte documents into a server with a cache of "
-        f"{results['cache_mb']} MB, restarts it, scans the collection and looks up documents by "
-        f"`_id`. 100,000 documents fit in the cache. Of one million, {evicted:,} are not in memory "
-        "after a scan."
+        "`bench/large.py` loads one million events of 400 bytes, with three secondary indexes, "
+        "into one-member replica sets. PSDB has a cache of 256 MB, and MongoDB 7.0.34 has 1 GB. "
+        "A restart lasts until an indexed query is answered. The files stay in the operating "
+        "system's cache, and memory is anonymous memory."
     )
-    heading = ("Documents", "Load", "Start", "Scan", "Lookup", "Cached lookup", "Memory", "Files")
-    return ["## Data larger than the cache", method, table(heading, rows)]
+    larger = (
+        "With ten million events and the same cache, on a busy machine, PSDB's memory peaked at "
+        f"{cell(tenfold['Peak memory, MB'])} MB. A restart took "
+        f"{cell(tenfold['cpu']['Restart, s'])} s of CPU time, after which it used "
+        f"{cell(tenfold['Memory after the restart, MB'])} MB."
+    )
+    figures = table(("Measurement", "PSDB", "MongoDB", "Ratio"), rows)
+    return ["## Data larger than the cache", method, figures, larger]
 
 
 def _memory(results: Results) -> list[str]:
@@ -122,6 +125,12 @@ def _memory(results: Results) -> list[str]:
     return ["## Memory after large commands", method, table(("Measurement", "Value"), rows)]
 
 
+def _large_times() -> dict[str, float]:
+    ratios = _large_ratios(read("large"))
+    timed = [row for row in ratios if row.endswith((", s", ", ms"))]
+    return {row.rpartition(",")[0].replace("`", ""): ratios[row] for row in timed}
+
+
 def headline() -> str:
     """Return the README's summary of speed and compatibility."""
     passed, ran = _driver_tests()
@@ -129,7 +138,7 @@ def headline() -> str:
         f"On a replica set, {passed:,} of the {ran:,} applicable tests in PyMongo's own suite "
         "[pass](docs/reference/driver-tests.md)."
     )
-    return join([*comparison.summary(read("versus")), compatibility])
+    return join([*comparison.summary(read("versus"), _large_times()), compatibility])
 
 
 def chart() -> str:
