@@ -100,7 +100,9 @@ def test_the_comparison_shows_losses_and_every_topology() -> None:
     run |= {"throughput": dict.fromkeys(sides, rates)}
     runs = [run | {"topology": topology} for topology in comparison.TOPOLOGIES]
     results = {"mongodb": "7.0.34", "runs": runs}
-    assert "| Bulk writes | 0.50 | 1 of 2 | `loss`: 2.0 |" in comparison.summary(results)[-1]
+    summary = comparison.summary(results, {"Restart": 2.0})[-1]
+    assert "| Bulk writes | 0.50 | 1 of 2 | `loss`: 2.0 |" in summary
+    assert "| 0 of 1 | `Restart`: 2.0 |" in summary
     page = "\n".join(comparison.sections(results))
     assert "| Bulk writes | 0.50 | 0.50 | 0.50 |" in page
     assert "| Two shards, MongoDB | 4,321 | 1 | 9 |" in page
