@@ -157,7 +157,6 @@ _BY_MODULE = {
     "psdb_router.pipelines.output": {"_BATCH_DOCUMENTS": FEW},
     "psdb_router.writes.sharded_writes": {"ROUND_STATEMENTS": FEW},
     "psdb_server.arguments.fields": {"_SHAPES_MAX": FEW},
-    "psdb_server.dispatch.parse_cache": {"_BODY_BYTES_MAX": SIZES, "_ENTRIES_MAX": FEW},
     "psdb_server.dispatch.templates": {
         "LEARN_EVERY": (1, 2),
         "_MESSAGE_BYTES_MAX": LARGE,
@@ -203,7 +202,7 @@ _BY_MODULE = {
     "psdb_shardsvr.planning.lookups": {"SORTED_BYTES_MAX": SIZES, "_RESIDUAL_VALUES_MAX": FEW},
     "psdb_shardsvr.planning.prepared": {"_PROJECTED_FIELDS_MAX": FEW},
     "psdb_shardsvr.writes.statement_batches": {"_EXAMINED_MAX": FEW},
-    "psdb_shardsvr.writes.statement_runs": {"_UPDATED_MAX": FEW},
+    "psdb_shardsvr.writes.statement_runs": {"_STAGED_MAX": FEW, "_UPDATED_MAX": FEW},
     "psdb_store.transactions.snapshot": {"_MERGED_ENTRIES": FEW},
     "psdb_shardsvr.planning.multi_planner": {
         "FIRST_ROUND": FEW,

@@ -28,8 +28,7 @@ from psdb_server.dispatch.error_labels import (
 )
 from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.parse_cache import CachedBody, ParseCache
-from psdb_server.dispatch.parsing import CommandParser
+from psdb_server.dispatch.parsing import CommandParser, decode_body
 from psdb_server.failpoints.fail_command import ConnectionEnded, FailCommand
 from psdb_server.node_base import NodeBase
 from psdb_wire.connection import Connection, Stream
@@ -56,7 +55,6 @@ class CommandNode(NodeBase):
             self.check_database,
             enforces_auth=self.enforces_auth,
         )
-        self.parse_cache = ParseCache()
         self._fail_command = FailCommand(
             self.fail_points, self.role, self.answer, self.error_message
         )
@@ -89,7 +87,7 @@ class CommandNode(NodeBase):
         body = message.decoded
         if body is None:
             try:
-                message.decoded = body = self.parse_cache.decode(connection, message)
+                message.decoded = body = decode_body(message.body)
             except MongoError as error:
                 return self.error_message(error, message)
         if message.flags & EXHAUST_ALLOWED and next(iter(body), "") == "getMore":
@@ -156,13 +154,7 @@ class CommandNode(NodeBase):
     def _begin_request(self, connection: Connection, message: Message, body: Document) -> Request:
         """Look up and validate a command, and begin its operation, which the caller must end."""
         from_server = connection.kind is PeerKind.SERVER or message.internal
-        if type(body) is not CachedBody:
-            parsed = self.parser.parse(connection, message, body, from_server=from_server)
-        elif self.role in body.parsed:
-            parsed = body.parsed[self.role]
-        else:
-            parsed = self.parser.parse(connection, message, body, from_server=from_server)
-            body.parsed[self.role] = parsed
+        parsed = self.parser.parse(connection, message, body, from_server=from_server)
         command, name, db, target, args, generic, body, sequences, overrides = parsed
         if overrides is not None:
             message.overrides, message.decoded = overrides, body

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.scheduling.pausing import LARGE_BYTES, paced, pausable
 from psdb_server.arguments.generic import GENERIC_FIELDS, parse_generic
 from psdb_server.arguments.generic_values import Generic
@@ -19,7 +21,6 @@ from psdb_server.auth.session_ownership import bind_sessions
 from psdb_server.dispatch.aliases import ALIASES, with_canonical_name
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.command_table import CommandTable
-from psdb_server.dispatch.parse_cache import CachedBody, ParsedCommand
 from psdb_server.parameters import Parameters
 from psdb_wire.states import PeerKind
 
@@ -29,6 +30,42 @@ if TYPE_CHECKING:
 
 _BEFORE_HELLO: Final = frozenset({"hello", "isMaster", "saslStart", "saslContinue"})
 _BEFORE_HELLO_BYTES_MAX: Final = 16_384
+_ARRAY: Final = 0x04
+_FIELDS_MAX: Final = 64
+"""No valid `aggregate` has more fields."""
+
+
+class ParsedCommand(NamedTuple):
+    """The parts of a `Request` that depend only on the message and on who sent it."""
+
+    command: Command
+    name: str
+    db: str
+    target: Any
+    args: Document
+    generic: Generic
+    body: Document
+    sequences: dict[str, list[bytes]]
+    overrides: Document | None
+
+
+@pausable
+def decode_body(raw: bytes) -> Document:
+    """Decode the body of a message."""
+    return bson_codec.decode(_without_excess_stages(raw) if len(raw) >= LARGE_BYTES else raw)
+
+
+def _without_excess_stages(raw: bytes) -> bytes:
+    """Cut off an `aggregate`'s pipeline just past its limit, so that it is rejected cheaply."""
+    if not raw.startswith(b"aggregate\0", 5):
+        return raw
+    for name, kind, start, end in islice(bson_codec.iterate(raw), _FIELDS_MAX):
+        if (name, kind) == ("pipeline", _ARRAY):
+            stages = list(islice(bson_codec.iterate(raw[start:end]), PIPELINE_STAGES_MAX + 1))
+            if len(stages) > PIPELINE_STAGES_MAX:
+                kept = bson_codec.with_size(raw[start + 4 : start + stages[-1][3]] + b"\0")
+                return bson_codec.with_size(raw[4:start] + kept + raw[end:])
+    return raw
 
 
 class CommandParser:
@@ -82,8 +119,7 @@ class CommandParser:
             body = with_canonical_name(name, body)
         overrides = None
         if account is not None and not from_server and message.overrides is None:
-            bound, overrides = bind_sessions(command, body, account.digest)
-            body = CachedBody(bound) if type(body) is CachedBody else bound
+            body, overrides = bind_sessions(command, body, account.digest)
         db = body.get("$db")
         if type(db) is not str:
             if db is None:

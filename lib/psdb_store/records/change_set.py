@@ -218,12 +218,21 @@ class CollectionChanges:
         return keys
 
     @pausable
-    def may_conflict(self) -> bool:
-        if any(changes.duplicate() is not None for changes in self._indexes):
-            return True
+    def _duplicate(self) -> tuple[Index, bytes | None] | None:
+        """Return the first index in which a new unique key is taken, and a secondary one's key."""
         c = self.collection
         if not c.ids.keys().isdisjoint(self._id_keys):
+            return c.indexes["_id_"], None
+        for changes in self._indexes:
+            if (key := changes.duplicate()) is not None:
+                return changes.index, key
+        return None
+
+    @pausable
+    def may_conflict(self) -> bool:
+        if self._duplicate() is not None:
             return True
+        c = self.collection
         if c.intents is None:
             return False
         # Look up the members of the smaller set in the larger one.
@@ -240,12 +249,8 @@ class CollectionChanges:
     @pausable
     def check_unique(self, document: Document) -> None:
         """Raise DuplicateKey (11000) if a unique key of the only new document is taken."""
-        c = self.collection
-        if not c.ids.keys().isdisjoint(self._id_keys):
-            raise duplicate_key_error(c.ns, c.indexes["_id_"], document)
-        for changes in self._indexes:
-            if (key := changes.duplicate()) is not None:
-                raise duplicate_key_error(c.ns, changes.index, document, key)
+        if (found := self._duplicate()) is not None:
+            raise duplicate_key_error(self.collection.ns, found[0], document, found[1])
 
     def move_to(self, c: Collection) -> None:
         """Direct the changes to another empty collection with the same options and indexes."""

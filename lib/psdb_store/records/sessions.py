@@ -11,8 +11,9 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
-from psdb_base.encoding.extjson import document_line, from_json
+from psdb_base.encoding.extjson import document_line, from_json, plain_lines
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.limits import NESTING_STORED_MAX
 
 _LINES: Final[dict[bytes, bytes]] = {}
 _LINES_MAX: Final = 256
@@ -180,9 +181,10 @@ def runs_json(runs: list[Run]) -> bytes:
     if len(runs) == 1:
         ((first, last, raw),) = runs
         return b"[[%d,%d,%b]]" % (first, last, _LINES.get(raw) or _result_line(raw))
-    return b"[%b]" % b",".join(
-        [b"[%d,%d,%b]" % (first, last, _result_line(raw)) for first, last, raw in runs]
-    )
+    raws = [raw for _, _, raw in runs]
+    plain = plain_lines(raws, b"".join(raws), NESTING_STORED_MAX) if raws else None
+    rows = zip(runs, map(_result_line, raws) if plain is None else plain[1], strict=True)
+    return b"[%b]" % b",".join([b"[%d,%d,%b]" % (run[0], run[1], line) for run, line in rows])
 
 
 def _result_line(raw: bytes) -> bytes:

@@ -268,6 +268,12 @@ class StagedCollection(Snapshot):
             del self._ids[self.collection.id_key_of(old)]
         self.records[rid] = new
 
+    def restore(self, old: Record) -> None:
+        """Undo the latest update or delete of a record. Its write intents remain."""
+        if old.rid >= FIRST_TEMPORARY_RID:
+            self._ids[self.collection.id_key_of(old)] = old.rid
+        self.records[old.rid], self._by_index = old, {}
+
     def note_insert(self, rid: int, id_key: bytes) -> None:
         self._inserted.append(rid)
         self._ids[id_key] = rid

@@ -208,6 +208,17 @@ class Transaction:
         self.has_large_steps = True
         return True
 
+    def savepoint(self) -> int:
+        """Return a savepoint for `rollback_to`. Only updates and deletes can be rolled back."""
+        return len(self.steps)
+
+    def rollback_to(self, mark: int) -> None:
+        """Undo the writes that were staged since a savepoint."""
+        while len(self.steps) > mark:
+            step = self.steps.pop()
+            assert step.old is not None
+            self._states[step.collection].restore(step.old)
+
     def _kept(self, raw: bytes, decoded: Decoded) -> Decoded:
         """Return what a step keeps of its decoded documents, which take much more memory."""
         self._staged_bytes += len(raw)

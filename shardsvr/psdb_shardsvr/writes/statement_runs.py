@@ -43,6 +43,8 @@ FIND_AND_MODIFY_FIELDS: Final = frozenset(
 _UPDATE_FIELDS: Final = frozenset(("multi", "q", "u", "upsert"))
 _UPDATED_MAX: Final = 8
 """More matches are faster as one batch of the general path."""
+_STAGED_MAX: Final = 32
+"""The limit on the matches of a statement in a transaction, which stages them one at a time."""
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
 
 
@@ -92,7 +94,7 @@ class StatementRun:
         self._written: set[int] = set()
         self._lookup: Lookup | None = None
         self._last: Batch | None = None
-        self._bound: tuple[Any, Update] | None = None
+        self._bound: tuple[Any, bytes, Update] | None = None
         self.size = self.examined = 0
 
     # -- statements ------------------------------------------------------------------------------
@@ -102,14 +104,18 @@ class StatementRun:
         if not _UPDATE_FIELDS.issuperset(statement) or not (type(multi) is type(upsert) is bool):
             raise NotSimpleError
         spec: Any = statement.get("u")
-        bound = self._bound
-        if bound is None or spec != bound[0] or not order.identical(spec, bound[0]):
-            update = self.bind(spec)
-            bound = spec, update
-            self._bound = (
-                bound if update.kind == "operators" and "$currentDate" not in spec else None
-            )
-        return self.update(statement.get("q"), bound[1], multi=multi, upsert=upsert)
+        return self.update(statement.get("q"), self._bind_next(spec), multi=multi, upsert=upsert)
+
+    def _bind_next(self, spec: Any) -> Update:
+        """Like `bind`, but reuse the update of the previous statement if that is identical."""
+        bound, source = self._bound, b""
+        if bound is not None and spec == bound[0]:  # 1 equals 1.0, so the BSON must decide
+            if (source := bson_codec.encode(spec)) == bound[1]:
+                return bound[2]
+        update = self.bind(spec)
+        is_constant = update.kind == "operators" and "$currentDate" not in spec
+        self._bound = (spec, source, update) if is_constant else None
+        return update
 
     def delete_statement(self, statement: Document) -> Document:
         limit = statement.get("limit")
@@ -177,7 +183,8 @@ class StatementRun:
             self._store(batch := updated(target, records[0], update))
             result = MODIFIED if batch.raws[0] else {"n": 1, "nModified": 0}
         elif records:
-            result = self._update_all(records, update)
+            self._store_all(batches := [updated(target, each, update) for each in records])
+            result = {"n": len(records), "nModified": sum([bool(each.raws[0]) for each in batches])}
         elif upsert:
             new = update.upsert(query, target.env or {}, self._preparer.new_id)
             self._store(Batch("upsert", [bson_codec.encode(new)], [new]))
@@ -187,21 +194,11 @@ class StatementRun:
         self._charge(records)
         return result
 
-    def _update_all(self, records: list[Record], update: Update) -> Document:
-        unit = self._unit
-        assert type(unit) is WriteUnit, "checked by `_select`"
-        batches, mark = [updated(self._target, each, update) for each in records], unit.savepoint()
-        try:
-            for batch in batches:
-                self._store(batch)
-        except BaseException:
-            unit.rollback_to(mark)
-            raise
-        return {"n": len(records), "nModified": sum([bool(each.raws[0]) for each in batches])}
-
     def _delete(self, query: Any, *, multi: bool = False, wanted: Order = ()) -> Document:
         records = self._select(query, multi, KEYS_MAX, wanted)
-        if records:
+        if len(records) > 1 and type(self._unit) is not WriteUnit:
+            self._store_all([Batch("delete", records=[record]) for record in records])
+        elif records:
             self._store(Batch("delete", records=records))
         self._charge(records)
         return DELETED if len(records) == 1 else {"n": len(records)}
@@ -217,8 +214,7 @@ class StatementRun:
             record, self._lookup = self._state.by_id(order.key(spec["_id"], c.collation)), None
             records = [] if record is None else [record]
         else:
-            if is_staged:  # a transaction cannot undo a statement that fails halfway
-                most = 1
+            most = _STAGED_MAX if is_staged else most
             lookup = self._lookup = bind_lookup(
                 self._op, self._state, spec, wanted, None, c.collation
             )
@@ -243,6 +239,16 @@ class StatementRun:
         for record in batch.records:
             self._written.add(record.rid)
         self.size += len(batch.raws[0]) if batch.raws else sum([len(r.raw) for r in batch.records])
+
+    def _store_all(self, batches: list[Batch]) -> None:
+        """Store the updates or deletes of one statement, or none of them."""
+        mark: Any = self._unit.savepoint()
+        try:
+            for batch in batches:
+                self._store(batch)
+        except BaseException:
+            self._unit.rollback_to(mark)
+            raise
 
     def _charge(self, records: list[Record]) -> None:
         """Count the work of the last selection, whose statement has succeeded."""

@@ -85,8 +85,6 @@ BOUNDED = {
     "Journal._recent": "the newest 4 MiB of the log",
     "RecentLines.recent": "the last 1024 lines of getLog",
     "RecentLines.warnings": "the last 1024 warnings of getLog",
-    "CachedBody.parsed": "as ParseCache._bodies",
-    "ParseCache._bodies": "512 bodies of small reads",
     "Operation": "the one that set a timer, which has its context",
     "PipelineCache._pipelines": "256 pipelines of at most 8 KiB",
     "RequestTemplate": "64 requests of each open connection",

@@ -291,6 +291,31 @@ def test_a_failed_multi_update_changes_each_document_at_most_once(server):
         assert things.distinct("u") == [2, 5, 6]
 
 
+def test_a_multi_update_that_fails_in_a_transaction_reports_the_first_error(server):
+    with MongoClient(server.uri, maxPoolSize=1) as client, client.start_session() as session:
+        things = client.staged.c
+        things.create_index("u", unique=True)
+        things.insert_many({"_id": u, "k": 1, "u": u} for u in (1, 2, 5, 6))
+
+        def shift(by):
+            return things.update_many({"k": 1}, {"$inc": {"u": by}}, session=session)
+
+        for _ in range(5):
+            with session.start_transaction():
+                assert [shift(by).modified_count for by in (10, -10)] == [4, 4]
+        before = uses(client)["fastPath"]
+        with session.start_transaction():
+            assert [shift(by).modified_count for by in (10, -10)] == [4, 4]
+        assert uses(client)["fastPath"] >= before + 2
+        session.start_transaction()
+        things.delete_many({"_id": {"$in": [2]}}, session=session)
+        with pytest.raises(OperationFailure) as caught:
+            shift(1)
+        assert caught.value.details["keyValue"] == {"u": 6}
+        session.abort_transaction()
+        assert things.distinct("u") == [1, 2, 5, 6]
+
+
 def test_each_execution_needs_the_privileges_of_its_own_options(tmp_path):
     with Server.up(tmp_path / "data", "--auth") as server:
         with MongoClient(server.uri) as anonymous:
