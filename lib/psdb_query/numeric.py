@@ -215,9 +215,18 @@ def date_plus(milliseconds_total: int) -> DatetimeMS:
     return DatetimeMS(milliseconds_total)
 
 
+_BUILT_IN: Final = frozenset((float, int))
 _INTS: Final = (int, int)
 _PLAIN: Final = frozenset({(float, float), (float, int), (int, float)})
 """Pairs of types that Python's operators treat as MongoDB does."""
+
+
+def _are_int32(left: int, right: int, result: int) -> bool:
+    return (
+        INT32_MIN <= left <= INT32_MAX
+        and INT32_MIN <= right <= INT32_MAX
+        and INT32_MIN <= result <= INT32_MAX
+    )
 
 
 def add(left: Any, right: Any) -> Any:
@@ -237,7 +246,8 @@ def add(left: Any, right: Any) -> Any:
 
 
 def subtract(left: Any, right: Any) -> Any:
-    if (type(left), type(right)) in _PLAIN:
+    kinds = (type(left), type(right))
+    if kinds in _PLAIN or (kinds == _INTS and _are_int32(left, right, left - right)):
         return left - right
     widest = max(rank(left), rank(right))
     if widest == DOUBLE:
@@ -249,7 +259,8 @@ def subtract(left: Any, right: Any) -> Any:
 
 
 def multiply(left: Any, right: Any) -> Any:
-    if (type(left), type(right)) in _PLAIN:
+    kinds = (type(left), type(right))
+    if kinds in _PLAIN or (kinds == _INTS and _are_int32(left, right, left * right)):
         return left * right
     widest = max(rank(left), rank(right))
     if widest == DOUBLE:
@@ -265,7 +276,7 @@ def divide(left: Any, right: Any) -> Any:
 
     Raises BadValue (2) for a zero divisor.
     """
-    if max(rank(left), rank(right)) == DECIMAL:
+    if type(left) is Decimal128 or type(right) is Decimal128:
         divisor = to_decimal(right)
         if divisor.is_zero():
             raise MongoError(Code.BAD_VALUE, "can't $divide by zero")
@@ -277,7 +288,11 @@ def divide(left: Any, right: Any) -> Any:
 
 def modulo(left: Any, right: Any) -> Any:
     """Return the remainder with the sign of the dividend. Raises MongoError for a zero divisor."""
-    widest = DOUBLE if type(left) is float is type(right) else max(rank(left), rank(right))
+    # Python's remainder has the sign of the divisor, so they agree on positive numbers.
+    if type(left) in _BUILT_IN and type(right) in _BUILT_IN:
+        if 0 < left <= INT32_MAX and 0 < right <= INT32_MAX:
+            return left % right
+    widest = max(rank(left), rank(right))
     if widest == DECIMAL:
         divisor = to_decimal(right)
         if divisor.is_zero():

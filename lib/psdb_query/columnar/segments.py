@@ -68,20 +68,26 @@ def factorize(keys: Sequence[Array], size: int) -> tuple[Ints, Ints]:
     Returns:
         The group number of each row, and the first row of each group.
     """
-    groups, count = np.zeros(size, np.int64), 1
     if not size:
-        return groups, groups
-    for key in keys:
-        codes, width = _small_codes(key.astype(np.int64, copy=False))
-        if count == 1:
-            groups, count = codes, width
-        elif width > 1:
-            groups, count = _small_codes(groups * width + codes)
+        return np.zeros(0, np.int64), np.zeros(0, np.int64)
+    groups, count = ranks_of(keys or [np.zeros(size, np.int64)])
     first = first_rows(groups, count)
     rows = np.sort(first[first < size])
     numbers = np.empty(count, np.int64)
     numbers[groups[rows]] = np.arange(len(rows))
     return numbers[groups], rows
+
+
+def ranks_of(keys: Sequence[Array]) -> tuple[Ints, int]:
+    """Map tuples of integer keys, in order, to small numbers with gaps. Return their range too."""
+    ranks, count = _small_codes(keys[0].astype(np.int64, copy=False))
+    for key in keys[1:]:
+        codes, width = _small_codes(key.astype(np.int64, copy=False))
+        if count == 1:
+            ranks, count = codes, width
+        elif width > 1:
+            ranks, count = _small_codes(ranks * width + codes)
+    return ranks, count
 
 
 def _small_codes(key: Ints) -> tuple[Ints, int]:

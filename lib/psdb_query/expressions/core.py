@@ -450,7 +450,10 @@ def _root_path(parts: tuple[str, ...], ctx: CompileContext) -> Expr:
 
 def _variable_path(name: str, parts: tuple[str, ...]) -> Expr:
     def read_path(_doc: Any, env: Env) -> Any:
-        return walk_path(env[name], parts, 0)
+        value = env[name]
+        if type(value) is dict and len(parts) == 1:
+            return value.get(parts[0], MISSING)
+        return walk_path(value, parts, 0)
 
     read = read_path if parts else lambda _doc, env: env[name]
     return Expr(read, variables=frozenset((name,)), operator=VARIABLE, argument=(name, parts))
@@ -582,7 +585,11 @@ def binary(name: str, function: Callable[[Any, Any], Any], *, folds: bool = True
 
     def compile_binary(spec: Any, ctx: CompileContext) -> Expr:
         left, right = compile_args(spec, ctx, name, 2, 2)
-        first, second = left.evaluate, right.evaluate
+        first, second, value = left.evaluate, right.evaluate, right.value
+        if right.operator == CONSTANT:
+            return applying(
+                function, lambda doc, env: function(first(doc, env), value), (left, right)
+            )
         return applying(
             function, lambda doc, env: function(first(doc, env), second(doc, env)), (left, right)
         )

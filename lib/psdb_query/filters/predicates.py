@@ -11,6 +11,7 @@ import operator
 from bisect import bisect_left
 from collections.abc import Callable
 from decimal import Decimal
+from types import NoneType
 from typing import Any, Final, TypeAlias
 
 from bson.binary import Binary
@@ -173,14 +174,14 @@ def never(_value: Any) -> bool:
 
 def membership(values: tuple[Any, ...], collation: Any = None) -> Test:
     """Compile equality with any of `values` as a set lookup."""
-    kinds = {value.__class__ for value in paced(values)}
-    null = None.__class__ in kinds
-    present = [value for value in paced(values) if value is not None]
-    kinds.discard(None.__class__)
+    kinds = set(map(type, paced(values)))
+    null = NoneType in kinds
+    present = [value for value in paced(values) if value is not None] if null else values
+    kinds.discard(NoneType)
     if kinds == {str} and collation is None:
         return _in_strings(frozenset(paced(present)), null=null)
-    if kinds and kinds <= {int, Int64}:
-        return _in_integers(frozenset(int(value) for value in paced(present)), null=null)
+    if kinds and kinds <= PLAIN_NUMBERS and not any(map(math.isnan, paced(present))):
+        return _in_numbers(frozenset(paced(present)), null=null)
     if kinds == {ObjectId}:
         return _in_object_ids(frozenset(paced(present)), null=null)
     keys = frozenset(order.key(value, collation) for value in paced(present))
@@ -205,7 +206,7 @@ def _in_strings(strings: frozenset[str], *, null: bool) -> Test:
     return test
 
 
-def _in_integers(integers: frozenset[int], *, null: bool) -> Test:
+def _in_numbers(members: frozenset[float], *, null: bool) -> Test:
     keys: frozenset[bytes] | None = None  # only a decimal needs them
     numbers = PLAIN_NUMBERS
 
@@ -213,11 +214,11 @@ def _in_integers(integers: frozenset[int], *, null: bool) -> Test:
         nonlocal keys
         kind = value.__class__
         if kind in numbers:
-            return value in integers
+            return value in members
         if kind is not Decimal128:
             return null and (value is None or value is MISSING)
         if keys is None:
-            keys = frozenset(map(order.key, paced(integers)))
+            keys = frozenset(map(order.key, paced(members)))
         return order.key(value) in keys
 
     return test

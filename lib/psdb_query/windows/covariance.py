@@ -15,14 +15,14 @@ def _is_pair(value: Any) -> bool:
     return (
         type(value) is list
         and len(value) == 2
-        and numeric.is_number(value[0])
-        and numeric.is_number(value[1])
+        and type(value[0]) in numeric.RANKS
+        and type(value[1]) in numeric.RANKS
     )
 
 
 def _non_finite_term(pair: list[Any]) -> Any:
     """Return the contribution of a pair with an infinity or NaN, or None if it is finite."""
-    if all(numeric.is_finite(value) for value in pair):
+    if numeric.is_finite(pair[0]) and numeric.is_finite(pair[1]):
         return None
     found = [numeric.to_double(value) for value in pair]
     infinite = [value for value in found if value - value != 0 and value == value]

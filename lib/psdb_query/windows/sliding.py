@@ -180,12 +180,14 @@ class SumWindow(WindowState):
 
     def _change(self, value: Any, sign: int) -> None:
         kind = type(value)
-        if kind not in RANKS:
-            return
-        self._counts[rank(value)] += sign
         if kind is float:
-            self._doubles.add(value, sign)
+            self._counts[DOUBLE] += sign
+            if self._counts[DOUBLE]:
+                self._doubles.add(value, sign)
+            else:
+                self._doubles = DoubleDouble()
         elif kind is Decimal128:
+            self._counts[DECIMAL] += sign
             exact = value.to_decimal()
             if exact.is_finite():
                 self._decimals = CONTEXT.add(
@@ -195,15 +197,9 @@ class SumWindow(WindowState):
                 self._infinite.add(float(exact), sign)
             if not self._counts[DECIMAL]:
                 self._decimals = decimal.Decimal(0)
-        else:
+        elif kind in RANKS:
+            self._counts[rank(value)] += sign
             self._integer += sign * value
-        if kind is float and not self._counts[DOUBLE]:
-            self._doubles = DoubleDouble()
-
-    @property
-    def count(self) -> int:
-        """The count of numbers in the window."""
-        return sum(self._counts)
 
     def result(self) -> Any:
         """Return the sum in its widest type."""
@@ -227,7 +223,7 @@ class SumWindow(WindowState):
 
     def average(self) -> Any:
         """Return the average, or null if the window has no numbers."""
-        count = self.count
+        count = sum(self._counts)
         if not count:
             return None
         if self._counts[DECIMAL]:

@@ -26,7 +26,7 @@ _UNEXPECTED: Final = "{name} got unexpected argument: {field}"
 
 def subtract(left: Any, right: Any) -> Any:
     """Subtract numbers or dates as `$subtract` does; None if one is null or missing."""
-    if numeric.is_number(left) and numeric.is_number(right):
+    if type(left) in numeric.RANKS and type(right) in numeric.RANKS:
         return numeric.subtract(left, right)
     if is_nullish(left) or is_nullish(right):
         return None
@@ -124,11 +124,12 @@ def _slope(start: Any, end: Any, low: Any, high: Any, unit: int | None) -> Any:
 class _IntegralWindow(WindowState):
     """The state of `$integral`, by the trapezoidal rule."""
 
-    __slots__ = ("_nans", "_points", "_total", "_unit")
+    __slots__ = ("_areas", "_nans", "_points", "_total", "_unit")
 
     def __init__(self, unit: int | None) -> None:
         self._unit = unit
         self._points: deque[tuple[Any, Any]] = deque()
+        self._areas: deque[Any] = deque()
         self._total = SumWindow()
         self._nans = 0
 
@@ -136,14 +137,18 @@ class _IntegralWindow(WindowState):
         self._check(value)
         self._nans += _has_nan(value)
         if self._points:
-            self._total.add(_trapezoid(self._points[-1], value))
+            last = self._points[-1]
+            is_undefined = self._nans and (_has_nan(last) or _has_nan(value))
+            self._areas.append(0 if is_undefined else _trapezoid(last, value))
+            self._total.add(self._areas[-1])
         self._points.append(value)
 
     def remove(self, value: Any) -> None:
-        self._nans -= _has_nan(value)
+        if self._nans:
+            self._nans -= _has_nan(value)
         self._points.popleft()
-        if self._points:
-            self._total.remove(_trapezoid(value, self._points[0]))
+        if self._areas:
+            self._total.remove(self._areas.popleft())
 
     def _check(self, value: Any) -> None:
         time, height = value
@@ -182,8 +187,6 @@ def _has_nan(point: tuple[Any, Any]) -> bool:
 
 
 def _trapezoid(left: tuple[Any, Any], right: tuple[Any, Any]) -> Any:
-    if _has_nan(left) or _has_nan(right):
-        return 0
     width = subtract(right[0], left[0])
     area = numeric.multiply(numeric.add(right[1], left[1]), width)
     return numeric.divide(area, 2.0)

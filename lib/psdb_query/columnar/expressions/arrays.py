@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -29,14 +30,23 @@ from psdb_query.columnar.expressions.core import (
     evaluate,
     kept_elements,
     nullish,
+    operands_of,
     strict,
     truth,
 )
-from psdb_query.columnar.fallback import count_kernel, require
+from psdb_query.columnar.fallback import attempt, count_kernel, require
 from psdb_query.columnar.nested import arrays, flattened
 from psdb_query.columnar.ordering import compare, extremes
-from psdb_query.columnar.segments import Ints, offsets_of, owners_of, ranges, segment_sums
+from psdb_query.columnar.segments import (
+    Ints,
+    first_rows,
+    offsets_of,
+    owners_of,
+    ranges,
+    segment_sums,
+)
 from psdb_query.columnar.summation import RangeSums, range_sums
+from psdb_query.expressions.aggregates import fractions_of
 from psdb_query.expressions.core import Expr
 from psdb_query.numeric import INT32_MAX, INT64_MAX, INT64_MIN
 
@@ -80,11 +90,54 @@ def _in(expr: Expr, scope: Scope) -> Column:
     return strict(_contains)(expr, scope)
 
 
+def _index_of(*operands: Column) -> Column:
+    require(len(operands) == 2 and operands[0].kinds == {ARRAY})
+    lengths, elements = operands[0].elements()
+    rows = owners_of(lengths)
+    equal = np.flatnonzero(compare(operands[1].take(rows), elements) == 0)
+    first = first_rows(rows[equal], len(lengths))
+    positions = np.append(equal - offsets_of(lengths)[rows[equal]], -1)
+    return Column.uniform(INT, positions[first])
+
+
 def _quantified(operand: Column, *, every: bool) -> Column:
     require(operand.kinds == {ARRAY})
     lengths, elements = operand.elements()
     counts = segment_sums(truth(elements), lengths)
     return Column.uniform(BOOL, counts == lengths if every else counts > 0)
+
+
+# Rearrangement
+
+
+def _side_by_side(operands: Sequence[Column]) -> tuple[Ints, Ints, Column]:
+    """Return the starts and the lengths of arrays, with a row for each row, and their elements."""
+    require(operands and all(operand.kinds == {ARRAY} for operand in operands))
+    require(sum(operand.spans()[1].sum() for operand in operands) <= ELEMENTS_MAX)
+    each, elements = zip(*[operand.elements() for operand in operands], strict=True)
+    lengths = np.array(each)
+    starts = offsets_of(lengths.ravel())[:-1].reshape(lengths.shape)
+    return starts.T, lengths.T, Column.concat(elements)
+
+
+def concatenated(*operands: Column) -> Column:
+    starts, lengths, elements = _side_by_side(operands)
+    return arrays(lengths.sum(axis=1), elements.take(ranges(starts.ravel(), lengths.ravel())))
+
+
+def _zip(expr: Expr, scope: Scope) -> Column:
+    require(not expr.argument.get("useLongestLength"))
+    starts, lengths, elements = _side_by_side(operands_of(expr, scope))
+    counts = lengths.min(axis=1)
+    positions = starts[owners_of(counts)] + ranges(np.zeros_like(counts), counts)[:, None]
+    widths = np.full(len(positions), len(expr.operands))
+    return arrays(counts, arrays(widths, elements.take(positions.ravel())))
+
+
+def _reversed(operand: Column) -> Column:
+    require(operand.kinds == {ARRAY})
+    lengths, elements = operand.elements()
+    return arrays(lengths[::-1], elements.take(slice(None, None, -1))).take(slice(None, None, -1))
 
 
 # Selection and sorting
@@ -156,15 +209,22 @@ def _ordered_doubles(bits: Ints) -> Ints:
 # Loops
 
 
-def _loop(expr: Expr, scope: Scope) -> tuple[Column, Ints, Column, Column]:
-    """Return the input of `$map` or `$filter`, its lengths, its elements and the body's values."""
-    source = evaluate(expr.operands[0], scope)
-    element, index = expr.argument.get("as", "this"), expr.argument.get("arrayIndexAs", "IDX")
-    require(source.kinds <= NULLISH | {ARRAY} and "CURRENT" not in (element, index))
+def _for_each(
+    body: Expr, source: Column, element: str, index: str, scope: Scope
+) -> tuple[Ints, Column, Column]:
+    """Return the lengths of arrays, their elements, and the value of `body` for each element."""
     lengths, elements = source.elements()
     positions = Column.uniform(INT, ranges(np.zeros_like(lengths), lengths))
     inner = scope.take(owners_of(lengths)).binding({element: elements, index: positions})
-    return source, lengths, elements, evaluate(expr.operands[-1], inner)
+    return lengths, elements, evaluate(body, inner)
+
+
+def _loop(expr: Expr, scope: Scope) -> tuple[Column, Ints, Column, Column]:
+    """Return the input of `$map` or `$filter`, and the results of `_for_each`."""
+    source = evaluate(expr.operands[0], scope)
+    element, index = expr.argument.get("as", "this"), expr.argument.get("arrayIndexAs", "IDX")
+    require(source.kinds <= NULLISH | {ARRAY} and "CURRENT" not in (element, index))
+    return source, *_for_each(expr.operands[-1], source, element, index, scope)
 
 
 def _map(expr: Expr, scope: Scope) -> Column:
@@ -187,9 +247,13 @@ def _reduce(expr: Expr, scope: Scope) -> Column:
     names = [expr.argument.get(option, name) for option, name in defaults.items()]
     inputs = evaluate(source, scope)
     require(inputs.kinds <= NULLISH | {ARRAY} and "CURRENT" not in names)
+    values = evaluate(initial, scope)
+    if body.operator == "$add" and (
+        totals := attempt(_running_sum, body, names, inputs, values, scope)
+    ):
+        return totals.blank(nullish(inputs), NULL)
     starts, lengths, elements = inputs.spans()
     require(lengths.max() <= max(_REDUCE_STEPS_MAX, len(lengths) // _ROWS_PER_REDUCE_STEP))
-    values = evaluate(initial, scope)
     for position in range(lengths.max()):
         rows = np.flatnonzero(lengths > position)
         index = Column.constant(position, len(rows))
@@ -198,6 +262,27 @@ def _reduce(expr: Expr, scope: Scope) -> Column:
         require(results.kinds.isdisjoint(IN_HEAP))
         values = values.replaced(rows, results)
     return values.blank(nullish(inputs), NULL)
+
+
+def _running_sum(
+    body: Expr, names: list[str], inputs: Column, initial: Column, scope: Scope
+) -> Column:
+    """Reduce with an `$add` of the accumulated value and a term, evaluating all terms at once."""
+    element, accumulated, index = names
+    terms = [operand for operand in body.operands if operand.argument != (accumulated, ())]
+    require(len(body.operands) == 2 and len(terms) == 1 and accumulated not in terms[0].variables)
+    require(len(set(names)) == len(names))
+    lengths, _, values = _for_each(terms[0], inputs, element, index, scope)
+    addends = Column.concat([initial, values])
+    rows = np.concatenate((np.arange(len(initial)), owners_of(lengths)))
+    require(addends.kinds <= {INT, DOUBLE} and np.isfinite(numbers := addends.doubles()).all())
+    totals = np.bincount(rows, numbers)  # it adds in order, and therefore rounds as row code does
+    if addends.kinds == {INT}:
+        require(np.bincount(rows, np.abs(numbers)).max() <= INT32_MAX)
+        return Column.uniform(INT, totals)
+    require(values.kinds == {DOUBLE} or initial.kinds == {DOUBLE})
+    empty = np.flatnonzero(lengths == 0)
+    return Column.uniform(DOUBLE, totals).replaced(empty, initial.take(empty))
 
 
 # Accumulators as expressions
@@ -252,27 +337,55 @@ def _deviation(*operands: Column, ddof: int) -> Column:
     return Column.uniform(DOUBLE, np.sqrt(squares / (counts - ddof))).blank(counts <= ddof, NULL)
 
 
+def _percentiles(source: Column, fractions: list[float]) -> Column:
+    """Return the percentiles of the first row, then those of the second, and so on."""
+    values, rows = flattened(source)
+    require(OTHER not in values.kinds and len(source) * len(fractions) <= ELEMENTS_MAX)
+    is_number = values.has(NUMBERS)
+    counts = np.bincount(rows[is_number], minlength=len(source))
+    numbers = arrays(counts, Column.uniform(DOUBLE, values.doubles()[is_number]))
+    starts, _, ordered = _sorted(numbers, ELEMENTS_MAX, descending=False).spans()
+    ranks = np.maximum(np.ceil(np.outer(counts, fractions)).astype(np.int64), 1)
+    is_empty = np.repeat(counts == 0, len(fractions))
+    positions = np.where(is_empty, 0, (starts[:, None] + ranks - 1).ravel())
+    return ordered.take(positions).blank(is_empty, NULL)
+
+
+def _percentile(expr: Expr, scope: Scope) -> Column:
+    source, p = expr.operands
+    require(p.is_constant)
+    fractions = fractions_of(p.value)
+    found = _percentiles(evaluate(source, scope), fractions)
+    return arrays(np.full(len(scope), len(fractions)), found)
+
+
 KERNELS: Final[dict[str, Kernel]] = {
     "$allElementsTrue": strict(partial(_quantified, every=True)),
     "$anyElementTrue": strict(partial(_quantified, every=False)),
     "$arrayElemAt": strict(_array_elem_at),
     "$avg": strict(_average),
+    "$concatArrays": strict(concatenated),
     "$filter": _filter,
     "$first": strict(partial(_element_at, positions=0)),
     "$firstN": partial(_edge_n, last=False),
     "$in": _in,
+    "$indexOfArray": strict(_index_of),
     "$isArray": strict(lambda operand: Column.uniform(BOOL, operand.tags == ARRAY)),
     "$last": strict(partial(_element_at, positions=-1)),
     "$lastN": partial(_edge_n, last=True),
     "$map": _map,
     "$max": strict(partial(_extreme, greatest=True)),
     "$maxN": partial(_extreme_n, greatest=True),
+    "$median": strict(partial(_percentiles, fractions=[0.5])),
     "$min": strict(partial(_extreme, greatest=False)),
     "$minN": partial(_extreme_n, greatest=False),
+    "$percentile": _percentile,
     "$reduce": _reduce,
+    "$reverseArray": strict(_reversed),
     "$size": strict(_size),
     "$slice": strict(_slice),
     "$stdDevPop": strict(partial(_deviation, ddof=0)),
     "$stdDevSamp": strict(partial(_deviation, ddof=1)),
     "$sum": strict(_sum),
+    "$zip": _zip,
 }

@@ -155,7 +155,8 @@ def _compile_filter(spec: Any, ctx: CompileContext) -> Expr:
         scope = dict(env)
         kept: list[Any] = []
         for scope[index], scope[element] in enumerate(counted(array)):
-            if truthy(keeps(doc, scope)):
+            verdict = keeps(doc, scope)
+            if verdict is True or (verdict is not False and truthy(verdict)):
                 kept.append(scope[element])
                 if len(kept) == max_count:
                     break

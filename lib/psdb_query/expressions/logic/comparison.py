@@ -1,8 +1,8 @@
 """Comparison operators, which use the total order of BSON values across all types.
 
-Both operands are always evaluated. Two integers or two strings take a fast path that compares them
-directly, since Python orders strings as their UTF-8 bytes. All other values go through
-`psdb_base.documents.order`.
+Both operands are always evaluated. Integers, doubles other than NaN, and strings take a fast path
+that compares them directly, since Python compares numbers exactly and orders strings as their UTF-8
+bytes. All other values go through `psdb_base.documents.order`.
 """
 
 from __future__ import annotations
@@ -14,57 +14,56 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents import order
-from psdb_base.documents.values import MISSING
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.expressions.core import Expr, Operator, compile_args, derive
 
 Test = Callable[[Any, Any], bool]
 
-_INTEGER_TYPES: Final = frozenset((int, Int64))
+_NUMBERS: Final = frozenset((float, int, Int64))
+_STRINGS: Final = frozenset((str,))
 
 
 def _compile_test(name: str, test: Test, spec: Any, ctx: CompileContext) -> Expr:
     left, right = compile_args(spec, ctx, name, 2, 2)
-    simple = left.path is not None and "." not in left.path and not ctx.current_rebound
-    if simple and right.is_constant and _is_direct(right.value, ctx):
-        assert left.path is not None
-        return derive(_field_with_constant(left.path, test, right.value, ctx), (left, right))
+    if right.is_constant and (direct := _comparable_types(right.value, ctx)):
+        return derive(_with_constant(left.evaluate, right.value, direct, test, ctx), (left, right))
     return derive(_general(left.evaluate, right.evaluate, test, ctx), (left, right))
 
 
-def _is_direct(value: Any, ctx: CompileContext) -> bool:
-    return type(value) in _INTEGER_TYPES or (type(value) is str and ctx.collation is None)
+def _comparable_types(value: Any, ctx: CompileContext) -> frozenset[type] | None:
+    """Return the types whose values, except for NaN, Python compares correctly with this one."""
+    if type(value) in _NUMBERS:
+        return _NUMBERS if value == value else None
+    return _STRINGS if type(value) is str and ctx.collation is None else None
 
 
-def _field_with_constant(name: str, test: Test, value: Any, ctx: CompileContext) -> Evaluate:
-    """Compare a top-level field with a constant integer or string, the most common case."""
+def _with_constant(
+    left: Evaluate, value: Any, direct: frozenset[type], test: Test, ctx: CompileContext
+) -> Evaluate:
+    """Compare with a constant number or string, the most common case."""
     collation = ctx.collation
-    compare = order.compare
-    kind = type(value)
 
-    def evaluate(doc: Any, _env: Env) -> bool:
-        found = doc.get(name, MISSING)
-        if type(found) is kind:
+    def evaluate(doc: Any, env: Env) -> bool:
+        found = left(doc, env)
+        if type(found) in direct and found == found:
             return test(found, value)
-        return test(compare(found, value, collation), 0)
+        return test(order.compare(found, value, collation), 0)
 
     return evaluate
 
 
 def _general(left: Evaluate, right: Evaluate, test: Test, ctx: CompileContext) -> Evaluate:
     collation = ctx.collation
-    compare = order.compare
-    direct = _INTEGER_TYPES if collation is not None else _INTEGER_TYPES | {str}
 
     def evaluate(doc: Any, env: Env) -> bool:
         first = left(doc, env)
         second = right(doc, env)
-        kind = type(first)
-        if kind is type(second) and (
-            kind in direct or (kind is float and first == first and second == second)
-        ):
+        if type(first) in _NUMBERS and type(second) in _NUMBERS:
+            if first == first and second == second:
+                return test(first, second)
+        elif type(first) is str is type(second) and collation is None:
             return test(first, second)
-        return test(compare(first, second, collation), 0)
+        return test(order.compare(first, second, collation), 0)
 
     return evaluate
 

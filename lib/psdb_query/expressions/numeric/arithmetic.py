@@ -94,10 +94,12 @@ def _add_two(first: Evaluate, second: Evaluate) -> Evaluate:
             if type(right) is int:
                 total = left + right
                 return total if -0x80000000 <= total <= 0x7FFFFFFF else numeric.bson_integer(total)
+            if type(right) is float:
+                return left + right
             return _add_all([left, right], (), doc, env)
         if type(left) is float:
             right = second(doc, env)
-            if type(right) is float:
+            if type(right) is float or type(right) is int:
                 return 0.0 + left + right  # start from 0.0 like any sum, so -0.0 + -0.0 is 0.0
             return _add_all([left, right], (), doc, env)
         return _add_all([left], rest, doc, env)
@@ -136,16 +138,17 @@ def _compile_multiply(spec: Any, ctx: CompileContext) -> Expr:
 
 
 def _multiply_two(first: Evaluate, second: Evaluate) -> Evaluate:
-    """Multiply two operands, with a fast path for doubles."""
+    """Multiply two operands, with a fast path for doubles and ints."""
     rest = (second,)
 
     def evaluate(doc: Any, env: Env) -> Any:
         left = first(doc, env)
-        if type(left) is float:
+        if type(left) is float or type(left) is int:
             right = second(doc, env)
-            kind = type(right)
-            if kind is float or kind is int:
+            if type(right) is float:
                 return left * right
+            if type(right) is int:
+                return numeric.multiply(left, right)
             return _multiply_all((left, right), (), doc, env)
         return _multiply_all((left,), rest, doc, env)
 
