@@ -37,7 +37,7 @@ _BY_MODULE = {
     "psdb_base.limits": {"YIELD_BYTES": SIZES, "YIELD_DOCUMENTS": FEW},
     "psdb_base.documents.diff": {"_COUNTED_CONTAINERS": (0, 1)},
     "psdb_base.documents.native_order": {"_VALUES_MAX": FEW},
-    "psdb_base.documents.order": {"_SHARED_FIELDS_MAX": FEW},
+    "psdb_base.documents.order": {"_SHARED_ELEMENTS_MAX": FEW, "_SHARED_FIELDS_MAX": FEW},
     "psdb_base.scheduling.paced_sort": {"RUN": SEVERAL, "_SAMPLES_PER_RUN": FEW},
     "psdb_base.scheduling.pausing": {
         "CHUNK": (2, 8, 32),

@@ -19,7 +19,7 @@ Field names are literal: `.`, `$` and the empty name have no special meaning.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import compress, islice
 from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -62,10 +62,13 @@ class Rewritten(NamedTuple):
 
 
 class EachElement(NamedTuple):
-    """A write to the elements that `$[]` or `$[identifier]` `selects`, at `paths` within them."""
+    """A write at `paths` within the elements that `$[]` or `$[identifier]` selects.
+
+    `selected` returns the positions of those elements in an array.
+    """
 
     paths: Written
-    selects: Callable[[Any], bool]
+    selected: Callable[[list[Any]], Sequence[int]]
 
 
 Written: TypeAlias = "WrittenPaths | Appended | Rewritten | EachElement | None"
@@ -252,8 +255,8 @@ def _is_rewritten(value: Any, written: Written) -> bool:
     if isinstance(written, Appended):  # a `$slice` has removed the new elements
         return bool(written.number)
     if isinstance(written, EachElement):
-        selected = filter(written.selects, paced(value)) if type(value) is list else ()
-        return any(_is_rewritten(element, written.paths) for element in selected)
+        selected = written.selected(value) if type(value) is list else ()
+        return any(_is_rewritten(value[at], written.paths) for at in paced(selected))
     if type(written) is not dict or type(value) not in (dict, list):
         return False
     fields = value.items() if type(value) is dict else enumerate(value)
@@ -265,12 +268,13 @@ def _only_element(old: list[Any], new: list[Any], each: EachElement) -> WrittenP
 
     MongoDB logs the paths within the element only if no other element was selected.
     """
-    selected = [at for at, element in enumerate(paced(old)) if each.selects(element)]
-    modified = [
+    selected = each.selected(old)
+    modifications = (
         at
         for at in paced(selected)
         if not order.identical(old[at], new[at]) or _is_rewritten(old[at], each.paths)
-    ]
+    )
+    modified = list(islice(modifications, 2))
     if len(modified) != 1:
         return None
     return {str(modified[0]): each.paths if len(selected) == 1 else Rewritten(lambda _old: True)}

@@ -100,6 +100,7 @@ _RANKS: Final[dict[type, int]] = {
 }
 
 _SHARED_FIELDS_MAX: Final = 1024
+_SHARED_ELEMENTS_MAX: Final = 100_000
 _IDENTICAL_IF_EQUAL: Final = frozenset((bool, DatetimeMS, int, Int64, ObjectId, str))
 _LEAD_BIAS: Final = 2
 _EXACT_INT: Final = 1 << 53
@@ -228,13 +229,23 @@ def identical(a: Any, b: Any) -> bool:
             changed = list(compress(a, map(is_not, a.values(), b.values())))
             if (len(changed) == 1 or 2 * len(changed) <= len(a)) and list(a) == list(b):
                 return all(identical(a[name], b[name]) for name in changed)
-        if kind is list and len(a) <= _SHARED_FIELDS_MAX:
+        if kind is list and len(a) <= _SHARED_ELEMENTS_MAX:
             positions = list(compress(range(len(a)), map(is_not, a, b)))
-            if 4 * len(positions) <= len(a):
+            if len(positions) <= min(len(a) // 4, _SHARED_FIELDS_MAX):
                 return all(identical(a[at], b[at]) for at in positions)
+            if _differ_at_once(a[positions[0]], b[positions[0]]):
+                return False
     elif kind is Missing or type(b) is Missing:
         return False
     return bson_codec.encode({"": a}) == bson_codec.encode({"": b})
+
+
+def _differ_at_once(a: Any, b: Any) -> bool:
+    """Return whether two values, or their first unshared fields, are different scalars."""
+    if type(a) is dict is type(b) and len(a) <= _SHARED_FIELDS_MAX:
+        pairs = zip(a.values(), b.values(), strict=False)
+        a, b = next(compress(pairs, map(is_not, a.values(), b.values())), (None, None))
+    return type(a) not in (dict, list) and not identical(a, b)
 
 
 # Numbers

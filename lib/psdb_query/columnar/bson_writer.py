@@ -26,6 +26,7 @@ _NAMES_MAX: Final = 128
 _NAME_BYTES_MAX: Final = 256
 _ARRAY_LENGTH_MAX: Final = 10**5
 """The type, the index and the NUL of an array element then fit in eight bytes."""
+_FIXED_WIDTH: Final = tags.NUMBERS | {tags.DATE}
 
 
 def encode_documents(batch: Column) -> list[bytes]:
@@ -40,8 +41,9 @@ def encode_documents(batch: Column) -> list[bytes]:
     require(sizes.sum(dtype=np.int64) <= BYTES_MAX)
     spans = zip(starts.tolist(), (starts + sizes).tolist(), strict=True)
     raws = [raw[start:end] for start, end in spans]
-    for at in np.flatnonzero(sizes > NESTED_LEVEL_BYTES_MIN * NESTING_REPLY_MAX).tolist():
-        bson_codec.check_depth(raws[at], NESTING_REPLY_MAX)
+    if batch.depth_max > NESTING_REPLY_MAX:
+        for at in np.flatnonzero(sizes > NESTED_LEVEL_BYTES_MIN * NESTING_REPLY_MAX).tolist():
+            bson_codec.check_depth(raws[at], NESTING_REPLY_MAX)
     return raws
 
 
@@ -140,12 +142,35 @@ def _arrays(lengths: Ints, elements: Column) -> BsonValues:
     containers = _Containers(len(lengths))
     if len(elements):
         require(tags.MISSING not in elements.kinds and lengths.max() <= _ARRAY_LENGTH_MAX)
-        values, positions = _encoded(elements), ranges(np.zeros_like(lengths), lengths)
+        positions = ranges(np.zeros_like(lengths), lengths)
         keys = [b"\0%d" % position for position in range(lengths.max())]
-        headers = np.array(keys, "S8").view("<u8")[positions] | values.types
+        headers = np.array(keys, "S8").view("<u8")[positions]
         header_sizes = np.fromiter(map(len, keys), np.int64)[positions] + 1
-        containers.add_elements(owners_of(lengths), headers, header_sizes, values)
+        if elements.kinds <= _FIXED_WIDTH:
+            buffer, offsets = _packed(headers, header_sizes, elements)
+            edges = offsets[offsets_of(lengths)]
+            containers.add(np.arange(len(lengths)), buffer, edges[:-1], edges[1:])
+        else:
+            values = _encoded(elements)
+            containers.add_elements(
+                owners_of(lengths), headers | values.types, header_sizes, values
+            )
     return containers.finish(BSON_ARRAY)
+
+
+def _packed(headers: Array, header_sizes: Ints, values: Column) -> tuple[Buffer, Ints]:
+    """Write numbers and dates as consecutive elements, and return their offsets too."""
+    kinds = tags.widened(values.tags, values.data)
+    is_wide = kinds != tags.INT
+    offsets = offsets_of(header_sizes + np.where(is_wide, 8, 4))
+    require(offsets[-1] <= BYTES_MAX)
+    buffer = Buffer([bytes(offsets[-1])], is_writable=True)
+    # The excess of a header is overwritten, as NumPy assigns in index order.
+    buffer.words[offsets[:-1]] = headers | bson_types(kinds)
+    starts = offsets[:-1] + header_sizes
+    buffer.int32[starts] = values.data.astype(np.int32)
+    buffer.words[starts[is_wide]] = values.data[is_wide].view(np.uint64)
+    return buffer, offsets
 
 
 def _objects(heap: ObjectHeap, slots: Ints, names: Names) -> BsonValues:

@@ -18,6 +18,7 @@ a column of objects. Columns and heaps are immutable.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain, repeat
@@ -32,6 +33,7 @@ from bson.objectid import ObjectId
 from psdb_base.documents import values as bson_values
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.numpy_import import np
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.segments import Array, Floats, Ints, Mask, offsets_of, ranges
@@ -71,6 +73,11 @@ class Heap:
 
     size = 0
     is_stored = False
+
+    @cached_property
+    def depth_max(self) -> float:
+        """An upper bound on the nesting levels of the values, which may be infinite."""
+        return NESTING_STORED_MAX if self.is_stored else math.inf
 
     def field(self, name: str) -> Column:  # noqa: ARG002 -- this heap has no objects
         """Return a field of each slot. It is missing if the slot is not an object."""
@@ -201,6 +208,13 @@ class Column:
             found = tags[:1] if is_uniform else np.flatnonzero(np.bincount(tags))
             self._kinds = frozenset(found.tolist())
         return self._kinds
+
+    @property
+    def depth_max(self) -> float:
+        """See `Heap.depth_max`."""
+        if OTHER in self.kinds:  # it includes code with a scope
+            return math.inf
+        return self.heap.depth_max if self.kinds & IN_HEAP else 0
 
     def has(self, tags: Iterable[int]) -> Mask:
         """Return which rows have one of these tags."""
@@ -416,6 +430,10 @@ class ConcatHeap(Heap):
         self._fields: dict[str, Column] = {}
         self.size = int(self._starts[-1])
         self.is_stored = all(part.is_stored for part in parts)
+
+    @cached_property
+    def depth_max(self) -> float:
+        return max(part.depth_max for part in self._parts)
 
     def field(self, name: str) -> Column:
         if name not in self._fields:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from itertools import pairwise
 from typing import Any, Final
 
@@ -34,6 +35,10 @@ class ArrayHeap(Heap):
         self._lengths = lengths
         self._elements = elements
 
+    @cached_property
+    def depth_max(self) -> float:
+        return 1 + self._elements.depth_max
+
     def elements(self) -> tuple[Ints, Column]:
         return self._lengths, self._elements
 
@@ -58,6 +63,10 @@ class ObjectHeap(Heap):
         self.base = base
         self.kept = kept
         self.fields = fields
+
+    @cached_property
+    def depth_max(self) -> float:
+        return max(1, self.base.depth_max, *(1 + field.depth_max for field in self.fields.values()))
 
     def field(self, name: str) -> Column:
         if name in self.fields:

@@ -11,7 +11,8 @@ first change below it, so inputs are never modified and unchanged values are sha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import compress, repeat
 from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
@@ -37,6 +38,8 @@ ElementTest: TypeAlias = Callable[[Any, Env], bool]
 PADDING_MAX: Final = 1_500_000
 """The maximum number of nulls with which an update may pad an array to reach an index."""
 _POSITION_CACHE_MAX: Final = 64
+_FEW_CHILDREN: Final = 8
+"""So few that `paced` would not count them."""
 
 
 class Leaf:
@@ -150,7 +153,8 @@ class ObjectNode:
     def apply_fields(self, old: dict[str, Any], state: UpdateState, path: Path) -> dict[str, Any]:
         """Apply the children to the fields of a document."""
         new: dict[str, Any] | None = None
-        for name, node in paced(self.items(state, path), 3):
+        items = self.items(state, path)
+        for name, node in items if len(self.children) <= _FEW_CHILDREN else paced(items, 3):
             before = old.get(name, MISSING)
             after = node.apply(before, state, (*path, name))
             if after is before:
@@ -217,10 +221,10 @@ class ArrayNode:
                 f"Cannot apply array updates to non-array element {element_text(path[-1], old)}",
             )
         new: list[Any] | None = None
-        for index, before in enumerate(paced(old, 3)):
-            node = self._node_for(before, state.env, path, index)
-            if node is None:
-                continue
+        only = next(iter(self.children.values())) if len(self.children) == 1 else None
+        for index in paced(self.selected(old), 3):
+            before = old[index]
+            node = only or self._node_for(before, state.env, path, index)
             after = node.apply(before, state, (*path, str(index)))
             if after is not before:
                 if new is None:
@@ -228,24 +232,23 @@ class ArrayNode:
                 new[index] = None if after is REMOVED else after
         return old if new is None else new
 
-    def selects(self, element: Any) -> bool:
-        """Return whether any child applies to an element. An array filter reads no variables."""
-        for name in self.children:  # noqa: SIM110 -- a generator would double the cost
-            if not name or self.tests[name](element, {}):
-                return True
-        return False
+    def selected(self, array: list[Any]) -> Sequence[int]:
+        """Return the positions to which any child applies. An array filter reads no variables."""
+        if "" in self.children:
+            return range(len(array))
+        positions: set[int] = set()
+        for name in self.children:
+            verdicts = map(self.tests[name], paced(array, 2), repeat({}))
+            positions.update(compress(range(len(array)), verdicts))
+        return paced_sorted(positions)
 
-    def _node_for(self, element: Any, env: Env, path: Path, index: int) -> Node | None:
+    def _node_for(self, element: Any, env: Env, path: Path, index: int) -> Node:
+        """Return the combination of the children that apply to a selected element."""
         items = self._items
         if items is None:
             items = self._items = paced_sorted(self.children.items(), key=itemgetter(0))
         tests = self.tests
-        if len(items) == 1:
-            name, node = items[0]
-            return node if not name or tests[name](element, env) else None
         chosen = tuple(name for name, _ in paced(items, 5) if not name or tests[name](element, env))
-        if not chosen:
-            return None
         if len(chosen) == 1:
             return self.children[chosen[0]]
         merged = self._merged.get(chosen)
@@ -344,6 +347,6 @@ def _places_below(node: Node) -> Written:
     below = [_places_below(child) for child in paced(node.children.values())]
     objects = [paths for paths in below if type(paths) is dict]
     if len(objects) < len(below):
-        return EachElement(below[0] if len(below) == 1 else None, node.selects)
+        return EachElement(below[0] if len(below) == 1 else None, node.selected)
     merged = {name: inner for paths in objects for name, inner in paths.items()}
-    return EachElement(merged, node.selects)
+    return EachElement(merged, node.selected)
