@@ -26,6 +26,14 @@ class LogReader:
     async def read(
         self, after_index: int, limit: int, bytes_max: float = math.inf
     ) -> list[LogEntry]:
+        """Return the entries of `read_lines`, parsed."""
+        lines = await self.read_lines(after_index, limit, bytes_max)
+        return [LogEntry.parse(line) for line in lines]
+
+    @pausable
+    async def read_lines(
+        self, after_index: int, limit: int, bytes_max: float = math.inf
+    ) -> list[bytes]:
         """Return up to `limit` committed entries after `after_index`, oldest first.
 
         The result ends early with the entry whose encoded line reaches `bytes_max`.
@@ -39,12 +47,11 @@ class LogReader:
             )
         unpin = self.pin(after_index)
         try:
-            lines = await self._journal.read(
+            return await self._journal.read(
                 after_index, limit, self._versions.commit_index, bytes_max
             )
         finally:
             unpin()
-        return [LogEntry.parse(line) for line in lines]
 
     async def index_before(self, time: int) -> int:
         """Return the index that precedes the first retained entry at or after `time`."""

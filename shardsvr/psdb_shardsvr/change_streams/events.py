@@ -26,6 +26,7 @@ from psdb_shardsvr.change_streams import updates
 from psdb_shardsvr.replication.oplog.catalog_entries import state_before
 from psdb_shardsvr.sharding.documents import KEYS
 from psdb_store.log.entry import Effect, LogEntry
+from psdb_store.log.outline import Outline
 from psdb_store.transactions.prepared import OUTCOME
 from psdb_world.hybrid_clock import timestamp_to_int
 
@@ -227,7 +228,7 @@ def changes_of(entry: LogEntry) -> list[Change]:
     return changes
 
 
-def headers_of(entry: LogEntry) -> set[tuple[str, str]] | None:
+def headers_of(entry: Outline) -> set[tuple[str, str]] | None:
     """Return the kinds and namespaces of an entry's changes, without building the changes.
 
     The result is None unless all of them are changes to documents.
@@ -235,15 +236,12 @@ def headers_of(entry: LogEntry) -> set[tuple[str, str]] | None:
     headers: set[tuple[str, str]] = set()
     if entry.kind not in _WITH_CHANGES:
         return headers
-    origin = entry.body.get("by", "")
-    for op, ns, by, has_diff, is_of_series in {
-        (body["op"], body["ns"], body.get("by", origin), "diff" in body, "series" in body)
-        for body in entry.body["effects"]
-    }:
-        if op == "c" or ns == _KEYS:
+    for effect in set(entry.effects):
+        if effect.op == "c" or effect.ns == _KEYS:
             return None
-        if not is_of_series and not _is_hidden(ns, by):
-            headers.add((_kind_of(op, has_diff=has_diff), ns))
+        origin = entry.by if effect.by is None else effect.by
+        if not effect.series and not _is_hidden(effect.ns, origin):
+            headers.add((_kind_of(effect.op, has_diff=effect.diff is not None), effect.ns))
     return headers
 
 

@@ -1,8 +1,9 @@
 """The change feed: one shared reader of the log for all change streams of a member.
 
-The first stream to read an entry parses it, and the result is cached for the others. While streams
-are waiting for events, one task follows the commits and wakes the affected streams. When none is
-waiting there is no task, so writes pay nothing.
+The first stream to read an entry decodes its outline, and the first that needs its events parses
+it. The results are cached for the others. While streams are waiting for events, one task follows
+the commits and wakes the affected streams. When none is waiting there is no task, so writes pay
+nothing.
 
 Reads and the cache are bounded in bytes, except that each holds at least one whole entry.
 """
@@ -10,6 +11,7 @@ Reads and the cache are bounded in bytes, except that each holds at least one wh
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
@@ -27,6 +29,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.change_streams.events import Change, changes_of, headers_of
 from psdb_store.log.entry import LogEntry
+from psdb_store.log.outline import decode_outline, outline_of
 from psdb_store.transactions.prepared import KINDS
 from psdb_world.hybrid_clock import timestamp_to_int
 
@@ -46,6 +49,7 @@ _VALUE_BYTES: Final = 40
 _CHANGE_BYTES: Final = 1000
 _NOTE: Final = f'"ns":"config.{OPLOG_NOTE[0]}"'.encode()
 """Identifies the entry of `appendOplogNote`, whose purpose is to advance idle streams."""
+_NO_SCOPES: Final[frozenset[str]] = frozenset()
 _MARKS: Final = "$marks"
 """A pseudo-scope for streams that must also wake when only the cluster time advances."""
 
@@ -64,37 +68,47 @@ class ParsedEntry:
     """
 
     __slots__ = (
-        "_changes", "_entry", "commit_time", "headers", "index", "is_mark", "prepares", "size",
-        "time", "transaction",
+        "_changes", "_entry", "_line", "commit_time", "headers", "index", "is_mark", "prepares",
+        "size", "time", "transaction",
     )  # fmt: skip
 
     @pausable
-    def __init__(self, entry: LogEntry) -> None:
-        self._entry = entry
+    def __init__(self, index: int, line: bytes) -> None:
+        self._line = line
+        # A long line is parsed in slices, which the decoder of outlines cannot do.
+        self._entry = LogEntry.parse(line) if len(line) >= LARGE_BYTES else None
+        outline = decode_outline(line) if self._entry is None else outline_of(self._entry)
+        kind = outline.kind
+        if outline.format == 1 and kind != "noop" and kind != "config":
+            raise history_lost()
         self._changes: list[Change] | None = None
-        self.index = entry.index
-        self.time = self.commit_time = timestamp_to_int(entry.time)
-        self.is_mark = entry.kind in ("abort", "commit", "noop") or _NOTE in entry.line
+        self.index = index
+        self.time = self.commit_time = outline.time
+        self.is_mark = kind in ("abort", "commit", "noop") or _NOTE in line
         self.transaction: Any = None
-        self.prepares: frozenset[str] = frozenset()
-        if entry.kind in KINDS:
+        self.prepares = _NO_SCOPES
+        if kind in KINDS:
+            entry = self._parsed()
             self.transaction = entry.lsid, entry.txn_number
             self.commit_time = timestamp_to_int(entry.commit_time)
-        if entry.kind == "prepare":
-            names = {effect.ns for effect in entry.effects}
+        if kind == "prepare":
+            names = {effect.ns for effect in outline.effects}
             self.prepares = frozenset(names | {ns.partition(".")[0] for ns in names} | {""})
-        if entry.format == 1 and entry.kind != "noop" and entry.kind != "config":
-            raise history_lost()
-        self.headers = headers_of(entry)
-        self.size = _decoded_size(entry.line) + _CHANGE_BYTES * len(entry.body["effects"])
+        self.headers = headers_of(outline)
+        self.size = _decoded_size(line) + _CHANGE_BYTES * len(outline.effects)
         if self.headers is None:
             self.changes()  # `scopes` needs them, and cannot pause
+
+    def _parsed(self) -> LogEntry:
+        if self._entry is None:
+            self._entry = LogEntry.parse(self._line)
+        return self._entry
 
     @pausable
     def changes(self) -> list[Change]:
         """Return the changes that it contains. They are built when a stream first needs them."""
         if self._changes is None:
-            self._changes = changes_of(self._entry)
+            self._changes = changes_of(self._parsed())
         return self._changes
 
     @property
@@ -124,7 +138,7 @@ class Feed:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._kept: dict[int, ParsedEntry] = {}
+        self._kept: OrderedDict[int, ParsedEntry] = OrderedDict()
         self._kept_bytes = 0
         self._waiting: dict[str, dict[int, Callable[[], None]]] = {}
         self._next_number = 0
@@ -150,38 +164,38 @@ class Feed:
         if found or after >= self._engine.commit_index:
             return found
         try:
-            entries = await self._engine.log_reader.read(after, READ_ENTRIES, _READ_LINE_BYTES)
+            lines = await self._engine.log_reader.read_lines(after, READ_ENTRIES, _READ_LINE_BYTES)
         except MongoError as error:
             if error.code != Code.CAPPED_POSITION_LOST:
                 raise
             raise history_lost() from None
-        if any(len(entry.line) >= LARGE_BYTES for entry in entries):
-            return await hosted_for_all(self._keep_in_slices(entries))
-        return [self._keep(entry) for entry in entries]
+        if max(map(len, lines), default=0) >= LARGE_BYTES:
+            return await hosted_for_all(self._keep_in_slices(after, lines))
+        return [self._keep(index, line) for index, line in enumerate(lines, after + 1)]
 
     @pausable
-    async def _keep_in_slices(self, entries: list[LogEntry]) -> list[ParsedEntry]:
-        pace_bytes(sum(len(entry.line) for entry in entries))  # they have just been parsed
-        return [self._keep(entry) for entry in entries]
+    async def _keep_in_slices(self, after: int, lines: list[bytes]) -> list[ParsedEntry]:
+        pace_bytes(sum(map(len, lines)))  # they have just been read
+        return [self._keep(index, line) for index, line in enumerate(lines, after + 1)]
 
     @pausable
-    def _keep(self, entry: LogEntry) -> ParsedEntry:
-        known = self._kept.get(entry.index) or ParsedEntry(entry)
-        if entry.index not in self._kept:
-            self._kept[entry.index] = known
+    def _keep(self, index: int, line: bytes) -> ParsedEntry:
+        known = self._kept.get(index) or ParsedEntry(index, line)
+        if index not in self._kept:
+            self._kept[index] = known
             self._kept_bytes += known.size
             # The newest entry stays whatever its size, or each woken stream would parse it again.
             while len(self._kept) > _KEPT_ENTRIES or (
                 self._kept_bytes > _KEPT_BYTES and len(self._kept) > 1
             ):
-                oldest = self._kept.pop(next(iter(self._kept)))
+                _, oldest = self._kept.popitem(last=False)
                 self._kept_bytes -= oldest.size
         return known
 
     def release(self) -> None:
         """Empty the cache when a stream closes, unless a waiting stream will do so later."""
         if not self._waiting:
-            self._kept, self._kept_bytes = {}, 0
+            self._kept, self._kept_bytes = OrderedDict(), 0
 
     async def index_before(self, time: int) -> int:
         """Return the log index after which all changes at `time` or later are found.

@@ -1,0 +1,58 @@
+"""The outline of a log entry: what a reader needs in order to decide whether to parse it.
+
+Decoding an outline steps over the documents without building them. `entry` describes the fields.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct, convert, field, json
+
+from psdb_store.log.entry import LogEntry
+
+
+class _Skipped(Struct, frozen=True, gc=False):
+    """An object of which only the presence matters."""
+
+
+class _Timestamp(Struct, gc=False):
+    t: int
+    i: int
+
+
+class _Time(Struct, gc=False):
+    stamp: _Timestamp = field(name="$timestamp")
+
+
+class EffectOutline(Struct, frozen=True, gc=False):
+    """An effect without its documents. `by` is None unless it differs from that of the entry."""
+
+    op: str
+    ns: str
+    by: str | None = None
+    diff: _Skipped | None = None
+    series: bool = False
+
+
+class Outline(Struct, gc=False):
+    """An entry without its documents and its session."""
+
+    kind: str
+    cluster_time: _Time = field(name="time")
+    effects: list[EffectOutline] = []
+    format: int = field(name="v", default=1)
+    by: str = ""
+
+    @property
+    def time(self) -> int:
+        """The cluster time, as an integer."""
+        stamp = self.cluster_time.stamp
+        return stamp.t << 32 | stamp.i
+
+
+decode_outline: Final = json.Decoder(Outline).decode
+
+
+def outline_of(entry: LogEntry) -> Outline:
+    return convert(entry.body, Outline)
