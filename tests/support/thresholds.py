@@ -226,7 +226,11 @@ _BY_MODULE = {
         "_SCAN_KEYS": FEW,
         "_WORK_MIN": FEW,
     },
-    "psdb_shardsvr.planning.stages.scanning": {"_CHUNK_MIN": FEW, "_SELECTED_FIELDS_MAX": FEW},
+    "psdb_shardsvr.planning.stages.scanning": {
+        "_RESIDUAL_DOCUMENTS_MIN": FEW,
+        "_CHUNK_MIN": FEW,
+        "_SELECTED_FIELDS_MAX": FEW,
+    },
     "psdb_shardsvr.reads.field_copying": {
         "_BYTES_MAX": SIZES,
         "_DOTTED_BYTES_MIN": SIZES,

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Iterator, Mapping
 from itertools import pairwise
 from typing import Final, TypeAlias
+
+from msgspec.structs import replace
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.bson_reader import BSON_ARRAY, BSON_OBJECT, BsonValues, Buffer, Step
@@ -81,8 +83,7 @@ class _Cutter:
         unseen = int(np.count_nonzero(values.types == BSON_OBJECT)) * len(selection)
         names = {name.encode() + b"\0": name for name in selection}
         nested: dict[str, list[tuple[Ints, Array, Ints]]] = {}
-        for step in values.walk(BSON_OBJECT):
-            count_kernel(len(step.rows))
+        for step in _coalesced(values.walk(BSON_OBJECT), names):
             is_cut = np.full(len(step.rows), self._including)
             for name, at in _named(step, names, buffer):
                 rows, types = step.rows[at], step.types[at]
@@ -130,6 +131,24 @@ class _Cutter:
         parts = [view[start:end] for start, end in spans]
         firsts = [*np.searchsorted(starts, buffer.starts).tolist(), len(parts)]
         return [b"".join(parts[first:end]) for first, end in pairwise(firsts)]
+
+
+def _coalesced(steps: Iterator[Step], names: Container[bytes]) -> Iterator[Step]:
+    """Join each run of steps that have the same rows and no selected name into one step."""
+    run: Step | None = None
+    for step in steps:
+        count_kernel(len(step.rows))
+        is_unselected = step.name is not None and step.name not in names
+        if run is not None and is_unselected and step.rows is run.rows:
+            run = replace(run, ends=step.ends)
+            continue
+        if run is not None:
+            yield run
+        run = step if is_unselected else None
+        if run is None:
+            yield step
+    if run is not None:
+        yield run
 
 
 def _named(step: Step, names: dict[bytes, str], buffer: Buffer) -> list[tuple[str, Array | slice]]:

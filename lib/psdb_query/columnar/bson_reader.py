@@ -138,7 +138,8 @@ def _common_string(words: Array) -> bytes | None:
     """Return the C string, with its NUL, that all words begin with, if there is one."""
     first = int(words[0]).to_bytes(8, "little")
     size = first.find(0) + 1
-    return first[:size] if size and not ((words ^ words[0]) & _BYTE_MASKS[size]).any() else None
+    is_common = size and not np.count_nonzero((words ^ words[0]) & _BYTE_MASKS[size])
+    return first[:size] if is_common else None
 
 
 def _leading_nonzero_bytes(words: Array) -> Array:

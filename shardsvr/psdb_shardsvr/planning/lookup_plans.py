@@ -184,8 +184,9 @@ def remember_lookup(
         sorter = query.sort if isinstance(scan, nodes.Sort) else sorter
         scan = scan.children[0]
     is_or = [name for name, _ in shape] == ["$or"]
-    if is_union := is_or and isinstance(scan, nodes.Or):
-        scan = scan.children[0]
+    is_merge = isinstance(scan, nodes.SortMerge) and scan.sorts_union
+    if is_union := is_or and (is_merge or isinstance(scan, nodes.Or)):
+        scan, sorter = scan.children[0], query.sort if is_merge else sorter
     index = scan.index if isinstance(scan, (nodes.IndexScan, nodes.CountScan)) else None
     keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, max(entry.allowance, FIRST_ROUND) // 2)
     key = lookup_key(shape, wanted, query.hint, query.collation)

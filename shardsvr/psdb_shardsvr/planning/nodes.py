@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from msgspec import Struct
@@ -13,7 +14,7 @@ from psdb_query.bounds.formatting import bounds_text
 from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
-from psdb_query.filters import tree
+from psdb_query.filters import Filter, tree
 from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.scan_report import note_scan
@@ -62,6 +63,11 @@ def _selector(query: Query, *, needed: bool = True) -> Selector | None:
     if not needed or query.filter.is_trivial:
         return None
     return Selector(query.filter, query.env)
+
+
+@pausable
+def _selector_of(part: tree.Node, query: Query) -> Selector:
+    return Selector(Filter(query.filter.spec, part, query.filter.context), query.env)
 
 
 @pausable
@@ -187,13 +193,15 @@ class Fetch(Node, Struct, frozen=True):
     """Fetches the record of each index entry and applies the filter.
 
     `checked` is False if the bounds alone guarantee a match. The filter is then skipped, unless one
-    of the indexes becomes multikey during execution.
+    of the indexes becomes multikey during execution. On the same condition, only `unanswered` is
+    checked if there is one: the part of the filter that the bounds do not enforce.
     """
 
     child: Node
     filter: tree.Node | None
     indexes: tuple[Index, ...]
     checked: bool = True
+    unanswered: tree.Node | None = None
     stage = "FETCH"
 
     @property
@@ -205,12 +213,13 @@ class Fetch(Node, Struct, frozen=True):
         return filter_field(self.filter)
 
     def open(self, query: Query) -> Stage:
-        return scanning.Fetch(
-            self.child.open(query),
-            query.state,
-            _selector(query),
-            () if self.checked else self.indexes,
-        )
+        child, selector = self.child.open(query), _selector(query)
+        if self.unanswered is None:
+            return scanning.Fetch(
+                child, query.state, selector, () if self.checked else self.indexes
+            )
+        residual = partial(_selector_of, self.unanswered, query)
+        return scanning.Fetch(child, query.state, selector, self.indexes, residual)
 
 
 class Covered(Node, Struct, frozen=True):
@@ -265,12 +274,16 @@ class Subplan(Node, Struct, frozen=True):
 
 
 class SortMerge(Node, Struct, frozen=True):
-    """A merge, in sort order, of scans of one index that each fix the leading fields."""
+    """A merge of index scans that are each in sort order.
+
+    Attributes:
+        sorts_union: Whether even ties have the order of a stable sort of the `$or`'s branches.
+    """
 
     scans: tuple[IndexScan, ...]
-    descending: tuple[bool, ...]
-    fixed: int
+    keys: tuple[combining.MergeKey, ...]
     sort: Document
+    sorts_union: bool = False
     stage = "SORT_MERGE"
 
     @property
@@ -281,12 +294,7 @@ class SortMerge(Node, Struct, frozen=True):
         return {"sortPattern": self.sort}
 
     def open(self, query: Query) -> Stage:
-        return combining.MergeSorted(
-            [scan.open(query) for scan in self.scans],
-            self.descending,
-            self.fixed,
-            reverse=self.scans[0].reverse,
-        )
+        return combining.MergeSorted([scan.open(query) for scan in self.scans], self.keys)
 
 
 class Sort(Node, Struct, frozen=True):

@@ -66,6 +66,32 @@ def test_a_merge_returns_the_order_of_a_sort():
         ]
 
 
+def test_a_merge_of_several_indexes_returns_the_order_of_a_sort():
+    rng = random.Random(3)
+    for _ in range(40):
+        documents = [{name: rng.choice(VALUES) for name in "abcd"} for _ in range(80)]
+        documents[0]["a"] = rng.choice([1, [1, 2]])
+        signs = [rng.choice((1, -1)) for _ in range(4)]
+        keys = {"a": 1, "c": signs[0], "d": signs[0]}, {"b": signs[1], "c": signs[2], "d": signs[2]}
+        kit = Kit(documents, [{"key": key} for key in keys])
+        first = {"a": {"$in": rng.sample(VALUES, rng.randint(1, 3))}}
+        second = {"b": rng.choice(VALUES), rng.choice("cd"): _condition(rng)}
+        query, sort = {"$or": [first, second]}, dict.fromkeys(rng.choice(("c", "cd")), signs[3])
+        assert "SORT_MERGE" in stages_of(kit.winning(query, sort=sort))
+        found = kit.find(query, sort=sort, batch=rng.choice((1, 7, 500)))
+        plain = kit.find(query, sort=sort, hint={"$natural": 1})
+        assert sorted(row["_id"] for row in found) == sorted(row["_id"] for row in plain)
+        assert [[row[name] for name in sort] for row in found] == [
+            [row[name] for name in sort] for row in plain
+        ]
+
+
+def test_a_long_fetch_applies_the_conditions_that_the_bounds_leave():
+    kit = Kit([{"a": n, "b": n % 3} for n in range(600)], [{"key": {"a": 1}}])
+    found = kit.find({"a": {"$gte": 30}, "b": 1}, batch=50)
+    assert [row["a"] for row in found] == list(range(31, 600, 3))
+
+
 def test_a_merge_drops_buffered_entries_that_a_write_removed():
     kit = Kit([{"a": n % 2, "b": n} for n in range(40)], [{"key": {"a": 1, "b": 1}}])
     execution = kit.plan({"a": {"$in": [0, 1]}}, sort={"b": 1}).open()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import product
+from math import prod
+from operator import is_not
 from typing import Final
 
 from msgspec import Struct
@@ -29,6 +31,7 @@ from psdb_shardsvr.planning.indexes import (
 from psdb_shardsvr.planning.key_filter import FilteredIndexScan, is_on_keys
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.stages.combining import MergeKey
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
 
@@ -85,10 +88,7 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
                 return from_access(query, access, predicates)
             if access is not None:
                 found += from_access(query, access, predicates)
-    union = or_candidate(query, predicates)
-    if union is not None:
-        found.append(union)
-    return found
+    return found + or_candidates(query, predicates)
 
 
 def wildcard_candidates(query: Query, index: Index, predicates: Predicates) -> list[Candidate]:
@@ -125,12 +125,14 @@ def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     rest = [
         n for at, n in enumerate(paced(predicates.conjuncts)) if at not in access.bounds.answered
     ]
+    is_partly_answered = access.bounds.answered and access.index.kind == "btree"
+    unanswered = conjunction(rest) if is_partly_answered and not access.index.multikey else None
     if type(scan) is nodes.IndexScan and not access.is_unique_lookup:
         on_keys = [node for node in rest if is_on_keys(access, node)]
         if (condition := conjunction(on_keys)) is not None:
             scan = FilteredIndexScan(*astuple(scan), filter=condition)
             rest = [node for node in rest if not is_on_keys(access, node)]
-    return nodes.Fetch(scan, conjunction(rest), (access.index,))
+    return nodes.Fetch(scan, conjunction(rest), (access.index,), unanswered=unanswered)
 
 
 def whole_index_candidates(query: Query, predicates: Predicates) -> list[Candidate]:
@@ -178,10 +180,10 @@ def skip_scan_candidates(query: Query, predicates: Predicates) -> list[Candidate
 
 
 @pausable
-def or_candidate(
+def or_candidates(
     query: Query, predicates: Predicates, hinted: Index | None = None
-) -> Candidate | None:
-    """Return a plan that unions one index scan per `$or` branch; None if a branch has no index."""
+) -> list[Candidate]:
+    """Return the plans that scan an index for each `$or` branch; none if a branch has no index."""
     indexes = list(usable_indexes(query)) if hinted is None else [hinted]
     for number, conjunct in enumerate(paced(predicates.conjuncts)):
         branches = _alternatives(conjunct)
@@ -190,16 +192,15 @@ def or_candidate(
         rest = [
             node for position, node in enumerate(paced(predicates.conjuncts)) if position != number
         ]
-        accesses = []
+        choices = []
         for child in paced(branches, 100):
-            branch = _branch(query, child, rest, indexes)
-            if branch is None:
+            if not (accesses := _branch(query, child, rest, indexes)):
                 break
-            accesses.append(branch)
+            choices.append(accesses)
         else:
             is_rooted = not rest and isinstance(conjunct, tree.Or)
-            return Candidate(_union(accesses, predicates, rooted=is_rooted))
-    return None
+            return _unions(query, choices, predicates, rooted=is_rooted)
+    return []
 
 
 def _alternatives(node: tree.Node) -> Sequence[tree.Node]:
@@ -213,17 +214,16 @@ def _alternatives(node: tree.Node) -> Sequence[tree.Node]:
 @pausable
 def _branch(
     query: Query, child: tree.Node, rest: list[tree.Node], indexes: list[Index]
-) -> Access | None:
-    """Return the most selective index access that the branch's own predicates can bound."""
+) -> list[Access]:
+    """Return the accesses that the branch's own predicates can bound, the most selective first."""
     branch_predicates = Predicates(child, query.env)
     all_predicates = Predicates(tree.And((child, *rest)), query.env) if rest else branch_predicates
-    best: tuple[tuple[float, ...], Access] | None = None
-    for index in indexes:
-        for access in _branch_accesses(query, index, branch_predicates, all_predicates):
-            rank = selectivity_rank(access)
-            if best is None or rank < best[0]:
-                best = (rank, access)
-    return None if best is None else best[1]
+    accesses = [
+        access
+        for index in indexes
+        for access in _branch_accesses(query, index, branch_predicates, all_predicates)
+    ]
+    return sorted(accesses, key=selectivity_rank)
 
 
 @pausable
@@ -246,13 +246,51 @@ def selectivity_rank(access: Access) -> tuple[float, ...]:
 
 
 @pausable
-def _union(branches: list[Access], predicates: Predicates, *, rooted: bool) -> Node:
-    scans = tuple(branch.scan() for branch in branches)
+def _unions(
+    query: Query, choices: list[list[Access]], predicates: Predicates, *, rooted: bool
+) -> list[Candidate]:
+    """Return the union of the best accesses of the branches, a merge in sort order, or both."""
+    found = []
+    best = [accesses[0] for accesses in choices]
+    merged = None if query.sort is None else _merged_branches(query.sort, choices)
+    if merged is not None:
+        found.append(Candidate(_fetch_union(*merged, predicates, rooted=rooted), sorted=True))
+    if merged is None or any(map(is_not, merged[1], best)):
+        union = nodes.Or(tuple(access.scan() for access in best))
+        found.append(Candidate(_fetch_union(union, best, predicates, rooted=rooted)))
+    return found
+
+
+@pausable
+def _merged_branches(
+    sort: Sorter, choices: list[list[Access]]
+) -> tuple[nodes.SortMerge, list[Access]] | None:
+    """Return a SORT_MERGE and its accesses, if every branch can be scanned in sort order."""
+    scans: list[nodes.IndexScan] = []
+    keys: list[MergeKey] = []
+    chosen = []
+    for accesses in paced(choices, 100):
+        for access in accesses:
+            if (merge := _ordered_scans(sort, access)) is not None:
+                break
+        if merge is None or len(scans) + len(merge.scans) > MERGED_SCANS_MAX:
+            return None
+        scans += merge.scans
+        keys += merge.keys
+        chosen.append(access)
+    is_forward = not any(key.reverse for key in keys)
+    return nodes.SortMerge(tuple(scans), tuple(keys), sort.spec, sorts_union=is_forward), chosen
+
+
+@pausable
+def _fetch_union(
+    entries: Node, branches: list[Access], predicates: Predicates, *, rooted: bool
+) -> Node:
     indexes = tuple(branch.index for branch in branches)
     exact = all(branch.exact for branch in branches)
     residual = None if exact else residual_of(predicates, frozenset())
     checked = not exact or any(index.multikey for index in indexes)
-    union: Node = nodes.Fetch(nodes.Or(scans), residual, indexes, checked=checked)
+    union: Node = nodes.Fetch(entries, residual, indexes, checked=checked)
     return nodes.Subplan(union) if rooted else union
 
 
@@ -338,26 +376,32 @@ def _arrays_keep_order(access: Access, used: list[int], fixed: int) -> bool:
 
 def merge_sort_plan(sort: Sorter, access: Access) -> nodes.SortMerge | None:
     """Return a SORT_MERGE of one scan per combination of point values, if it gives the order."""
+    merge = _ordered_scans(sort, access) if len(access.ranges.ranges) > 1 else None
+    return merge if merge is not None and len(merge.scans) > 1 else None
+
+
+def _ordered_scans(sort: Sorter, access: Access) -> nodes.SortMerge | None:
+    """Split an access into scans that each fix the fields before those of the sort."""
     sort_keys = _sort_keys(sort)
     if sort_keys is None or not access.same_collation or not _preserves_order(access):
         return None
-    fixed = min(_fixed_fields(access, points_max=MERGED_SCANS_MAX), access.ranges.points)
-    single = _fixed_fields(access, points_max=1)
-    count = len(access.ranges.ranges)
-    names = list(access.index.key_pattern)
-    if fixed <= single or not 1 < count <= MERGED_SCANS_MAX:
+    names, paths = list(access.index.key_pattern), [path for path, _ in sort_keys]
+    if access.index.kind == "wildcard" or paths[0] not in names:
         return None
-    if any(path in names[:fixed] for path, _ in sort_keys):
+    fixed = names.index(paths[0])
+    length = fixed + len(paths)
+    if names[fixed:length] != paths or fixed > access.ranges.points:
         return None
-    direction = _direction(sort_keys, access, fixed)
-    length = fixed + len(sort_keys)
-    if direction is None or names[fixed:length] != [path for path, _ in sort_keys]:
+    count = prod(len(part.intervals) for part in access.bounds.fields[:fixed])
+    if count != 1 and not 1 < count == len(access.ranges.ranges) <= MERGED_SCANS_MAX:
         return None
-    if fixed < len(names) and len(access.bounds.fields[fixed].intervals) != 1:
+    if (direction := _direction(sort_keys, access, fixed)) is None:
         return None
-    descending = tuple(column.descending for column in access.columns[:length])
-    scans = _point_scans(access, fixed, reverse=direction == "backward")
-    return nodes.SortMerge(scans, descending, fixed, sort.spec)
+    reverse = direction == "backward"
+    key = MergeKey(tuple(column.descending for column in access.columns[:length]), fixed, reverse)
+    if count == 1:
+        return nodes.SortMerge((access.scan(reverse=reverse),), (key,), sort.spec)
+    return nodes.SortMerge(_point_scans(access, fixed, reverse=reverse), (key,) * count, sort.spec)
 
 
 def _point_scans(access: Access, fixed: int, *, reverse: bool) -> tuple[nodes.IndexScan, ...]:

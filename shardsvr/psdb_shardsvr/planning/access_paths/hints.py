@@ -55,9 +55,8 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
         plans = enumeration.wildcard_candidates(query, index, predicates)
         if plans:
             return plans
-        union = enumeration.or_candidate(query, predicates, index)
-        if union is not None:
-            return [union]
+        if unions := enumeration.or_candidates(query, predicates, index):
+            return unions
         if fold_constants(query.filter.tree) == tree.Always(value=False):
             return [Candidate(nodes.Eof(), sorted=True)]
         unbounded = wildcard.hinted_access(query, index, predicates)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from heapq import heappop, heappush, heapreplace
 from typing import Any, Final
 
@@ -76,6 +77,31 @@ class Union(Stage):
         return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
 
 
+class MergeKey(Struct, frozen=True):
+    """The components of an index's keys that give the sort order of a scan.
+
+    Attributes:
+        descending: The directions of the leading index fields, up to the last sort field.
+        fixed: The number of leading fields that the scan fixes to one value.
+        reverse: Whether the scan runs backward.
+    """
+
+    descending: tuple[bool, ...]
+    fixed: int
+    reverse: bool
+
+    def of(self, rows: list[tuple[bytes, int]]) -> list[bytes]:
+        """Return a key for each entry. The keys ascend in sort order, whatever the index is."""
+        descending, first = self.descending, rows[0][0]
+        ends = component_ends(first, descending)
+        start = ends[self.fixed - 1] if self.fixed else 0
+        if ends[-1] == len(first):  # the index has no further fields
+            keys = [key[start:] for key, _ in rows]
+        else:
+            keys = [key[start : component_ends(key, descending)[-1]] for key, _ in rows]
+        return list(map(order.descending, keys)) if self.reverse else keys
+
+
 class _MergeInput(Struct):
     """A scan and its buffered entries.
 
@@ -88,6 +114,7 @@ class _MergeInput(Struct):
     """
 
     scan: IndexScan
+    key: MergeKey
     number: int
     rows: list[tuple[bytes, int]] = []
     keys: list[bytes] = []
@@ -97,28 +124,13 @@ class _MergeInput(Struct):
 
 
 class MergeSorted(Stage):
-    """Merges scans of one index by the key components that follow the fixed prefix.
+    """Merges index scans that are each in sort order, and returns each record once."""
 
-    Args:
-        scans: The index scans, all in the same direction.
-        descending: The directions of the leading index fields, up to the last sort field.
-        fixed: The number of leading fields that each scan fixes to one value.
-        reverse: Whether the scans run backward.
-    """
+    __slots__ = ("_dups_dropped", "_heap", "_inputs", "_seen", "_starved")
 
-    __slots__ = (
-        "_descending", "_dups_dropped", "_fixed", "_heap", "_inputs", "_reverse", "_seen",
-        "_starved",
-    )  # fmt: skip
-
-    def __init__(
-        self, scans: list[IndexScan], descending: tuple[bool, ...], fixed: int, *, reverse: bool
-    ) -> None:
+    def __init__(self, scans: list[IndexScan], keys: Sequence[MergeKey]) -> None:
         super().__init__(*scans)
-        self._descending = descending
-        self._fixed = fixed
-        self._reverse = reverse
-        self._inputs = [_MergeInput(scan, number) for number, scan in enumerate(scans)]
+        self._inputs = list(map(_MergeInput, scans, keys, range(len(scans))))
         self._starved = list(self._inputs)
         self._heap: list[tuple[bytes, int]] = []
         self._seen: set[int] = set()
@@ -154,7 +166,7 @@ class MergeSorted(Stage):
         """Make entries the buffer of an input that is not in the heap."""
         source.rows, source.at, source.read_at = rows, 0, self.works
         if rows:
-            source.keys = self._merge_keys(rows)
+            source.keys = source.key.of(rows)
             heappush(self._heap, (source.keys[0], source.number))
         elif not source.scan.done:
             self._starved.append(source)
@@ -177,17 +189,6 @@ class MergeSorted(Stage):
                 return count
             heapreplace(heap, (source.keys[at], source.number))
         return want
-
-    def _merge_keys(self, rows: list[tuple[bytes, int]]) -> list[bytes]:
-        """Return the sort components of the keys of one scan."""
-        descending, first = self._descending, rows[0][0]
-        ends = component_ends(first, descending)
-        start = ends[self._fixed - 1] if self._fixed else 0
-        if ends[-1] == len(first):  # the index has no further fields
-            keys = [key[start:] for key, _ in rows]
-        else:
-            keys = [key[start : component_ends(key, descending)[-1]] for key, _ in rows]
-        return list(map(order.descending, keys)) if self._reverse else keys
 
     def counters(self) -> Document:
         dropped = self._dups_dropped

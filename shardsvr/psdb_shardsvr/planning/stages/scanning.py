@@ -13,7 +13,7 @@ A pull that filters or sorts large documents can pause, so a writer rechecks its
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice, starmap
 from operator import itemgetter
 from typing import Any, Final
@@ -42,6 +42,7 @@ rid_of_entry: Final = itemgetter(1)
 _AFTER_ALL_KEYS: Final = b"\xff" * 8
 _CHUNK_MIN: Final = 8
 """The entries that an index scan reads at least, unless it has just met nothing but a gap."""
+_RESIDUAL_DOCUMENTS_MIN: Final = 200
 _SELECTED_FIELDS_MAX: Final = 4
 _SEARCH_SPEEDUP: Final = 4
 """Locating that many fields in a document is at least this much faster than decoding it."""
@@ -474,11 +475,12 @@ class Fetch(Stage):
         child: The stage that produces index entries.
         collection: The source of the records.
         filter_: The filter to apply.
-        trusted: Indexes whose bounds guarantee a match. The filter is skipped while none of them is
-            multikey. If this is empty, the filter is always applied.
+        trusted: Indexes whose bounds enforce the filter, apart from any residual, while none of
+            them is multikey. If this is empty, the whole filter is always applied.
+        residual: Compiles the rest of the filter. That pays only after some documents.
     """
 
-    __slots__ = ("_child", "_filter", "_state", "_trusted")
+    __slots__ = ("_child", "_compile_residual", "_filter", "_residual", "_state", "_trusted")
 
     def __init__(
         self,
@@ -486,12 +488,15 @@ class Fetch(Stage):
         collection: State,
         filter_: Selector | None,
         trusted: tuple[Index, ...] = (),
+        residual: Callable[[], Selector] | None = None,
     ) -> None:
         super().__init__(child)
         self._child = child
         self._state = collection
         self._filter = filter_
         self._trusted = trusted
+        self._compile_residual = residual
+        self._residual: Selector | None = None
 
     @pausable
     def pull(self, want: int) -> list[Record]:
@@ -503,13 +508,21 @@ class Fetch(Stage):
         state.warm(records)
         self.works += len(found)
         self.docs_examined += len(records)
-        if self._filter is not None and records and not self._is_trusted():
-            records = self._filter.select(records)
+        if records and (selector := self._selector()) is not None:
+            records = selector.select(records)
         self.advanced += len(records)
         return records
 
-    def _is_trusted(self) -> bool:
-        return bool(self._trusted) and not any(index.multikey for index in self._trusted)
+    @pausable
+    def _selector(self) -> Selector | None:
+        """Return the conditions that the fetched records must still be checked against."""
+        if not self._trusted or any(index.multikey for index in self._trusted):
+            return self._filter
+        if self._compile_residual is not None and self._residual is None:
+            if self.docs_examined < _RESIDUAL_DOCUMENTS_MIN:
+                return self._filter
+            self._residual = self._compile_residual()
+        return self._residual
 
     def counters(self) -> Document:
         return {"docsExamined": self.docs_examined, "alreadyHasObj": 0}
