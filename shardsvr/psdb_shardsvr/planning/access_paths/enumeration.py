@@ -38,6 +38,8 @@ from psdb_store.indexes.keys import is_descending
 MERGED_SCANS_MAX: Final = 200
 """The maximum number of index scans that a SORT_MERGE stage merges."""
 OR_BRANCHES_MAX: Final = 1000
+_NO_FURTHER_FIELD: Final = 3.5
+"""The `looseness` of an index's end: worse than any bounds, and better than an unbounded field."""
 
 
 class Candidate(Struct, frozen=True):
@@ -241,8 +243,8 @@ def _branch_accesses(
 
 def selectivity_rank(access: Access) -> tuple[float, ...]:
     """Return a sort key that orders index accesses from most to least selective."""
-    ranks = [looseness(part) for part in access.bounds.fields]
-    return (0.0 if access.is_unique_lookup else 1.0, *(float(kind) for kind, _ in ranks))
+    ranks = [float(looseness(part)[0]) for part in access.bounds.fields]
+    return (0.0 if access.is_unique_lookup else 1.0, *ranks, _NO_FURTHER_FIELD)
 
 
 @pausable
