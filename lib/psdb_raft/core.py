@@ -367,13 +367,17 @@ class Raft(State):
         self.outbox.clear()
 
     def campaign_now(self) -> None:
-        """Start a pre-vote soon, because the connection to the leader cannot be reestablished.
+        """Start a pre-vote soon, because there is no leader, or none that can be reached.
 
         The member forgets its leader, so that it can also grant the other members' pre-votes.
         """
-        if not self.is_leader:
-            if self.role is Role.FOLLOWER:
-                self.leader = None
+        if self.is_leader:
+            return
+        if self.role is Role.FOLLOWER:
+            self.leader = None
+        if self.is_sole_voter and self.is_electable and not self.is_saving:
+            candidate.campaign(self)  # it has no rival to avoid
+        else:
             soon = self.elapsed + 1 + self.below(self.settings.campaign_jitter_ticks)
             self.timeout = min(self.timeout, soon)
 

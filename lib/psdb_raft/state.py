@@ -165,6 +165,11 @@ class State:
         return self.saved.term != self.term or self.saved.vote != self.vote
 
     @property
+    def is_sole_voter(self) -> bool:
+        """Whether this member is a majority on its own."""
+        return len(self.config.voters) == 1 and self.id in self.config.voters
+
+    @property
     def is_electable(self) -> bool:
         """Whether this member may campaign."""
         member = self.config.find(self.id)

@@ -90,6 +90,8 @@ class ReplicaSet(ReplicaSetState):
             if self.has_standalone_writes:
                 self.log.warning(7200052, states.STANDALONE_WRITES)
             self._take_config(config)
+            if driver.core.is_sole_voter:  # there is no leader to wait for
+                driver.core.campaign_now()
         self.heartbeats.start()
 
     def run(self, group: str) -> Driver:

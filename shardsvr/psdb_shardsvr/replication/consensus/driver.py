@@ -154,7 +154,7 @@ class Driver:
             self._world.liveness.alive()
         self._report_appended()
         self.core.tick()
-        self.engine.journal.is_sole_copy = self.is_serving and len(self.core.config.voters) == 1
+        self.engine.journal.is_sole_copy = self.is_serving and self.core.is_sole_voter
         if not self.storage.is_busy:
             # Reported once per tick rather than per entry, as no peer is waiting for it.
             self.core.applied_to(self.engine.commit_index)
