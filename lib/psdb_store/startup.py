@@ -62,7 +62,8 @@ async def recover(
 ) -> Recovered:
     """Recover a locked data directory.
 
-    Raises StorageDamagedError, before changing any file, if durable data is corrupt or missing.
+    Raises StorageDamagedError, before changing any file, if durable data is missing, or is corrupt
+    and needed now.
     """
     disk, directory, started = world.disk, f"{dbpath}/{JOURNAL}", world.clock.monotonic()
     relocation.finish(disk, dbpath)
@@ -73,7 +74,7 @@ async def recover(
     record_cache = RecordCache(disk, dbpath, options.cache_bytes)
     pager = Pager(world, dbpath, options, record_cache, state.versions)
     loader = Loader(world, record_cache, pager, options, state.last_at)
-    await loader.load(state.catalog, manifest["collections"])
+    await loader.load(state.catalog, inventory)
     files = [c.data for c in state.catalog.all() if c.data is not None]
     session_file = await _load(world, record_cache, manifest, state, options)
     state.prepared.load(manifest["prepared"], log.base.index, state.last_wall)

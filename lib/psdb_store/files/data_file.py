@@ -56,6 +56,7 @@ class DataFile(Struct):
         digest: The BLAKE2b state of those bytes; None until they have been read.
         listed_digest: The digest in the manifest that was loaded.
         is_damaged: The file is known to differ from what was saved.
+        loading_error: The damage that kept startup from reading any of the records.
     """
 
     path: str
@@ -65,6 +66,7 @@ class DataFile(Struct):
     digest: Any = field(default_factory=new_digest)
     listed_digest: str = ""
     is_damaged: bool = False
+    loading_error: StorageDamagedError | None = None
 
     @property
     def hexdigest(self) -> str:

@@ -8,6 +8,7 @@ the journal for the existence of `member.json`.
 from __future__ import annotations
 
 import posixpath
+from collections.abc import Container
 from typing import Any, Final
 
 from msgspec import Struct
@@ -30,6 +31,7 @@ JOURNAL: Final = "journal"
 RESTORING: Final = "restore.incomplete"
 """A file that exists while `psdb restore` writes the directory."""
 METADATA: Final = (manifests.NAME, hard_state.NAME)
+_SERVER_DATABASES: Final = frozenset({"admin", "config", LOCAL})
 
 
 class Inventory(Struct, frozen=True):
@@ -60,6 +62,16 @@ class Inventory(Struct, frozen=True):
             if is_membership(line):
                 return membership_in(line)
         return manifests.membership_of(self.manifest)
+
+    def must_be_intact(self, row: dict[str, Any]) -> bool:
+        """Return whether damage that startup finds in a collection's file must end the startup.
+
+        The server needs its own collections, and a member must not be elected with less data than
+        the others have. Any other damage affects only the requests that read the collection.
+        """
+        db, _, name = row["ns"].partition(".")
+        has_copies = len((self.membership or {}).get("members", ())) > 1
+        return has_copies or db in _SERVER_DATABASES or name.startswith("system.")
 
     @property
     def has_standalone_writes(self) -> bool:
@@ -150,14 +162,12 @@ def check_log_end(directory: str, journal: JournalContents, recorded: int) -> No
 
 
 async def verify_files(
-    disk: Disk, dbpath: str, manifest: dict[str, Any], *, for_startup: bool = False
+    disk: Disk, dbpath: str, manifest: dict[str, Any], unread: Container[str] = ()
 ) -> None:
     """Verify all files that a manifest lists. Raises StorageDamagedError at the first fault.
 
-    With `for_startup`, only the length is checked of a file that startup will not read.
+    Only the length is checked of the files whose paths are in `unread`.
     """
-    rows = manifest["collections"] if for_startup else ()
-    unread = {row["files"][0]["path"] for row in rows if has_root(disk, dbpath, row)}
     for file in manifests.files_of(manifest):
         if not manifests.is_data_path(file["path"]):
             reason = f"it lists a path outside the data directory: {file['path']}"
@@ -168,9 +178,18 @@ async def verify_files(
 
 
 async def inspect(disk: Disk, dbpath: str, *, for_startup: bool = False) -> Inventory:
-    """Like `take_inventory`, but also verify the data files and the `local` database."""
+    """Like `take_inventory`, but also verify the data files and the `local` database.
+
+    `for_startup` skips the content of the files whose damage would not end a startup.
+    """
     inventory = await take_inventory(disk, dbpath)
-    await verify_files(disk, dbpath, inventory.manifest, for_startup=for_startup)
+    unread = {
+        file["path"]
+        for row in (inventory.manifest["collections"] if for_startup else ())
+        if has_root(disk, dbpath, row) or not inventory.must_be_intact(row)
+        for file in row["files"]
+    }
+    await verify_files(disk, dbpath, inventory.manifest, unread)
     local = f"{dbpath}/{LOCAL}"
     if disk.list(local) and not has_pending_moves(disk, local):
         recorded = (inventory.member or {}).get(hard_state.LOCAL_LOG_END, 0)

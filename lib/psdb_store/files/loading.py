@@ -2,7 +2,8 @@
 
 A paged collection is opened from its root, without reading its data file. A small collection is
 loaded into memory in full. A large one without a usable root gets new derived files: one pass over
-its data file makes the record directory, and a second one the indexes.
+its data file makes the record directory, and a second one the indexes. If its file
+is damaged, a collection is opened without content, and reports the damage to each reader.
 
 A later line replaces an earlier one. A deleted record can reappear with the same record id: a
 checkpoint saved it, a step-down rolled it back, and a later leader committed it after all.
@@ -31,6 +32,7 @@ from psdb_store.files.data_file import (
     verify,
 )
 from psdb_store.files.document_json import read_document
+from psdb_store.files.inventory import Inventory
 from psdb_store.indexes.builds import refill
 from psdb_store.indexes.kinds import make_index
 from psdb_store.options import StoreOptions
@@ -90,21 +92,24 @@ class Loader:
         self._world, self._cache, self._pager = world, cache, pager
         self._options, self._at = options, at
 
-    async def load(self, catalog: Catalog, rows: list[dict[str, Any]]) -> None:
-        """Add the collections of the manifest's entries. Raises StorageDamagedError."""
+    async def load(self, catalog: Catalog, inventory: Inventory) -> None:
+        """Add the collections of the manifest. Raises StorageDamagedError."""
+        rows = inventory.manifest["collections"]
         collections = [await self._open(row) for row in rows]
-        unread = [
-            (c, row)
-            for c, row in zip(collections, rows, strict=True)
-            if c.data is not None and c.pages is None
-        ]
-        progress = _Progress(self._world, self._options, sum(row["count"] for _, row in unread))
-        for c, row in unread:
+        unread = [at for at, c in enumerate(collections) if c.data is not None and c.pages is None]
+        progress = _Progress(self._world, self._options, sum(rows[at]["count"] for at in unread))
+        for at in unread:
+            c, row = collections[at], rows[at]
             size = row.get("dataSize")  # the oldest manifests lack it
-            if size is None or self._pager.load_cost(row["count"], size) <= 1:
-                await self._load_whole(c, row)
-            else:
-                await self._rebuild(c, row, partial(progress.report, c.ns))
+            try:
+                if size is None or self._pager.load_cost(row["count"], size) <= 1:
+                    await self._load_whole(c, row)
+                else:
+                    await self._rebuild(c, row, partial(progress.report, c.ns))
+            except StorageDamagedError as error:
+                if inventory.must_be_intact(row):
+                    raise
+                c = collections[at] = await self._open_damaged(c, row, error)
             progress.report(c.ns, c.count)
             progress.finished += c.count
             if c.count >= _LOGGED_DOCUMENTS_MIN:
@@ -116,6 +121,23 @@ class Loader:
 
     async def _open(self, row: dict[str, Any]) -> Collection:
         """Return a collection that is paged if it has a root, and otherwise still empty."""
+        c = await self._empty(row)
+        if c.data is not None and "dataSize" in row and self._pager.open(c, row):
+            _set_sizes(c, row)
+        return c
+
+    async def _open_damaged(
+        self, partial_load: Collection, row: dict[str, Any], error: StorageDamagedError
+    ) -> Collection:
+        assert partial_load.data is not None
+        partial_load.data.cached_file.drop()
+        c = await self._empty(row)
+        _set_sizes(c, row)
+        self._pager.open_damaged(c, error.copy())
+        return c
+
+    async def _empty(self, row: dict[str, Any]) -> Collection:
+        """Return a collection without records. Raises if its file is missing or too short."""
         db, _, name = row["ns"].partition(".")
         c = make_collection(db, name, bytes.fromhex(row["uuid"]), read_document(row["options"])[1])
         for spec in row["indexes"]:
@@ -128,8 +150,6 @@ class Loader:
             cached_file = CachedFile(self._cache, entry["path"])
             size, lines = entry["bytes"], entry["lines"]
             c.data = DataFile(entry["path"], cached_file, size, lines, None, entry["digest"])
-            if "dataSize" in row and self._pager.open(c, row):
-                _set_sizes(c, row)
         return c
 
     async def _read(
@@ -204,4 +224,4 @@ def _set_sizes(c: Collection, row: dict[str, Any]) -> None:
     """Account for the records of a paged collection, none of which is in memory."""
     assert c.data is not None
     c.count = c.data.cached_file.evicted_count = row["count"]
-    c.data_size_bytes = c.data.cached_file.evicted_bytes = row["dataSize"]
+    c.data_size_bytes = c.data.cached_file.evicted_bytes = row.get("dataSize", 0)

@@ -15,7 +15,7 @@ from weakref import proxy
 from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import uninterrupted, yield_point
-from psdb_store.errors import unreadable
+from psdb_store.errors import StorageDamagedError, unreadable
 from psdb_store.files import derived
 from psdb_store.files.data_file import line_entries, verified_blocks
 from psdb_store.files.derived import DerivedFileError
@@ -25,10 +25,10 @@ from psdb_store.indexes.index import Index
 from psdb_store.indexes.key_version import key_version
 from psdb_store.options import StoreOptions
 from psdb_store.pages import roots
-from psdb_store.pages.directory import Directory
+from psdb_store.pages.directory import PAGE_RECORDS, Directory
 from psdb_store.pages.page_files import PageFile, PageFiles
 from psdb_store.pages.roots import Root
-from psdb_store.pages.store import PageStore
+from psdb_store.pages.store import Page, PageStore
 from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.pages.tree import Outline, PagedTree
 from psdb_store.records.collection import Collection
@@ -132,6 +132,16 @@ class Pager:
         self._roots[bytes(c.uuid)] = name, posixpath.basename(file.path)
         return True
 
+    def open_damaged(self, c: Collection, error: StorageDamagedError) -> None:
+        """Give an empty collection pages that are all lost, so that each read raises `error`."""
+        assert c.data is not None
+        c.data.is_damaged, c.data.loading_error = True, error
+        self._log.error(7100007, "A data file is damaged", ns=c.ns, error=error.message)
+        store, numbers = self._store(c), range(c.next_rid // PAGE_RECORDS + 1)
+        c.data.cached_file.directory = Directory(store, dict.fromkeys(numbers, Page()))
+        ids, *trees = (Outline.lost(c.count) for _ in (c.ids, *c.secondary))
+        self._attach(c, store, ids, trees)
+
     def _store(self, c: Collection, file: PageFile | None = None) -> PageStore:
         new_file = partial(
             roots.new_page_file, self._disk, self._files, self._dbpath, bytes(c.uuid)
@@ -157,13 +167,15 @@ class Pager:
 
     # -- recomputing damaged pages -----------------------------------------------------------------
 
-    def _report(self, c: Collection, error: DerivedFileError) -> None:
+    def _begin_rebuild(self, c: Collection, error: DerivedFileError) -> None:
+        if c.data is not None and c.data.loading_error is not None:
+            raise c.data.loading_error.copy()
         self._log.warning(7100014, "Rebuilding derived files", ns=c.ns, error=str(error))
 
     def _entries(
         self, c: Collection, index: Index | None, error: DerivedFileError
     ) -> Iterator[list[bytes]]:
-        self._report(c, error)
+        self._begin_rebuild(c, error)
         for rids in c.rid_slices(None, YIELD_DOCUMENTS):
             yield uninterrupted(partial(computed_entries, c, index, rids))
 
@@ -171,7 +183,7 @@ class Pager:
         self, c: Collection, error: DerivedFileError
     ) -> Iterator[tuple[list[int], list[int]]]:
         assert c.data is not None
-        self._report(c, error)
+        self._begin_rebuild(c, error)
         path = f"{self._dbpath}/{c.data.path}"
         try:
             for offset, block in verified_blocks(self._disk, path, c.data):
@@ -199,14 +211,15 @@ class Pager:
 
     def has_saved(self, collections: list[Collection]) -> bool:
         """Return whether each paged collection has had a root since startup, and still has one."""
-        names = [self._roots.get(bytes(c.uuid), ("",)) for c in collections if c.pages is not None]
+        names = [self._roots.get(bytes(c.uuid), ("",)) for c in collections if _needs_root(c)]
         present = set(self._disk.list(f"{self._dbpath}/{roots.DIRECTORY}")) if names else set()
         return all(map(present.issuperset, names))
 
     def capture(self, c: Collection) -> Root | None:
         """Return the current state of a collection's trees, or None if it has none to save."""
-        if c.pages is None:
+        if not _needs_root(c):
             return None
+        assert c.pages is not None
         assert c.data is not None
         indexes = [index for index in c.secondary if index.ready and index.name in c.indexes]
         try:
@@ -280,6 +293,10 @@ class Pager:
             _table_bytes(c) if c.pages is None else sum(tree.outline_bytes for tree in _trees(c))
             for c in collections
         )
+
+
+def _needs_root(c: Collection) -> bool:
+    return c.pages is not None and c.data is not None and c.data.loading_error is None
 
 
 def _trees(c: Collection, indexes: list[Index] | None = None) -> list[PagedTree]:

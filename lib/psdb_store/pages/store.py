@@ -29,7 +29,7 @@ class Page(Struct, eq=False, gc=False):
     """A unit of caching. Its content has a `tobytes` method, and can be copied.
 
     Attributes:
-        file: The file that has the page; None while it is dirty.
+        file: The file that has the page; None while it is dirty, or if it is lost.
         content: The unpacked page, or None if it is only on disk.
         charge: The memory of `content`.
         epoch: For a dirty page, the store's epoch when it was created.
@@ -50,7 +50,8 @@ class Page(Struct, eq=False, gc=False):
 
     def read(self) -> bytes:
         """Return the stored bytes. Raises DerivedFileError."""
-        assert self.file is not None
+        if self.file is None:
+            raise DerivedFileError("", "the page is lost")
         return self.file.read(self.location)
 
     @property

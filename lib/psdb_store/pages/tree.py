@@ -49,6 +49,11 @@ class Outline(Struct):
     pending: list[bytes]
     pages: list[Page]
 
+    @staticmethod
+    def lost(count: int) -> Outline:
+        """Return the outline of a tree whose entries must all be recomputed."""
+        return Outline([], array("I", [count]), 0, [b""], [Page()])
+
 
 def _charge(block: BTree) -> int:
     return block.size_bytes + block.count * ENTRY_OVERHEAD_BYTES + _PAGE_OVERHEAD_BYTES

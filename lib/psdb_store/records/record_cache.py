@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Final
 
 from psdb_base.encoding.bson_codec import encode_plain
@@ -242,9 +243,10 @@ class CachedFile:
         self._cache.close_file(self.path)
 
     def note_lines(self, rids: list[int], entries: list[int]) -> None:
-        """Enter the lines that a checkpoint appends, which it does even after a drop."""
+        """Enter the lines that a checkpoint appends, which it does even after a drop or damage."""
         if not self._dropped:
-            self.directory.put_all(rids, entries)
+            with suppress(StorageDamagedError):  # the page cannot be recomputed, now or later
+                self.directory.put_all(rids, entries)
 
     def move(self, path: str, directory: Directory) -> None:
         """Switch to the file that compaction wrote."""

@@ -1,4 +1,4 @@
-"""One or two seeded mistakes in a directory of each topology: all the data, or a refusal."""
+"""One or two seeded mistakes in a directory of each topology: all the data, or an error."""
 
 import os
 import random
@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 from pymongo import MongoClient
+from pymongo.errors import OperationFailure
 
 from e2e.clients.test_backup import good
 from e2e.clients.test_backup import psdb as tool
@@ -117,6 +118,17 @@ def refusal(data, flags):
     return None
 
 
+def has_unreadable_collection(data, flags):
+    with running(data, flags) as client:
+        try:
+            contents(client)
+        except OperationFailure as error:
+            if error.code != 301 or ".jsonl" not in str(error):
+                raise
+            return True
+    return False
+
+
 def assert_usable(client):
     for db in ("first", "second", "third"):
         for name in ("spread", "plain"):
@@ -126,7 +138,7 @@ def assert_usable(client):
 
 @pytest.mark.parametrize("seed", seeds("PSDB_MISTAKE_SEEDS", 1, 6))
 @pytest.mark.parametrize("topology", TOPOLOGIES)
-def test_mistakes_give_all_the_data_or_a_refusal(prepared, tmp_path, topology, seed):
+def test_mistakes_give_all_the_data_or_an_error(prepared, tmp_path, topology, seed):
     source, rng = prepared(topology), random.Random(f"{topology} {seed}")
     data = source.copy(tmp_path / "data")
     paths = sorted(path.relative_to(data) for path in data.rglob("*"))
@@ -138,8 +150,9 @@ def test_mistakes_give_all_the_data_or_a_refusal(prepared, tmp_path, topology, s
     for victim, how in mistakes:
         make_mistake(data, source.root / "older", victim, how, rng)
     message, report = refusal(data, source.flags), ""
-    if message is not None:
-        assert "psdb repair --dbpath" in message
+    assert message is None or "psdb repair --dbpath" in message
+    is_damaged = any(how in ("damage", "older") for _, how in mistakes)
+    if message is not None or (is_damaged and has_unreadable_collection(data, source.flags)):
         report = good("repair", "--dbpath", str(data))
     with running(data, source.flags) as client:
         found = contents(client)

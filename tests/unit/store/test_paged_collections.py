@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 
 import pytest
 
@@ -186,6 +187,64 @@ def test_a_damaged_data_file_is_reported_when_read(kind):
             await engine.close()
             engine = await open_engine(world, **PAGED)
             assert by_id(engine.collection("db", "c"), added["_id"]) == added
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("limit", [20, 1000], ids=["without derived files", "small"])
+@pytest.mark.parametrize("kind", ["bit", "other file"])
+def test_damage_that_startup_finds_leaves_other_collections_available(limit, kind):
+    async def scenario(world):
+        state, disk = await stopped(world), world.disk
+        engine = await open_engine(world, **PAGED)
+        await put(engine, engine.collection("db", "c"), {"_id": 1, "u": 1})  # only in the journal
+        await engine.close(save=False)
+        for path in paths(disk, "/derived/"):
+            disk.remove(path)
+        (path,), (other,) = paths(disk, "/data/db/c/"), paths(disk, "/data/db/d/")
+        is_bit = kind == "bit"
+        overwrite(
+            disk, path, lambda x: x.replace(b":7070", b":7071") if is_bit else disk.read(other)
+        )
+        damaged = disk.read(path)
+        for _ in range(2):
+            engine = await open_engine(world, eager_documents=limit)
+            c, d = engine.collection("db", "c"), engine.collection("db", "d")
+            reads = (
+                partial(by_id, c, 1),
+                partial(c.scan, None, 1),
+                partial(c.scan, None, 1, reverse=True),
+                partial(c.indexes["tags"].count, key(0), key(3)),
+                partial(c.indexes["_id_"].scan, b"", b"", limit=1),
+            )
+            for read in reads:
+                with pytest.raises(StorageDamagedError) as error:
+                    read()
+                assert error.value.path == path
+                assert error.value.line == 12 if is_bit else "digest" in error.value.message
+            with pytest.raises(StorageDamagedError):
+                await put(engine, c, {"_id": 2, "u": 2})
+            assert {one.rid: one.raw for one in d.scan(None, COUNT)} == state["db.d"]["records"]
+            await put(engine, engine.collection("db", "small"), {"_id": engine.log_end})
+            await engine.close()
+            assert disk.read(path).startswith(damaged)
+        engine = await open_engine(world, eager_documents=limit)
+        await engine.drop_collection(engine.collection("db", "c"))
+        await engine.close()
+        assert not disk.exists(path)
+
+    run(scenario, SimDisk())
+
+
+def test_damage_in_a_collection_of_the_server_ends_startup():
+    async def scenario(world):
+        engine = await open_engine(world)
+        await put(engine, await engine.create_collection("admin", "system.users", {}), {"_id": "x"})
+        await engine.close()
+        (path,) = paths(world.disk, "/data/admin/")
+        overwrite(world.disk, path, lambda data: data.replace(b'"x"', b'"y"'))
+        with pytest.raises(StorageDamagedError, match=":2: the line is damaged"):
+            await open_engine(world)
 
     run(scenario, SimDisk())
 

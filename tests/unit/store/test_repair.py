@@ -54,10 +54,17 @@ def disk_with(files):
     return disk
 
 
+async def started(world):
+    await (await open_engine(world)).close(save=False)
+
+
 async def opened(world):
     engine = await open_engine(world)
-    check_consistent(engine)
-    return state_of(engine)
+    try:
+        check_consistent(engine)
+        return state_of(engine)
+    finally:
+        await engine.close(save=False)
 
 
 async def repaired(world):
@@ -67,7 +74,7 @@ async def repaired(world):
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_one_or_two_mistakes_give_all_the_data_or_a_refusal(seed):
+def test_one_or_two_mistakes_give_all_the_data_or_an_error(seed):
     older, files, state = build()
     rng = random.Random(seed)
     count = rng.choice([1, 2])
@@ -85,9 +92,13 @@ def test_one_or_two_mistakes_give_all_the_data_or_a_refusal(seed):
     disk = disk_with(files)
     before = disk.files()
     try:
-        assert run(opened, disk) == state
+        run(started, disk)
     except StorageDamagedError:
         assert disk.files() == before
+    try:
+        assert run(opened, disk) == state
+    except StorageDamagedError as error:
+        assert disk.files().get(error.path) == before.get(error.path)
         findings = run(repaired, disk)
         recovered = run(opened, disk)
         # The journal is complete here, so it and the checkpoint each hold everything.
