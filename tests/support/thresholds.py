@@ -280,7 +280,7 @@ _BY_MODULE = {
     "psdb_store.indexes.wildcard": {"_CACHED_CHARACTERS_MAX": SIZES},
     "psdb_store.log.applier": {"LARGE_ENTRY_BYTES": LARGE},
     "psdb_store.log.lines": {"LONG_LINE_BYTES": (600, 2000)},
-    "psdb_store.records.collection": {"_ORDER_SLACK": FEW},
+    "psdb_store.records.collection": {"_LOOKAHEAD_RECORDS": FEW, "_ORDER_SLACK": FEW},
     "psdb_store.records.mvcc": {"COLLECT_VERSIONS": FEW},
     "psdb_store.records.record": {"_INHERITED_BYTES_MIN": SIZES},
     "psdb_store.records.record_cache": {"_OPEN_FILES": FEW, "_STALE_SLACK": FEW},

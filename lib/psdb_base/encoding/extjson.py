@@ -385,8 +385,8 @@ _MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, Va
 _PLAIN: Final = frozenset((bool, float, str, type(None)))
 
 
-def _read(value: Any) -> Any:
-    """Read one value that is not of a plain type."""
+def read_value(value: Any) -> Any:
+    """Read a parsed object, array or integer. Raises like `from_json`."""
     if type(value) is dict:
         for first in value:
             reader = _READERS.get(first)
@@ -400,10 +400,10 @@ def _read(value: Any) -> Any:
                 raise _malformed_value(first) from None
         # `_read_fields` is inlined to save a stack frame, because documents nest to 200 levels.
         fields = value.items() if len(value) <= CHUNK else paced(value.items())
-        return {name: item if type(item) in _PLAIN else _read(item) for name, item in fields}
+        return {name: item if type(item) in _PLAIN else read_value(item) for name, item in fields}
     if type(value) is list:
         items = value if len(value) <= CHUNK else paced(value)
-        return [item if type(item) in _PLAIN else _read(item) for item in items]
+        return [item if type(item) in _PLAIN else read_value(item) for item in items]
     if _INT32_MIN <= value < _INT32_END:
         return value
     return Int64(value)
@@ -411,7 +411,7 @@ def _read(value: Any) -> Any:
 
 def _read_fields(fields: dict[str, Any]) -> Document:
     return {
-        name: value if type(value) in _PLAIN else _read(value)
+        name: value if type(value) in _PLAIN else read_value(value)
         for name, value in (fields.items() if len(fields) <= CHUNK else paced(fields.items()))
     }
 

@@ -11,7 +11,7 @@ from functools import partial
 from psdb_base.scheduling.pausing import yield_point
 from psdb_store.files.data_file import THREAD, DataFile
 from psdb_store.files.file_writer import FileSpace, FileWriter
-from psdb_store.files.line_reader import LineReader, entries_of, pieces
+from psdb_store.files.line_reader import LineReader, entries_of
 from psdb_store.pages.directory import PAGE_RECORDS, Directory
 
 
@@ -28,16 +28,14 @@ async def copy_live(space: FileSpace, data: DataFile, writer: FileWriter) -> Dir
         while rids := old.rids(after, 4 * PAGE_RECORDS):
             after = rids[-1]
             by_entry = dict(zip(old.get_all(rids), rids, strict=True))
-            entries = sorted(by_entry)
-            for piece in pieces(entries):
-                if len(part := entries[piece]) > 1:
-                    lines = await disk.submit(THREAD, partial(reader.read, file, path, part))
-                else:  # a thread would cost more than the read
-                    lines = reader.read(file, path, part)
-                moved = entries_of(lines, writer.position, newline_bytes=1)
-                new.put_all(list(map(by_entry.__getitem__, part)), moved)
-                await writer.add(b"\n".join(lines) + b"\n", len(lines))
+            entries, done = sorted(by_entry), 0
+            while done < len(entries):
+                lines = await disk.submit(THREAD, partial(reader.read, file, path, entries, done))
+                copied = map(by_entry.__getitem__, entries[done : done + len(lines)])
+                new.put_all(list(copied), entries_of(lines, writer.position))
+                await writer.add(b"".join(lines), len(lines))
                 await yield_point(len(lines))
+                done += len(lines)
     finally:
         file.close()
     new.source = old.source

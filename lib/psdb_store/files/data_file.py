@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing
 from functools import partial
 from hashlib import blake2b
+from io import BytesIO
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -104,10 +105,7 @@ def line_entries(block: bytes, offset: int) -> tuple[list[int], list[int]]:
     if not offset:
         offset = block.index(b"\n") + 1
         block = block[offset:]
-    parsed, entries = (
-        _parse_ids(block),
-        entries_of(block.split(b"\n")[:-1], offset, newline_bytes=1),
-    )
+    parsed, entries = _parse_ids(block), entries_of(BytesIO(block).readlines(), offset)
     rids = [line.rid or line.gone for line in parsed]
     return rids, [line.rid and entry for line, entry in zip(parsed, entries, strict=True)]
 

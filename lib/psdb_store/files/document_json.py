@@ -10,12 +10,18 @@ from itertools import repeat
 from typing import Any
 
 import orjson
-from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
-from psdb_base.encoding.extjson import EXACT, LINE_SEPARATOR, from_json, joined_lines, raw_from_line
-from psdb_base.scheduling.pausing import declare_pure
+from psdb_base.encoding.extjson import (
+    EXACT,
+    LINE_SEPARATOR,
+    from_json,
+    joined_lines,
+    raw_from_line,
+    read_value,
+)
+from psdb_base.scheduling.pausing import CHUNK, declare_pure, paced
 
 declare_pure(__name__)
 
@@ -24,10 +30,8 @@ def read_document(value: dict[str, Any], tag_count: int = -1) -> tuple[bytes, Do
     """Return the BSON, the decoded document, and whether the document is plain.
 
     Args:
-        value: The parsed JSON. It may be modified.
-        tag_count: The number of type tags (`{"$`) in the JSON text; negative if unknown. With
-            none, the parsed JSON is already the document. Quotes inside strings are escaped, so
-            the count is reliable.
+        value: The parsed JSON. It becomes the document, unless `tag_count` is negative.
+        tag_count: At least the number of type tags (`{"$`) in the JSON text; negative if unknown.
     """
     if tag_count and EXACT in value:
         raw = raw_from_line(value)
@@ -38,14 +42,29 @@ def read_document(value: dict[str, Any], tag_count: int = -1) -> tuple[bytes, Do
 
 def read_plain(value: dict[str, Any], tag_count: int = -1) -> Document:
     """Return the document for a plain JSON value. Arguments are as for `read_document`."""
-    if tag_count == 0:
-        return value
-    if tag_count == 1:
-        inner = value.get("_id")
-        if type(inner) is dict and "$oid" in inner:
-            value["_id"] = ObjectId(bytes.fromhex(inner["$oid"]))
-            return value
-    return from_json(value)
+    if tag_count > 0:
+        _replace_tags(value, tag_count)
+    return from_json(value) if tag_count < 0 else value
+
+
+def _replace_tags(container: Any, left: int) -> int:
+    """Replace the type tags in a container until `left` are found; return how many still are."""
+    inner: list[Any] = []
+    places = container if type(container) is dict else range(len(container))
+    for place in places if len(places) <= CHUNK else paced(places):
+        if type(item := container[place]) is list:
+            inner.append(item)
+        elif type(item) is dict:
+            if not next(iter(item), "").startswith("$"):
+                inner.append(item)
+                continue
+            container[place], left = read_value(item), left - 1
+            if not left:
+                return 0
+    for item in inner:  # last, because most tags are at the top level
+        if not (left := _replace_tags(item, left)):
+            break
+    return left
 
 
 def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[bytes]] | None:

@@ -7,15 +7,15 @@ of the line's checksum. Those show whether the file is still the one that the en
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
 from functools import reduce
+from io import BytesIO
 from itertools import accumulate
 from operator import or_, xor
 from typing import Final
 
 from psdb_base.encoding.extjson import EXACT
 from psdb_store.errors import StorageDamagedError, unreadable
-from psdb_store.log.lines import PREFIX_BYTES, has_valid_checksum, valid_checksums
+from psdb_store.log.lines import PREFIX_BYTES, valid_checksums
 from psdb_world.ports import DiskFile
 
 IS_EXACT: Final = 1 << 23
@@ -30,9 +30,9 @@ _PIECE_BYTES: Final = 120 * 1024
 """A read stays in the processor's cache, and below the size for which `malloc` maps new memory."""
 
 
-def entries_of(lines: list[bytes], offset: int, *, newline_bytes: int = 0) -> list[int]:
-    """Return the entries of consecutive lines, which may lack their newlines."""
-    offsets = accumulate([len(line) + newline_bytes for line in lines], initial=offset)
+def entries_of(lines: list[bytes], offset: int) -> list[int]:
+    """Return the entries of consecutive lines."""
+    offsets = accumulate(map(len, lines), initial=offset)
     return [
         at << _OFFSET_SHIFT
         | IS_EXACT * (_EXACT_MARK in line[:_HEAD_BYTES])
@@ -41,17 +41,15 @@ def entries_of(lines: list[bytes], offset: int, *, newline_bytes: int = 0) -> li
     ]
 
 
-def pieces(entries: list[int]) -> Iterator[slice]:
-    """Divide sorted entries into runs that are read together."""
-    gap, piece, start = _GAP_BYTES << _OFFSET_SHIFT, _PIECE_BYTES << _OFFSET_SHIFT, 0
-    while start < len(entries):
-        end = bisect_left(entries, entries[start] + piece, start + 1)
-        if entries[end - 1] - entries[start] >= gap * (end - start) // 4:  # they may be far apart
-            end = next(
-                (at for at in range(start + 1, end) if entries[at] - entries[at - 1] >= gap), end
-            )
-        yield slice(start, end)
-        start = end
+def _piece_end(entries: list[int], start: int) -> int:
+    """Return the end of the run of sorted entries that is read together with the one at `start`."""
+    gap = _GAP_BYTES << _OFFSET_SHIFT
+    if start + 1 == len(entries) or entries[start + 1] - entries[start] >= gap:
+        return start + 1
+    end = bisect_left(entries, entries[start] + (_PIECE_BYTES << _OFFSET_SHIFT), start + 1)
+    if entries[end - 1] - entries[start] < gap * (end - start) // 4:
+        return end
+    return next((at for at in range(start + 1, end) if entries[at] - entries[at - 1] >= gap), end)
 
 
 class LineReader:
@@ -60,33 +58,37 @@ class LineReader:
     def __init__(self) -> None:
         self._typical_bytes = 512
 
-    def read(self, file: DiskFile, path: str, entries: list[int]) -> list[bytes]:
-        """Return the lines of one of `pieces`, without their newlines.
+    def read(self, file: DiskFile, path: str, entries: list[int], start: int) -> list[bytes]:
+        """Return the lines of sorted entries from `start` on: one at least, and about one block.
 
         Raises StorageDamagedError, or FileStreamFailed (39) if the file cannot be read.
         """
+        lines, end, size = list[bytes](), start, 0
         try:
-            lines = self._lines(file, [entry >> _OFFSET_SHIFT for entry in entries])
-            if not _are_listed(lines, entries):
-                raise _damage(file, path, lines, entries)
+            while end < len(entries) and 2 * size <= _PIECE_BYTES:
+                piece = self._lines(file, entries[end : (end := _piece_end(entries, end))])
+                size += sum(map(len, piece))
+                lines += piece
+            if not _are_listed(lines, entries[start:end]):
+                raise _damage(file, path, lines, entries[start:end])
         except OSError as error:
             raise unreadable(path, error) from error
+        self._typical_bytes = (3 * self._typical_bytes + size // len(lines)) // 4 + 16
         return lines
 
-    def _lines(self, file: DiskFile, offsets: list[int]) -> list[bytes]:
-        first, step = offsets[0], max(4096, self._typical_bytes)
-        last = offsets[-1] - first
+    def _lines(self, file: DiskFile, entries: list[int]) -> list[bytes]:
+        first, step = entries[0] >> _OFFSET_SHIFT, max(4096, self._typical_bytes)
+        last = (entries[-1] >> _OFFSET_SHIFT) - first
         block = file.read_at(first, last + 2 * self._typical_bytes)
-        while (end := block.find(b"\n", last)) < 0:
+        while not (end := block.find(b"\n", last) + 1):
             if not (more := file.read_at(first + len(block), step)):
-                block = block.ljust(last) + b"\n"  # the line fails its checksum
+                more = b" " * last + b"\n"  # the line fails its checksum
             block, step = block + more, 2 * step
-        self._typical_bytes = (7 * self._typical_bytes + end - last) // 8 + 8
-        if last < 2 * self._typical_bytes * len(offsets):
-            lines = block[:end].split(b"\n")
-            if len(lines) == len(offsets):
-                return lines
-        return [block[at - first : block.find(b"\n", at - first)] for at in offsets]
+        if not last:
+            return [block[:end]]
+        stream = BytesIO(block)  # its search for newlines is several times as fast as `split`
+        places = [(entry >> _OFFSET_SHIFT) - first for entry in entries]
+        return [stream.readline() for _ in map(stream.seek, places)]
 
 
 def _are_listed(lines: list[bytes], entries: list[int]) -> bool:
@@ -106,6 +108,6 @@ def _damage(
     number = 1
     for start in range(0, offset, _PIECE_BYTES):
         number += file.read_at(start, min(_PIECE_BYTES, offset - start)).count(b"\n")
-    if has_valid_checksum(line):
+    if valid_checksums([line]):
         return StorageDamagedError(path, number, "the line is not the one that was saved here")
     return StorageDamagedError(path, number, "the line is damaged (checksum)")

@@ -6,8 +6,7 @@ the batch for each path component instead of several function calls for each doc
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from operator import add
+from itertools import repeat
 from typing import Any, Final
 
 from psdb_base.documents import order
@@ -16,6 +15,7 @@ from psdb_base.documents.values import UNDEFINED, Document
 from psdb_store.indexes.keys import MultikeyPaths, component, is_descending
 
 _NO_FIELDS: Final[Document] = {}
+_ONLY_OBJECTS: Final[set[type]] = {dict}
 
 
 def batch_entries(
@@ -41,14 +41,13 @@ def batch_entries(
             owners = positions
         columns.append(_components(values, direction, collation))
         masks.append(mask)
-    entries: Iterable[bytes] = [suffixes[at] for at in owners] if owners else suffixes
-    for column, mask in zip(columns[::-1], masks[::-1], strict=True):
-        entries = map(
-            add, [column[at] for at in owners] if owners and not mask else column, entries
-        )
     if not owners:
-        return list(entries), None
-    return list(dict.fromkeys(entries)), tuple(masks)
+        return list(map(b"".join, zip(*columns, suffixes, strict=True))), None
+    expanded = [
+        column if mask else [column[at] for at in owners]
+        for column, mask in zip([*columns, suffixes], [*masks, 0], strict=True)
+    ]
+    return list(dict.fromkeys(map(b"".join, zip(*expanded, strict=True)))), tuple(masks)
 
 
 def _values_along(docs: list[Document], parts: list[str]) -> tuple[list[Any], list[int], int]:
@@ -59,10 +58,12 @@ def _values_along(docs: list[Document], parts: list[str]) -> tuple[list[Any], li
     """
     values: list[Any] = docs
     owners: list[int] = []
-    mask = 0
+    mask, kinds = 0, _ONLY_OBJECTS
     for depth, part in enumerate(parts):
-        values = [(value if type(value) is dict else _NO_FIELDS).get(part) for value in values]
-        if list in set(map(type, values)):
+        if kinds != _ONLY_OBJECTS:
+            values = [value if type(value) is dict else _NO_FIELDS for value in values]
+        values = list(map(dict.get, values, repeat(part)))
+        if list in (kinds := set(map(type, values))):
             mask |= 1 << depth
             empty = [UNDEFINED if depth == len(parts) - 1 else None]
             arrays = [(value or empty) if type(value) is list else (value,) for value in values]

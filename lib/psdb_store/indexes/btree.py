@@ -93,8 +93,11 @@ class BTree:
         """Return the fences and the pages that result from cutting it every so many leaves."""
         closed, pages = self._closed_leaves(), []
         starts = range(0, max(1, len(closed) - leaves // 2), leaves)
+        left = self.size_bytes
         for start, end in zip(starts, [*starts[1:], len(closed)], strict=True):
-            size = sum(map(len, chain.from_iterable(map(self._read, range(start, end)))))
+            entries = chain.from_iterable(map(self._read, range(start, end)))
+            size = left if end == len(closed) else sum(map(len, entries))
+            left -= size
             fences, sizes = self._fences[start : end - 1], self._sizes[start:end]
             pages.append(BTree.for_page((closed[start:end], fences, sizes, size)))
         return [self._fences[start - 1] for start in starts[1:]], pages

@@ -41,6 +41,8 @@ costs more than scanning a document.
 _QUIET_BATCHES: Final = 3
 """After this many batches without any write, an ordinary index is built in larger steps."""
 _SCAN_SHARE: Final = 0.7
+_EXCERPT_DIVISOR: Final = 6
+"""A paged collection is scanned in larger pieces, because only the indexed fields are decoded."""
 Progress: TypeAlias = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
 
@@ -127,7 +129,8 @@ def _new_runs(c: Collection) -> SortedRuns:
 
 def _pieces(c: Collection, rids: Sequence[int]) -> Iterator[list[int]]:
     """Split record ids into pieces that are decoded together, assuming the average size."""
-    return cache_sized(list(rids), len(rids) * c.data_size_bytes // max(c.count, 1))
+    size = len(rids) * c.data_size_bytes // max(c.count, 1)
+    return cache_sized(list(rids), size if c.pages is None else size // _EXCERPT_DIVISOR)
 
 
 @pausable

@@ -13,12 +13,15 @@ from __future__ import annotations
 import struct
 from binascii import hexlify
 from hashlib import blake2b
+from operator import itemgetter
 from typing import Final
 from zlib import crc32
 
 _PREFIX: Final = b'{"c":"%08x",'
 _LINE: Final = _PREFIX + b"%b\n"
 PREFIX_BYTES: Final = len(_PREFIX % 0)
+_PREFIX_PART: Final = itemgetter(slice(PREFIX_BYTES))
+_CHECKED_PART: Final = itemgetter(slice(PREFIX_BYTES, -1))
 LONG_LINE_BYTES: Final = 4 * 1024 * 1024
 """A longer line is copied and hashed on a thread. Those calls release the interpreter lock."""
 _EMPTY_DIGEST: Final = blake2b(digest_size=16)
@@ -50,11 +53,11 @@ def has_valid_checksum(line: bytes) -> bool:
 
 
 def valid_checksums(lines: list[bytes]) -> list[int] | None:
-    """Return the checksums of a non-empty list of lines, or None if one is not valid."""
-    sums = [crc32(line[PREFIX_BYTES:]) for line in lines]
+    """Return the checksums of a non-empty list of whole lines, or None if one is not valid."""
+    sums = list(map(crc32, map(_CHECKED_PART, lines)))
     digits = hexlify(struct.pack(f">{len(sums)}I", *sums), b" ", 4)
     wanted = b'{"c":"%b",' % digits.replace(b" ", b'",{"c":"')
-    return sums if wanted == b"".join([line[:PREFIX_BYTES] for line in lines]) else None
+    return sums if wanted == b"".join(map(_PREFIX_PART, lines)) else None
 
 
 def line_hash(line: bytes) -> str:

@@ -35,6 +35,11 @@ def _empty() -> tuple[array[int], int]:
     return _unpack(bytes(8 * PAGE_RECORDS))
 
 
+def _are_consecutive(rids: Sequence[int]) -> bool:
+    span = range(rids[0], rids[-1] + 1)
+    return len(span) == len(rids) and list(span) == list(rids)
+
+
 class Directory:
     """Maps record ids to 64-bit entries. Without a store, all pages stay in memory.
 
@@ -113,7 +118,7 @@ class Directory:
 
     def get_all(self, rids: Sequence[int]) -> list[int]:
         found: list[int] = []
-        if len(rids) > 1 and list(rids) == list(range(rids[0], rids[0] + len(rids))):
+        if len(rids) > 1 and _are_consecutive(rids):
             while (left := len(rids) - len(found)) > 0:  # consecutive ids, a page at a time
                 number, slot = divmod(rids[len(found)], PAGE_RECORDS)
                 found += self._entries_or_zeros(number)[slot : slot + left]
@@ -135,7 +140,7 @@ class Directory:
 
     def put_all(self, rids: list[int], entries: list[int]) -> None:
         """Store a batch of entries. Consecutive ids are copied a page at a time."""
-        if not rids or rids != list(range(rids[0], rids[0] + len(rids))):
+        if not rids or not _are_consecutive(rids):
             for rid, entry in zip(rids, entries, strict=True):
                 self.put(rid, entry)
             return

@@ -6,9 +6,10 @@ BSON, only to decode a part of that again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import chain
+from itertools import chain, repeat
+from operator import itemgetter
 from typing import Any, Final, TypedDict
 
 import msgspec
@@ -32,6 +33,10 @@ def _parser(names: frozenset[str]) -> Callable[[bytes], list[Line]]:
     return msgspec.json.Decoder(line).decode_lines
 
 
+def _field(documents: list[Document], name: str) -> Iterable[Any]:
+    return map(dict.get, documents, repeat(name), repeat(MISSING))
+
+
 class Excerpts(Struct, frozen=True):
     """A sequence of documents.
 
@@ -49,14 +54,16 @@ class Excerpts(Struct, frozen=True):
         parse = parse_lines if names is None else _parser(frozenset(names))
         for text in self.texts:
             values = [line.o for line in parse(text)]
-            yield list(map(read_plain, values)) if b'{"$' in msgspec.json.encode(values) else values
+            if b"$" in (excerpted := msgspec.json.encode(values)):
+                values = list(map(read_plain, values, repeat(len(excerpted))))
+            yield values
         yield peek_all(self.records, names)
 
     def _in_order(self, columns: list[list[Any]]) -> list[list[Any]]:
-        if type(self.places) is range:
+        if type(self.places) is range or len(self.places) < 2:
             return columns
-        order = sorted(range(len(self.places)), key=self.places.__getitem__)
-        return [list(map(column.__getitem__, order)) for column in columns]
+        ordered = itemgetter(*sorted(range(len(self.places)), key=self.places.__getitem__))
+        return [list(ordered(column)) for column in columns]
 
     def documents(self, names: list[str] | None) -> list[Document]:
         """Return the documents, or at least their top-level fields `names`."""
@@ -70,8 +77,8 @@ class Excerpts(Struct, frozen=True):
         columns: list[list[Any]] = [[] for _ in paths]
         for documents in self._batches([path[0] for path in paths]):
             for path, column in zip(paths, columns, strict=True):
-                found: list[Any] = documents
-                for name in path:
-                    found = [v.get(name, MISSING) if type(v) is dict else MISSING for v in found]
+                found = _field(documents, path[0])
+                for name in path[1:]:
+                    found = _field([v if type(v) is dict else _EMPTY for v in found], name)
                 column += [_EMPTY if type(v) is dict else v for v in found]
         return self._in_order(columns)

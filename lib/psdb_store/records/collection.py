@@ -15,7 +15,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
-from itertools import repeat
+from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import orjson
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 __all__ = ["Collection", "IdIndex", "Index", "Record"]
 
 _ORDER_SLACK = 1024
+_LOOKAHEAD_RECORDS: Final = 32
 SEARCH_OPTION: Final = "searchIndexes"
 """The stored option that holds the definitions of a collection's search indexes."""
 _ORDINARY_OPTIONS: Final = frozenset(
@@ -231,6 +232,14 @@ class Collection:
         if type(records) is PagedRecords:
             return records.get_all(rids)
         return list(filter(None, map(records.get, rids)))
+
+    def records_of(self, rids: Iterator[int], expected: int) -> Iterator[Record]:
+        """Iterate over existing records, of which the caller takes up to about `expected`."""
+        records = self.records
+        if type(records) is not PagedRecords:
+            return map(records.__getitem__, rids)
+        batches = iter(lambda: list(islice(rids, min(expected, _LOOKAHEAD_RECORDS))), [])
+        return chain.from_iterable(map(records.get_all, batches))
 
     def scan(self, after: int | None, limit: int, reverse: bool = False) -> list[Record]:
         """Return up to `limit` records in natural order, resuming after record id `after`.

@@ -16,14 +16,16 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from psdb_base.encoding.bson_codec import encode_plain
+from psdb_base.encoding.extjson import EXACT
 from psdb_base.errors import Code, MongoError
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.data_file import parse_lines
-from psdb_store.files.document_json import read_document
-from psdb_store.files.line_reader import LineReader, pieces
+from psdb_store.files.document_json import read_document, read_plain
+from psdb_store.files.line_reader import LineReader
 from psdb_store.pages.directory import Directory
 from psdb_store.pages.store import PageCache
 from psdb_store.records.record import EvictedRecord, Record
@@ -285,31 +287,34 @@ class CachedFile:
     def texts(self, entries: list[int], bytes_max: int) -> list[bytes] | None:
         """Return the lines of sorted entries in blocks, or None if one exceeds `bytes_max`."""
         found = []
-        for piece in pieces(entries):
-            lines = self._read(entries[piece])
-            if max(map(len, lines)) > bytes_max:
+        for lines in self._read(entries):
+            found.append(b"".join(lines))
+            if len(found[-1]) > bytes_max and max(map(len, lines)) > bytes_max:
                 return None
-            found.append(b"\n".join(lines))
         return found
 
-    def _read(self, entries: list[int]) -> list[bytes]:
+    def _read(self, entries: list[int]) -> Iterator[list[bytes]]:
+        """Yield the lines of sorted entries, a block at a time."""
         if self._dropped:
             raise MongoError(Code.QUERY_PLAN_KILLED, "collection dropped while it was read")
-        cache = self._cache
+        cache, done = self._cache, 0
         cache.reads += len(entries)
-        return self._reader.read(cache.file(self.path), cache.full_path(self.path), entries)
+        while done < len(entries):
+            file, path = cache.file(self.path), cache.full_path(self.path)
+            yield (lines := self._reader.read(file, path, entries, done))
+            done += len(lines)
 
     def _read_evicted(self, records: list[Record]) -> Iterator[tuple[list[Record], list[bytes]]]:
-        """Yield the evicted ones among these records with their BSON, one read at a time."""
+        """Yield the evicted ones among these records with their BSON, a block at a time."""
         evicted = [record for record in records if record.__class__ is EvictedRecord]
         if not evicted:
             return
         entries = self.directory.get_all([record.rid for record in evicted])
         by_entry = dict(zip(entries, evicted, strict=True))
         entries = sorted(by_entry)
-        for piece in pieces(entries):
-            part = entries[piece]
-            yield list(map(by_entry.__getitem__, part)), _raws(self._read(part))
+        in_order = map(by_entry.__getitem__, entries)
+        for lines in self._read(entries):
+            yield list(islice(in_order, len(lines))), _raws(lines)
 
     def _restore(self, records: list[Record], raws: list[bytes]) -> int:
         total = sum(map(len, raws))
@@ -325,12 +330,14 @@ class CachedFile:
 
 def _raws(lines: list[bytes]) -> list[bytes]:
     """Convert the lines of records to BSON."""
-    text = b"\n".join(lines)
+    text = b"".join(lines)
     values = [line.o for line in parse_lines(text)]
-    if b'{"$' not in text:
+    if b"$" not in text:
         return encode_plain(values)
-    pairs = zip(values, lines, strict=True)
-    return [read_document(value, line.count(b'{"$'))[0] for value, line in pairs]
+    counts = [line.count(b'{"$') for line in lines]
+    if any(EXACT in value for value in values):
+        return [read_document(*pair)[0] for pair in zip(values, counts, strict=True)]
+    return encode_plain(list(map(read_plain, values, counts)))
 
 
 def _resident_bytes(cached_file: CachedFile) -> int:

@@ -158,10 +158,10 @@ class Lookup:
         elif isinstance(state, Snapshot):
             records = state.index_records(index, ranges, reverse=reverse)
         elif len(ranges) == 1:
-            records = map(collection.records.__getitem__, index.rids(*ranges[0], reverse=reverse))
+            records = collection.records_of(index.rids(*ranges[0], reverse=reverse), limit)
         else:
             rids = chain.from_iterable(index.rids(*each, reverse=reverse) for each in ranges)
-            records = map(collection.records.__getitem__, rids)
+            records = collection.records_of(rids, limit)
         return _distinct(records) if may_repeat else records
 
     def count(self) -> int | None:
