@@ -14,6 +14,7 @@ from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.expressions.variables import evaluate_let
 from psdb_server.dispatch.operations import Operation, user_roles
+from psdb_server.optimizations import Optimizations
 from psdb_world.ports import Random
 
 if TYPE_CHECKING:
@@ -27,8 +28,6 @@ class QueryContexts:
         random: The source of `$rand` and `$sampleRate`.
         scripts: Creates a JavaScript engine for one operation; returns None if scripting is off.
         moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
-        is_vectorized: Returns whether vectorized execution is enabled.
-
     """
 
     def __init__(
@@ -36,9 +35,9 @@ class QueryContexts:
         random: Random,
         scripts: Callable[[], Scripts | None],
         moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
-        is_vectorized: Callable[[], bool],
+        optimizations: Optimizations,
     ) -> None:
-        self._is_vectorized = is_vectorized
+        self.optimizations = optimizations
         self._random = random
         self._scripts = scripts
         self._moment = moment
@@ -57,7 +56,7 @@ class QueryContexts:
             clock=lambda: self._moment(None)[0],
             api_strict=bool(body.get("apiStrict", False)),
             javascript=self._scripts(),
-            vectorized=self._is_vectorized(),
+            vectorized=self.optimizations.vectorizes,
         )
         env = make_env(*self._moment(op), user_roles=user_roles(op))
         if let:

@@ -85,9 +85,7 @@ class Router(Node):
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = self.routing_table(config, connect, self._foreign_database)
         self.accounts = RoutedAccounts(config, world.clock, self.parameters)
-        self.contexts = QueryContexts(
-            world.random, self.scripts, self.moment, lambda: self.optimizations.vectorizes
-        )
+        self.contexts = QueryContexts(world.random, self.scripts, self.moment, self.optimizations)
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
         history = ShardHistory(routing, world.clock, clock)

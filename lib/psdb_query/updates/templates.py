@@ -7,8 +7,8 @@ from typing import Any, Final, TypeAlias
 from psdb_base.documents.values import Document
 from psdb_query.context import CompileContext
 from psdb_query.updates.context import ParseContext, is_array_filter
-from psdb_query.updates.nodes import ArrayNode, Leaf, Node, ObjectNode, in_order
-from psdb_query.updates.parse import parse_operators
+from psdb_query.updates.nodes import ArrayNode, ElementTest, Leaf, Node, ObjectNode, in_order
+from psdb_query.updates.parse import parse_array_filters, parse_operators
 from psdb_query.updates.table import MODIFIERS
 from psdb_query.updates.update import OperatorUpdate
 
@@ -33,7 +33,7 @@ def shape_of_update(spec: Any) -> tuple[Any, ...] | None:
 
 
 class UpdateTemplate:
-    """The tree of all updates of one shape that have no array filters.
+    """The tree of all updates of one shape.
 
     Raises MongoError if the update from which it is created is invalid.
 
@@ -41,27 +41,36 @@ class UpdateTemplate:
         source_bytes: The approximate size of the shape. The template keeps no operands.
     """
 
-    __slots__ = ("_layout", "_logged", "_update", "source_bytes")
+    __slots__ = ("_identifiers", "_layout", "_logged", "_update", "source_bytes")
 
-    def __init__(self, spec: Document, ctx: CompileContext) -> None:
-        root = parse_operators(spec, ctx, None)
+    def __init__(
+        self, spec: Document, ctx: CompileContext, array_filters: list[Document] | None = None
+    ) -> None:
+        root = parse_operators(spec, ctx, array_filters)
         fields = [field for operands in spec.values() for field in operands]
         leaves = [_leaf_at(root, field) for field in fields]
+        parts = [part for field in fields for part in field.split(".")]
+        self._identifiers = {part[2:-1] for part in parts if is_array_filter(part)} - {""}
         self.source_bytes = sum(map(len, fields))
         self._layout = _layout_of(root, {id(leaf): at for at, leaf in enumerate(leaves)})
         self._logged = [leaf.logged for leaf in leaves]
         self._update = OperatorUpdate(root, ctx).without_operands()
 
-    def bind(self, spec: Document, ctx: CompileContext) -> OperatorUpdate:
+    def bind(
+        self, spec: Document, ctx: CompileContext, array_filters: list[Document] | None = None
+    ) -> OperatorUpdate:
         """Return the update with the operands of `spec`. Raises MongoError for an invalid one."""
-        context, leaves, logged = ParseContext(ctx), [], []
+        tests = parse_array_filters(array_filters, ctx) if array_filters else {}
+        if (tests or self._identifiers) and tests.keys() != self._identifiers:
+            return OperatorUpdate(parse_operators(spec, ctx, array_filters), ctx)  # which raises
+        context, leaves, logged = ParseContext(ctx, tests), [], []
         for operator, operands in spec.items():
             make = MODIFIERS[operator].make
             for field, value in operands.items():
                 leaves.append(leaf := make(field, value, context))
                 logged.append(leaf.logged)
-        root: Any = _built(self._layout, leaves)
-        return self._update.with_root(root, ctx, logs_alike=logged == self._logged)
+        root: Any = _built(self._layout, leaves, tests)
+        return self._update.with_root(root, ctx, logs_alike=not tests and logged == self._logged)
 
 
 def _leaf_at(root: ObjectNode, field: str) -> Leaf:
@@ -83,14 +92,14 @@ def _layout_of(node: Node, numbers: dict[int, int]) -> _Layout:
     return False, children, positional
 
 
-def _built(layout: _Layout, leaves: list[Leaf]) -> Node:
+def _built(layout: _Layout, leaves: list[Leaf], tests: dict[str, ElementTest]) -> Node:
     if isinstance(layout, int):
         return leaves[layout]
     is_array, children, positional = layout
-    node = ArrayNode({}) if is_array else ObjectNode()
+    node = ArrayNode(tests) if is_array else ObjectNode()
     for name, child in children:
-        node.children[name] = leaves[child] if type(child) is int else _built(child, leaves)
+        node.children[name] = leaves[child] if type(child) is int else _built(child, leaves, tests)
     if isinstance(node, ObjectNode):
-        node.positional = None if positional is None else _built(positional, leaves)
+        node.positional = None if positional is None else _built(positional, leaves, tests)
         node.keep_order()
     return node

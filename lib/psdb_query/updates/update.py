@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from copy import copy
 from typing import Any, Literal, TypeAlias
 
 from bson.objectid import ObjectId
@@ -212,10 +211,11 @@ class PipelineUpdate(Update):
 
     def with_constants(self, constants: Mapping[str, Any]) -> Update:
         """Return the same update with other values of its constants, without compiling it again."""
-        other = copy(self)
-        other._constants = dict(constants)  # noqa: SLF001
+        other = object.__new__(PipelineUpdate)
+        Update.__init__(other, self._ctx)
+        other._constants, other._stages, other._supplied = dict(constants), self._stages, None
         if self._supplied is not None:
-            other._supplied = Replacement(constants["new"], self._ctx)  # noqa: SLF001
+            other._supplied = Replacement(constants["new"], self._ctx)
         return other
 
     def apply(

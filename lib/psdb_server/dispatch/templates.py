@@ -2,9 +2,9 @@
 
 A small request spends most of its time decoding and validating fields that never change. After a
 command has succeeded on the general path, its connection may keep a template: the message's bytes,
-with placeholders for the documents, session, cluster times, time limit and comment. A later
-message whose other bytes are identical would pass the same validation, so it is offered to the
-node's fast path (`Node.open_fast_path`).
+with placeholders for the documents, session, cluster times, time limit and comment, and for the
+skip and limit of a `find`. A later message whose other bytes are identical would pass the same
+validation, so it is offered to the node's fast path (`Node.open_fast_path`).
 
 Invariants: a template establishes only what the bytes mean and that this account may run them. The
 fast path is responsible for every other condition that the middleware checks. It either replies
@@ -48,6 +48,9 @@ _FIND_OPTIONS: Final = (
     "allowDiskUse", "batchSize", "hint", "limit", "noCursorTimeout", "projection", "singleBatch",
     "skip", "sort",
 )  # fmt: skip
+_MODIFY_FIELDS: Final = (
+    "arrayFilters", "fields", "new", "query", "remove", "sort", "update", "upsert",
+)  # fmt: skip
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "_shardsvrDecideTransaction": (("commitTimestamp",), ()),
     "_shardsvrPrepareTransaction": ((), ()),
@@ -55,7 +58,7 @@ _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "commitTransaction": ((), ("recoveryToken",)),
     "delete": (("deletes",), ("ordered",)),
     "find": (("filter",), _FIND_OPTIONS),
-    "findAndModify": (("fields", "new", "query", "remove", "sort", "update", "upsert"), ()),
+    "findAndModify": (_MODIFY_FIELDS, ()),
     "insert": (("documents",), ("bypassDocumentValidation", "ordered")),
     "ping": ((), ()),
     "update": (("updates",), ("bypassDocumentValidation", "ordered")),
@@ -71,6 +74,7 @@ _PLACEHOLDERS: Final = {
 """The consecutive placeholders in each field: name, preceding bytes and `struct` format."""
 _AFTER: Final = b"\x11afterClusterTime\0"
 _INTEGERS: Final = {0x10: "i", 0x12: "q"}
+_PAGE: Final = ("limit", "skip")
 _STRING: Final = 0x02
 _MAX_TIME_MS_MAX: Final = 2**31 - 1
 _OPENING: Final = struct.Struct("<4xi4x9si")
@@ -105,6 +109,7 @@ class RequestTemplate:
         statement: The only document of its document sequence, as unvalidated BSON.
         is_batch: It is an `insert` whose sequence has several documents; `statement` is then empty.
         raw, lsid, txn_number, request_id: Its whole message and its identifiers.
+        page: Its limit and skip, as far as they have placeholders. They are also in `body`.
         after: Its `afterClusterTime`, as an integer.
         send: Sends its reply at once, so that the client need not wait for the accounting.
         fast_path: The cached handler, or None if it has not been opened or has been invalidated.
@@ -116,13 +121,14 @@ class RequestTemplate:
         "_constants",
         "_grants",
         "_is_from_server",
-        "_limit",
         "_number",
+        "_page",
         "_sequence",
         "_session",
         "_tail",
         "_tail_bytes",
         "_time",
+        "_timeout",
         "account",
         "after",
         "body",
@@ -136,6 +142,7 @@ class RequestTemplate:
         "name",
         "node",
         "ns",
+        "page",
         "raw",
         "request_id",
         "send",
@@ -181,6 +188,8 @@ class RequestTemplate:
 
     def _compile_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
         """Compile the bytes after the varying fields to alternating constants and placeholders."""
+        if self.body.get("singleBatch"):  # `findOne` always has the same limit
+            fields = [field for field in fields if field[0] not in _PAGE]
         placeholders = [each for field in fields for each in _placeholders_of(raw, *field)]
         layout = "<"
         for _, start, form in placeholders:
@@ -198,10 +207,12 @@ class RequestTemplate:
         places = {
             placeholder: 2 * number + 1 for number, (placeholder, _, _) in enumerate(placeholders)
         }
-        self._session, self._number, self._time, self._after, self._limit, self._comment = (
+        self._session, self._number, self._time, self._after, self._timeout, self._comment = (
             places.get(name, 0)
-            for name in ("session", "number", "time", "after", "limit", "comment")
+            for name in ("session", "number", "time", "after", "timeout", "comment")
         )
+        self._page = {name: places[name] for name in _PAGE if name in places}
+        self.page: list[int] = []
 
     def match(self, raw: bytes) -> bool:
         """Match a message that starts with `head`, and extract its values.
@@ -222,7 +233,7 @@ class RequestTemplate:
                 return False
         if self._after:
             self.after = parts[self._after]
-        if (self._limit or self._comment) and not self._take_options(parts):
+        if (self._timeout or self._comment or self._page) and not self._take_options(parts):
             return False
         if self._sequence:
             self.is_batch = is_batch = parts[-1] != left + 4
@@ -244,9 +255,14 @@ class RequestTemplate:
         return True
 
     def _take_options(self, parts: tuple[Any, ...]) -> bool:
-        """Put the latest request's time limit and comment into `body`, if they are valid."""
-        if self._limit:
-            self.body["maxTimeMS"] = limit = parts[self._limit]
+        """Put the latest request's page, time limit and comment into `body`, if they are valid."""
+        if self._page:
+            self.page = [parts[place] for place in self._page.values()]
+            self.body.update(zip(self._page, self.page, strict=True))
+            if min(self.page) < 0:
+                return False
+        if self._timeout:
+            self.body["maxTimeMS"] = limit = parts[self._timeout]
             if not 0 <= limit <= _MAX_TIME_MS_MAX:
                 return False
         if self._comment:
@@ -303,7 +319,9 @@ def _placeholders_of(
             raise ValueError
         yield "number", start, "q"
     elif name == "maxTimeMS" and kind in _INTEGERS:
-        yield "limit", start, _INTEGERS[kind]
+        yield "timeout", start, _INTEGERS[kind]
+    elif name in _PAGE and kind in _INTEGERS:
+        yield name, start, _INTEGERS[kind]
     elif name == "comment" and kind == _STRING and raw[start + 4 : end].isascii():
         yield "comment", start + 4, f"{end - start - 5}s"
     elif name == "readConcern" and raw.count(_AFTER, start, end):

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
@@ -107,7 +107,7 @@ class Snapshot:
         return self.view.old_entries(self.collection, index), ()
 
     def index_records(
-        self, index: Index, ranges: list[tuple[bytes, bytes]], *, reverse: bool
+        self, index: Index, ranges: Iterable[tuple[bytes, bytes]], *, reverse: bool
     ) -> Iterator[Record]:
         """Iterate over the records in ranges [low, high) of an index, while nothing changes.
 

@@ -15,6 +15,7 @@ from psdb_base.documents.values import Document
 from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_base.sharding.shard_versions import RoutingMetadata, ShardVersion
 from psdb_query.measurements import with_sorted_metadata
+from psdb_server.prepared.parts import PreparedParts
 
 ChunkRange = tuple[bytes, bytes, Document, Document]
 """A range of shard keys: its lower and upper bound as sortable bytes, then as documents."""
@@ -27,6 +28,9 @@ class ChunkMap:
         row: The collection's document in `config.collections`.
         chunks: Documents `{min, max, shard, lastmod}`, in any order unless `presorted` is given.
         presorted: The lower bounds of `chunks`, and each shard's chunk count and highest version.
+
+    Attributes:
+        statements: The router's statement cache for the collection, which ends with this version.
     """
 
     def __init__(
@@ -42,6 +46,7 @@ class ChunkMap:
         self.ns: str = row["_id"]
         self.pattern = KeyPattern(row["key"])
         self.collation: Document | None = row.get("defaultCollation")
+        self.statements = PreparedParts()
         self.lows = lows
         self.shards = [chunk["shard"] for chunk in self.chunks]
         self.owners = sorted(totals)

@@ -23,6 +23,7 @@ from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.normalization import fold_constants
+from psdb_query.filters.shapes import parameterize_simple, simple_tree
 from psdb_query.updates.upserts import initial_document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.query_context import QueryContexts
@@ -56,7 +57,7 @@ def shards_for(
     if key is not None:
         return [chunk_map.shard_of(key)]
     context, env = contexts.for_command(body)
-    ranges = key_ranges(chunk_map.pattern, spec, context, env)
+    ranges = prepared_ranges(contexts, chunk_map, spec, context, env)
     return chunk_map.shards_of(ranges) or chunk_map.owners[:1]
 
 
@@ -114,13 +115,37 @@ def upsert_key(pattern: KeyPattern, spec: Document, context: CompileContext) -> 
     return pattern.key(document)
 
 
+def prepared_ranges(
+    contexts: QueryContexts, chunk_map: ChunkMap, spec: Document, context: CompileContext, env: Env
+) -> list[Range]:
+    """Like `key_ranges`, but a filter of simple conditions is validated only once per shape."""
+    optimizations = contexts.optimizations
+    found = parameterize_simple(spec) if optimizations.allows("preparedStatements") else None
+    if found is None:
+        return key_ranges(chunk_map.pattern, spec, context, env)
+    shape, normal = found
+    if not chunk_map.statements.get(("valid", shape)):
+        ranges = key_ranges(chunk_map.pattern, spec, context, env)
+        chunk_map.statements.put(("valid", shape), True, sum([len(path) for path, _ in shape]))
+        return ranges
+    optimizations.count("preparedStatements")
+    return _ranges_of(chunk_map.pattern, simple_tree(normal, shape), context, env)
+
+
 def key_ranges(
     pattern: KeyPattern, spec: Document, context: CompileContext, env: Env
 ) -> list[Range]:
     """Return the shard key ranges that can match a filter. Raises the filter's parse errors."""
     if not spec:
         return EVERYTHING
-    folded = fold_constants(_with_expr_equalities(compile_filter(spec, context).tree))
+    node = _with_expr_equalities(compile_filter(spec, context).tree)
+    return _ranges_of(pattern, node, context, env)
+
+
+def _ranges_of(
+    pattern: KeyPattern, node: tree.Node, context: CompileContext, env: Env
+) -> list[Range]:
+    folded = fold_constants(node)
     if folded == tree.Always(value=False):
         return []
     fields = [IndexField(name, points_only=name == pattern.hashed) for name in pattern.names]

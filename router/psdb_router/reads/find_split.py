@@ -9,25 +9,26 @@ from psdb_base.documents.values import Document
 from psdb_base.limits import FIRST_BATCH_COUNT
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
-from psdb_query.projection import compile_projection
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
-from psdb_query.sorting import compile_sort
 from psdb_query.stages.meta import META, SCORE_FIELD, asks_for_score
+from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
 from psdb_router.reads.merged_cursors import Key
 from psdb_server.arguments.numbers import sum_of
+from psdb_server.prepared.compiler import Compiler, has_only_fields
 
 if TYPE_CHECKING:
     from psdb_query.filters.filter import Near
 
 
 def split_find(
-    contexts: QueryContexts, passthrough: Passthrough
+    contexts: QueryContexts, chunk_map: ChunkMap, passthrough: Passthrough
 ) -> tuple[Key | None, Any, Document]:
     """Return the merge sort key, the projection to apply after the merge, and the shard command."""
     body = passthrough.body
     context, env = contexts.for_command(body)
+    compiler = Compiler(contexts.optimizations, chunk_map.statements, context)
     command = passthrough.command_fields("skip", "limit", "singleBatch") | passthrough.for_read()
     command[ORIGINAL_SHAPE_HASH] = hash_of(shape_of_command(body, body["$db"]))
     limit, skip = int(body.get("limit", 0)), int(body.get("skip", 0))
@@ -40,15 +41,16 @@ def split_find(
     key, shape, near = None, None, None
     sort = body.get("sort")
     if sort and "$natural" not in sort:
-        sorter = compile_sort(sort, context)
+        sorter = compiler.sort(sort)
         key = lambda document: sorter.key(document, _scored(document, env))  # noqa: E731
     elif not sort:
         key = _near_key(body.get("filter", {}), context)
     if key is not None and body.get("projection"):
         del command["projection"]  # it may remove fields that the merge sorts by
-        matcher = compile_filter(body.get("filter", {}), context)
-        projection = compile_projection(body["projection"], context, matcher)
-        if {"geoNearDistance", "geoNearPoint"} & projection.needs_meta:
+        spec = body["projection"]
+        matcher = None if has_only_fields(spec) else compile_filter(body.get("filter", {}), context)
+        projection = compiler.projection(spec, matcher)
+        if matcher is not None and {"geoNearDistance", "geoNearPoint"} & projection.needs_meta:
             near = matcher.near
         shape = lambda document: projection.apply(  # noqa: E731
             _without_score(document), _scored(document, env, near)

@@ -33,6 +33,12 @@ def _parse_collation(spec: Document) -> Collation | None:
     return collations.Collation.parse(spec)
 
 
+def runs_quickly(context: CompileContext) -> bool:
+    """Return whether nothing that was compiled in a context loops over arrays or calls scripts."""
+    scripts = context.javascript  # the engine is what detects them
+    return scripts is not None and not scripts.used
+
+
 class QueryContexts:
     """Creates compile contexts and evaluation environments.
 
@@ -84,6 +90,13 @@ class QueryContexts:
             vectorized=self.optimizations.vectorizes,
             note_vectorized=self._note_vectorized,
         )
+
+    def prepared(self, collation: Collation | None) -> CompileContext:
+        """Return the context for the expressions of a prepared statement, which cannot yield.
+
+        It accepts only what every client may run. See also `runs_quickly`.
+        """
+        return CompileContext(collation, javascript=self._scripts(), api_strict=True)
 
     @pausable
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:

@@ -87,7 +87,7 @@ class _RepeatedOperation(Operation):
         examined = self._keys, self._docs
         self._keys = self._docs = 0
         self.by_id = False
-        self.lookup = self.moment = None
+        self.lookup = None
         return examined
 
 

@@ -99,13 +99,14 @@ class _Write(FastPathCommand):
         self, unit: Unit, target: Target, state: State, template: RequestTemplate
     ) -> StatementRun:
         context = self.context
+        self.op.moment = None  # a request that was declined may have set it
         return StatementRun(
             self.op,
             unit,
             target,
             state,
             context.preparer,
-            context.contexts.env,
+            context.contexts,
             is_retryable=template.txn_number is not None and not self.in_transaction,
         )
 
@@ -188,11 +189,11 @@ def _bound(
 ) -> tuple[Update, bool, bool] | None:
     """Return the update, `multi` and `upsert` of a statement without its filter."""
     multi, upsert = options.pop("multi", False), options.pop("upsert", False)
-    if len(options) != 1 or not (type(multi) is type(upsert) is bool):
+    if options.keys() - {"arrayFilters"} != {"u"} or not (type(multi) is type(upsert) is bool):
         return None
     if upsert and not template.may("insert"):
         return None
-    return run.bind(options.get("u")), multi, upsert
+    return run.bind(options.pop("u"), *options.values()), multi, upsert
 
 
 class FindAndModify(_Write):

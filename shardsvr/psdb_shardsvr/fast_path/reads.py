@@ -13,13 +13,8 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
-from psdb_shardsvr.reads.prepared_reads import (
-    SECOND_STAGES,
-    PreparedRead,
-    prepare_find,
-    prepare_stages,
-    stage_of,
-)
+from psdb_shardsvr.reads.prepared_reads import PreparedRead, prepare_find, prepare_stages, stage_of
+from psdb_shardsvr.reads.prepared_stages import SUPPORTED_STAGES
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 from psdb_store.transactions.transaction import Transaction
@@ -33,7 +28,7 @@ _CURSOR_OF_ONE: Final = struct.Struct("<8si12si3s")
 _int32_at: Final = struct.Struct("<i").unpack_from
 _FIRST_STAGE_AT: Final = len(b"\x04pipeline\0size\x030\0")
 _SECOND_NAME_AT: Final = len(b"\x031\0size\x03")
-_SECOND_STAGES: Final = tuple(name.encode() for name in SECOND_STAGES)
+_SECOND_STAGES: Final = tuple(name.encode() for name in SUPPORTED_STAGES)
 
 
 class _Read(FastPathCommand):
@@ -69,19 +64,23 @@ class _Read(FastPathCommand):
 
 
 class Find(_Read):
-    """`find`, whose options are the same for all requests of a template."""
+    """`find`, whose requests of one template differ only in the filter, skip and limit."""
 
     _read: PreparedRead | None = None
+    _page: list[int] | None = None
     _returns_as_stored = False
 
     def prepare(self, collection: Collection, template: RequestTemplate) -> None:
         read = self._read
-        if read is None or read.collation != collection.collation:
-            read = self._read = prepare_find(collection, template.body, collection.collation)
+        if read is None or read.collation != collection.collation or template.page != self._page:
+            self._page = template.page
+            contexts, collation = self.context.contexts, collection.collation
+            read = self._read = prepare_find(contexts, collection, template.body, collation)
         self._returns_as_stored = (
             read is not None
             and read.returns_matches
             and read.projector is None
+            and read.stages is None
             and self.ownership is None
         )
 
@@ -93,6 +92,8 @@ class Find(_Read):
     ) -> bytes | None:
         """Run the query, reading an ObjectId or int `_id` directly from the request bytes."""
         elements = template.elements
+        if template.page != self._page:
+            self.prepare(state.collection, template)
         if self._returns_as_stored:
             kind, value, record = elements[:_ID_AT], elements[_ID_AT:], None
             if kind == _BY_OBJECT_ID and value[12:] == b"\0":
@@ -130,6 +131,6 @@ class Aggregate(_Read):
         name, spec = stage_of(pipeline[0])
         if name != "$match":
             return None
-        node = self.context.node
-        read = prepare_stages(node, state.collection, pipeline[1:], rest, template.body)
+        contexts = self.context.contexts
+        read = prepare_stages(contexts, state.collection, pipeline[1:], rest, template.body)
         return self.run(read, state, spec)

@@ -17,21 +17,21 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.filters import compile_filter
+from psdb_query.filters.shapes import is_by_id
 from psdb_query.stages.output import merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget
 from psdb_query.updates import Update, compile_update
 from psdb_query.updates.update import PipelineUpdate
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.namespaces import check_new_collection_name
+from psdb_server.prepared.compiler import bind_update
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.planning import Query, plan_query
-from psdb_shardsvr.planning.conditions import is_by_id
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.lookups import bind_lookup
-from psdb_shardsvr.planning.prepared import bind_update
 from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch

@@ -4,7 +4,7 @@
 candidate plans as trees of `nodes`, `multi_planner` picks the best by running them, and
 `statement_cache` keeps the winner. `execution` pulls records from the `stages` that the winning
 nodes open. `explain` and `summary` report on plans. `lookups` runs later queries of the same
-shape without any of these steps, and `prepared` reuses the compiled parts of statements.
+shape without any of these steps.
 """
 
 from psdb_shardsvr.planning.execution import Execution

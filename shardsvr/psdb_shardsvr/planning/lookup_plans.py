@@ -1,13 +1,16 @@
 """Lookup plans: generic plans that serve all filters of a shape, whatever their constants are.
 
-When the planner chooses a single scan for a query, it caches a `LookupPlan` for the query's shape.
-The planner contributes only the choice of the index. The lookup plan works out by itself which
-conditions and which order that index provides, so the result cannot depend on the constants of the
-query that happened to be planned. `lookups` executes these plans.
+When the planner chooses scans of indexes for a query, it caches a `LookupPlan` for its shape.
+The planner contributes only the choice of the index, so the result cannot depend on the constants
+of the query that happened to be planned. For simple conditions, the lookup plan works out once
+which of them and which order that index provides. For others, and for an `$or` over several
+indexes, it computes the bounds for each execution. `lookups` executes these plans.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
@@ -15,30 +18,28 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import Document
+from psdb_query.bounds.index import Predicates
 from psdb_query.bounds.intervals import Scope, all_of, field_bounds
 from psdb_query.bounds.ranges import PREFIX_END, FieldEncoding, Range, is_point, key_ranges
 from psdb_query.context import Collation
-from psdb_query.filters import tree
+from psdb_query.filters import Filter, tree
+from psdb_query.filters.shapes import EQUALITY, IN, RANGE, SIMPLE_KINDS, FilterShape, parameterize
 from psdb_query.sorting import Sorter
 from psdb_shardsvr.planning import nodes
-from psdb_shardsvr.planning.conditions import (
-    EQUALITY,
-    IN,
-    RANGE,
-    SIMPLE_KINDS,
-    FilterShape,
-    parameterize,
-)
-from psdb_shardsvr.planning.indexes import layout_of, masks_of, same_collation
+from psdb_shardsvr.planning.access_paths.enumeration import from_access, or_candidates
+from psdb_shardsvr.planning.cheap_filters import cheap_filter
+from psdb_shardsvr.planning.indexes import access_of, layout_of, masks_of, same_collation
 from psdb_shardsvr.planning.multi_planner import FIRST_ROUND
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.statement_cache import Entry, StatementCache
 from psdb_shardsvr.planning.summary import plan_summary
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
+from psdb_store.records.states import State
 
 KEYS_MAX: Final = 256
 """A lookup gives up after this many keys."""
+_INDEX_KINDS: Final = ("btree", "hashed")
 _PASS_THROUGH: Final = (
     nodes.Count, nodes.Covered, nodes.Fetch, nodes.Limit, nodes.Project, nodes.Skip,
     nodes.Subplan,
@@ -48,6 +49,56 @@ Order: TypeAlias = tuple[tuple[str, int], ...] | None
 """The paths and directions of a sort; empty for any order, and `COUNT` if only a count matters."""
 COUNT: Final[Order] = None
 _Bounded: TypeAlias = tuple[str, str, FieldEncoding]
+Scan: TypeAlias = tuple[Index, Sequence[Range], bool]
+"""An index, some of its ranges in ascending order, and whether they are read backward."""
+
+
+class IndexChoice(Struct):
+    """The indexes that the planner chose for a shape whose bounds depend on more than constants.
+
+    Attributes:
+        sort: The order of the query.
+        is_union: Each branch of an `$or` has a scan. Otherwise there is only one index.
+        is_sorted: The scan, or a merge of the scans, provides the order.
+    """
+
+    indexes: dict[str, Index]
+    sort: Sorter | None
+    is_union: bool
+    is_sorted: bool
+
+    def scans(self, state: State, chosen: Filter) -> tuple[list[Scan], bool] | None:
+        """Return a filter's scans and whether they find only matches, or None if there are none."""
+        query = Query(state, chosen, {}, self.sort, collation=chosen.context.collation)
+        predicates, candidates = Predicates(chosen.tree, {}), []
+        if self.is_union:
+            query.allowed = frozenset(self.indexes)
+            candidates = or_candidates(query, predicates)
+        elif access := access_of(query, next(iter(self.indexes.values())), predicates):
+            candidates = list(islice(from_access(query, access, predicates), 1))
+        candidate = next((each for each in candidates if each.sorted == self.is_sorted), None)
+        if candidate is None:
+            return None
+        fetch: Any = candidate.node.children[0] if candidate.node.shares_stage else candidate.node
+        scans = _index_scans(fetch.child)
+        if not scans or any(scan.ranges.check is not None for scan in scans):
+            return None
+        return [(scan.index, scan.ranges.ranges, scan.reverse) for scan in scans], not fetch.checked
+
+
+def _is_union(node: nodes.Node) -> bool:
+    """Return whether a node equals the concatenation of its scans, apart from a stable sort."""
+    return isinstance(node, nodes.Or) or (isinstance(node, nodes.SortMerge) and node.sorts_union)
+
+
+def _index_scans(node: nodes.Node) -> list[Any]:
+    """Return the scans of a scan or a union, if all are of ordinary or hashed indexes."""
+    scans = node.children if _is_union(node) else (node,)
+    are_plain = all(
+        isinstance(scan, (nodes.IndexScan, nodes.CountScan)) and scan.index.kind in _INDEX_KINDS
+        for scan in scans
+    )
+    return list(scans) if are_plain else []
 
 
 class LookupPlan(Struct):
@@ -61,8 +112,10 @@ class LookupPlan(Struct):
         sorter: Sorts the matches, if the index does not provide the wanted order.
         branch: For an `$or` of filters that the index answers exactly, their common shape.
         sorts_ranges: The branches are read in the order of the index, and not in their own.
+        choice: Replaces `bounded`. All conditions are then `others`.
         summary: The `planSummary` for the slow-query log.
         skips: The number of queries for which the plan is still suspended.
+        aggregation_skips: The same for prepared reads whose stages need all matches.
     """
 
     index: Index | None
@@ -75,13 +128,15 @@ class LookupPlan(Struct):
     sorter: Sorter | None = None
     branch: FilterShape | None = None
     sorts_ranges: bool = False
+    choice: IndexChoice | None = None
     summary: str = ""
     skips: int = 0
+    aggregation_skips: int = 0
 
     def covers(self, paths: frozenset[str]) -> bool:
-        """Return whether the index keys suffice to find the matches and their values at `paths`."""
+        """Return whether the keys of an exact scan also have the values at `paths`."""
         index = self.index
-        if index is None or self.simple or self.others or self.sorter is not None:
+        if index is None or self.sorter is not None or (self.choice and self.choice.is_union):
             return False
         return not paths or (
             index.key_pattern.keys() >= paths and not index.multikey and index.collation is None
@@ -183,27 +238,43 @@ def remember_lookup(
     while isinstance(scan, (*_PASS_THROUGH, nodes.Sort)):
         sorter = query.sort if isinstance(scan, nodes.Sort) else sorter
         scan = scan.children[0]
-    is_or = [name for name, _ in shape] == ["$or"]
-    is_merge = isinstance(scan, nodes.SortMerge) and scan.sorts_union
-    if is_union := is_or and (is_merge or isinstance(scan, nodes.Or)):
-        scan, sorter = scan.children[0], query.sort if is_merge else sorter
-    index = scan.index if isinstance(scan, (nodes.IndexScan, nodes.CountScan)) else None
+    is_sorted = query.sort is not None and sorter is None
+    scans, is_union = _index_scans(scan), _is_union(scan)
+    if is_union and is_sorted:
+        sorter = query.sort  # for few records, a sort is cheaper than the planner's merge
+    index = scans[0].index if scans else None
     keys_max = KEYS_MAX if entry is None else min(KEYS_MAX, max(entry.allowance, FIRST_ROUND) // 2)
     key = lookup_key(shape, wanted, query.hint, query.collation)
     known: LookupPlan | None = cache.get(key)
     if known is not None and known.index is index and known.keys_max == keys_max:
-        return
+        if known.choice is None or all(each.index.name in known.choice.indexes for each in scans):
+            return
     plan = None
-    if index is not None and is_or:
-        if sorter is not None or not wanted:
-            plan = _union(index, found[1]["$or"][0], query.collation, in_order=not is_union)
-    elif index is not None:
-        plan = derive(index, shape, wanted if sorter is None else (), query.collation)
+    if index is not None:
+        if [name for name, _ in shape] == ["$or"]:
+            if sorter is not None or not wanted:
+                plan = _union(index, found[1], query.collation, in_order=not is_union)
+        elif not is_union:
+            plan = derive(index, shape, wanted if sorter is None else (), query.collation)
+        if plan is None:
+            indexes = {each.index.name: each.index for each in scans}
+            plan = _of_choice(IndexChoice(indexes, query.sort, is_union, is_sorted), query, *found)
     elif isinstance(scan, nodes.CollectionScan) and _must_scan(query, shape):
         plan = _with_residual(None, [], shape, query.collation)
     if plan is not None:
         plan.keys_max, plan.sorter, plan.summary = keys_max, sorter, plan_summary(winner)
         cache.put(key, plan, sum([len(name) for name, _ in shape]))
+
+
+def _of_choice(
+    choice: IndexChoice, query: Query, shape: FilterShape, spec: Document
+) -> LookupPlan | None:
+    """Return the plan for a choice of indexes, if it serves the query for which it was made."""
+    chosen = cheap_filter(spec, query.collation)
+    if chosen is None or choice.scans(query.state, chosen) is None:
+        return None
+    index, others = next(iter(choice.indexes.values())), tuple([name for name, _ in shape])
+    return LookupPlan(index, (), (), others, query.collation, choice=choice) if others else None
 
 
 def _has_no_options(query: Query) -> bool:
@@ -212,7 +283,7 @@ def _has_no_options(query: Query) -> bool:
     options = (query.min, query.max, query.allowed, query.settings, chosen.text)
     return (
         options.count(None) == len(options)
-        and not (chosen.near or chosen.has_expression or chosen.is_costly)
+        and not (chosen.near or chosen.is_costly)
         and not (query.sort is not None and query.sort.needs_meta)
         and has_lookups(query.collection)
     )
@@ -234,7 +305,7 @@ def derive(
     index: Index, shape: FilterShape, wanted: Order, collation: Collation | None
 ) -> LookupPlan | None:
     """Return an index's lookup plan for a shape, or None if the index needs the planner."""
-    if index.kind not in ("btree", "hashed") or index.partial is not None:
+    if index.kind not in _INDEX_KINDS or index.partial is not None:
         return None
     if not same_collation(index.collation, collation):
         return None
@@ -269,17 +340,17 @@ def derive(
 
 
 def _union(
-    index: Index, branch: Document, collation: Collation | None, *, in_order: bool
+    index: Index, spec: Document, collation: Collation | None, *, in_order: bool
 ) -> LookupPlan | None:
-    """Return the plan for an `$or` whose branches all have the shape of this one."""
-    found = parameterize(branch)
+    """Return the plan for an `$or` whose branches all have one shape, or else None."""
+    found = parameterize(spec["$or"][0])
     plan = None if found is None else derive(index, found[0], (), collation)
     if found is None or plan is None or plan.simple or plan.others or not plan.bounded:
         return None
     if in_order and plan.bounded[-1][1] is RANGE:  # the ranges could overlap
         return None
     plan.branch, plan.sorts_ranges = found[0], in_order
-    return plan
+    return None if plan.ranges(spec) is None else plan
 
 
 def _with_residual(

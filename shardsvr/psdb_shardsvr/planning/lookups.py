@@ -1,8 +1,7 @@
 """Lookups: executions of a `LookupPlan` with the constants of one filter.
 
-A lookup computes its key ranges directly from the constants, so the filter is neither compiled nor
-planned. It reads any `State` without yielding. It therefore gives up after a few hundred keys, and
-the caller then plans the query.
+A lookup is not planned, and compiles only the conditions that are not simple. It reads any `State`
+without yielding. It therefore gives up after a few hundred keys, and the query is then planned.
 """
 
 from __future__ import annotations
@@ -14,19 +13,20 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import MongoError, without_traceback
 from psdb_base.limits import YIELD_BYTES
 from psdb_base.scheduling.pausing import LARGE_BYTES
-from psdb_query.bounds.ranges import Range, is_point
-from psdb_query.context import DEFAULT_CONTEXT, Collation, CompileContext
-from psdb_query.filters import compile_filter, tree
+from psdb_query.bounds.ranges import is_point
+from psdb_query.context import Collation
+from psdb_query.filters import Filter
 from psdb_query.filters.build import Match, compile_match
+from psdb_query.filters.shapes import EQUALITY, FilterShape, parameterize, simple_tree
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.planning.conditions import EQUALITY, IN, FilterShape, parameterize
+from psdb_shardsvr.planning.cheap_filters import cheap_filter, context_of
 from psdb_shardsvr.planning.lookup_plans import (
     KEYS_MAX,
     LookupPlan,
     Order,
+    Scan,
     derive,
     hint_key,
     lookup_key,
@@ -41,7 +41,8 @@ SORTED_BYTES_MAX: Final = 64 * 1024
 """A lookup gives up if it would have to sort more than this."""
 _SKIPPED_AFTER_GIVING_UP: Final = 16
 """A lookup that gave up is not tried for this many queries, which would likely waste work too."""
-_RESIDUAL_VALUES_MAX: Final = 256
+_ENTRIES_PER_RECORD: Final = 4
+"""A lookup also gives up if its scans meet the same records much more often than this."""
 _NO_ENV: Final[dict[str, Any]] = {}
 
 
@@ -49,11 +50,13 @@ class Lookup:
     """A lookup plan with the constants of one filter. It is valid until the next yield.
 
     Attributes:
+        others: The compiled conditions that are not simple, if there are any.
         keys_examined, docs_examined: The work done by `records` or `count`.
     """
 
     __slots__ = (
-        "_others", "_ranges", "_spec", "_state", "docs_examined", "keys_examined", "plan",
+        "_is_exact", "_is_incomplete", "_scans", "_spec", "_state", "docs_examined",
+        "keys_examined", "others", "plan",
     )  # fmt: skip
 
     def __init__(
@@ -61,14 +64,17 @@ class Lookup:
         state: State,
         plan: LookupPlan,
         spec: Document,
-        ranges: list[Range],
-        others: Match | None,
+        others: Filter | None,
+        scans: list[Scan],
+        is_exact: bool,
     ) -> None:
         self._state = state
         self.plan = plan
         self._spec = spec
-        self._ranges = ranges
-        self._others = others
+        self.others = others
+        self._scans = scans
+        self._is_exact = is_exact
+        self._is_incomplete = False
         self.keys_examined = self.docs_examined = 0
 
     def records(self, limit: int | None = None) -> list[Record] | None:
@@ -86,8 +92,10 @@ class Lookup:
 
     def _matches(self, limit: int) -> list[Record] | None:
         plan = self.plan
-        most = min(KEYS_MAX, plan.keys_max + len(self._ranges) - 1) + 1
-        if plan.simple or plan.others:
+        most = KEYS_MAX + 1
+        if plan.keys_max < KEYS_MAX:
+            most = min(most, plan.keys_max + sum([len(ranges) for _, ranges, _ in self._scans]))
+        if not self._is_exact:
             found = self._filtered(self._candidates(most), limit, most - 1)
         else:
             wanted = min(limit, most)
@@ -96,7 +104,7 @@ class Lookup:
             self._state.warm(found)
         if plan.index is not None:
             self.keys_examined = self.docs_examined
-        return None if self.docs_examined >= most else found
+        return None if self.docs_examined >= most or self._is_incomplete else found
 
     def _filtered(
         self, candidates: Iterable[Record], limit: int, keys_max: int
@@ -125,73 +133,67 @@ class Lookup:
             kind = type(value)
             if type(stored) is not kind or kind is dict or stored != value or "." in path:
                 return False
-        return self._others is None
+        return self.others is None
 
     def _residual(self) -> Match:
         """Compile the conditions that the key ranges do not enforce."""
-        spec, others = self._spec, self._others
-        parts: list[tree.Node] = []
-        for path, kind in self.plan.simple:
-            value = spec[path]
-            if kind is EQUALITY:
-                parts.append(tree.Compare(path, "$eq", value))
-            elif kind is IN:
-                parts.append(tree.In(path, tuple(value["$in"])))
-            else:
-                parts += [tree.Compare(path, *comparison) for comparison in value.items()]
-        if others is not None and not parts:
+        plan, others = self.plan, None if self.others is None else self.others.matches
+        if others is not None and not plan.simple:
             return others
-        node = parts[0] if len(parts) == 1 else tree.And(tuple(parts))
-        simple = compile_match(node, context_of(self.plan.collation))
+        simple = compile_match(simple_tree(self._spec, plan.simple), context_of(plan.collation))
         return simple if others is None else lambda doc, env: simple(doc, env) and others(doc, env)
 
     def _candidates(self, limit: int) -> Iterator[Record]:
         """Iterate over the records within the ranges, of which the caller takes at most `limit`."""
-        state, index, reverse = self._state, self.plan.index, self.plan.reverse
-        if index is None:
+        state, scans = self._state, self._scans
+        if not scans:
             return _scanned(state, limit)
-        ranges, collection = self._ranges[::-1] if reverse else self._ranges, state.collection
-        may_repeat = index.multikey or self.plan.branch
-        records: Iterator[Record]
-        if index is collection.id_index and all(starmap(is_point, ranges)):
-            records = filter(None, map(state.by_id, [low for low, _ in ranges]))
-        elif isinstance(state, Snapshot):
-            records = state.index_records(index, ranges, reverse=reverse)
-        elif len(ranges) == 1:
-            records = collection.records_of(index.rids(*ranges[0], reverse=reverse), limit)
-        else:
-            rids = chain.from_iterable(index.rids(*each, reverse=reverse) for each in ranges)
-            records = collection.records_of(rids, limit)
-        return _distinct(records) if may_repeat else records
+        if len(scans) > 1:
+            parts = (_records(state, scan, limit) for scan in scans)
+            return self._distinct(chain.from_iterable(parts))
+        records = _records(state, scans[0], limit)
+        return self._distinct(records) if scans[0][0].multikey or self.plan.branch else records
+
+    def _distinct(self, records: Iterable[Record]) -> Iterator[Record]:
+        seen = set()
+        for count, record in enumerate(records):
+            if count > KEYS_MAX * _ENTRIES_PER_RECORD:
+                self._is_incomplete = True
+                return
+            if record.rid not in seen:
+                seen.add(record.rid)
+                yield record
 
     def count(self) -> int | None:
         """Return the number of matches, from the index alone if it answers the whole filter."""
-        plan, state = self.plan, self._state
-        index = plan.index
-        if (
-            index is None
-            or plan.simple
-            or plan.others
-            or index.multikey
-            or plan.branch
-            or index is state.collection.id_index
-            or not sees_latest(state)
-        ):
-            records = self.records()
-            return None if records is None else len(records)
-        self.keys_examined = sum([index.count(low, high) for low, high in self._ranges])
-        return self.keys_examined
+        state, scans = self._state, self._scans
+        if self._is_exact and len(scans) == 1 and not self.plan.branch and sees_latest(state):
+            index, ranges, _ = scans[0]
+            if not index.multikey and index is not state.collection.id_index:
+                self.keys_examined = sum([index.count(low, high) for low, high in ranges])
+                return self.keys_examined
+        records = self.records()
+        return None if records is None else len(records)
 
     def give_up(self) -> None:
         """Note that the query needs the planner, as the next ones of its shape likely do."""
         self.plan.skips = _SKIPPED_AFTER_GIVING_UP
 
+    def may_aggregate(self) -> bool:
+        """Return False for a few queries after `give_up_aggregating`."""
+        skips = self.plan.aggregation_skips
+        self.plan.aggregation_skips = max(0, skips - 1)
+        return not skips
+
+    def give_up_aggregating(self) -> None:
+        """Note that the query needs a running pipeline, which may still use this lookup."""
+        self.plan.aggregation_skips = _SKIPPED_AFTER_GIVING_UP
+
     def count_access(self) -> None:
         """Count the use of the index, or the scan, for `$indexStats` and `$collStats`."""
-        index = self.plan.index
-        if index is None:
+        if not self._scans:
             self._state.collection.scans += 1
-        else:
+        for index, _, _ in self._scans:
             index.accesses += 1
 
     def charge(self, op: Operation, needed: frozenset[str] | None = None) -> None:
@@ -201,19 +203,26 @@ class Lookup:
         as examined if the index has those paths.
         """
         self.count_access()
-        if needed is not None and self.plan.covers(needed):
+        if needed is not None and self._is_exact and self.plan.covers(needed):
             self.docs_examined = 0
         op.optimizations.count("preparedStatements")
         op.add_examined(self.keys_examined, self.docs_examined)
         op.lookup = self.plan
 
 
-def _distinct(records: Iterable[Record]) -> Iterator[Record]:
-    seen = set()
-    for record in records:
-        if record.rid not in seen:
-            seen.add(record.rid)
-            yield record
+def _records(state: State, scan: Scan, expected: int) -> Iterator[Record]:
+    """Iterate over the record of each entry of a scan, of which about `expected` are taken."""
+    collection, (index, ranges, reverse) = state.collection, scan
+    if reverse:
+        ranges = ranges[::-1]
+    if index is collection.id_index and all(starmap(is_point, ranges)):
+        return filter(None, map(state.by_id, [low for low, _ in ranges]))
+    if isinstance(state, Snapshot):
+        return state.index_records(index, ranges, reverse=reverse)
+    if len(ranges) == 1:
+        return collection.records_of(index.rids(*ranges[0], reverse=reverse), expected)
+    rids = chain.from_iterable(index.rids(*each, reverse=reverse) for each in ranges)
+    return collection.records_of(rids, expected)
 
 
 def _scanned(state: State, limit: int) -> Iterator[Record]:
@@ -221,11 +230,6 @@ def _scanned(state: State, limit: int) -> Iterator[Record]:
     while records := state.scan(after, limit):
         yield from records
         after = records[-1].rid
-
-
-def context_of(collation: Collation | None) -> CompileContext:
-    """Return the context for the parts of a statement that need no variables or scripts."""
-    return DEFAULT_CONTEXT if collation is None else CompileContext(collation)
 
 
 def order_of(sort: Any) -> Order:
@@ -268,18 +272,31 @@ def bind_lookup(
     if plan.skips:
         plan.skips -= 1
         return None
-    index = plan.index
-    if index is None:
-        if (shape or wanted != ()) and collection.count > KEYS_MAX:
-            return None
-    elif state is not collection and isinstance(state, Snapshot) and state.is_behind(index):
+    if plan.index is None and (shape or wanted != ()) and collection.count > KEYS_MAX:
         return None
-    ranges, others = plan.ranges(spec), None
+    return _bound(state, plan, spec)
+
+
+def _bound(state: State, plan: LookupPlan, spec: Document) -> Lookup | None:
+    """Return the lookup of a plan for a filter in normal form, or None if it has none."""
+    others = None
     if plan.others:
-        others = _compiled({name: spec[name] for name in plan.others}, collation)
-    if ranges is None or (plan.others and others is None):
+        others = cheap_filter({name: spec[name] for name in plan.others}, plan.collation)
+        if others is None:
+            return None
+    scans: list[Scan] = []
+    is_exact = others is None and not plan.simple
+    if others is not None and plan.choice is not None:
+        if (found := plan.choice.scans(state, others)) is None:
+            return None
+        scans, is_exact = found
+    elif plan.index is not None:
+        if (ranges := plan.ranges(spec)) is None:
+            return None
+        scans = [(plan.index, ranges, plan.reverse)]
+    if isinstance(state, Snapshot) and any(state.is_behind(scan[0]) for scan in scans):
         return None
-    return Lookup(state, plan, spec, ranges, others)
+    return Lookup(state, plan, spec, others, scans, is_exact)
 
 
 def _plan_by_id(
@@ -289,34 +306,9 @@ def _plan_by_id(
     if ("_id", EQUALITY) not in shape or collection.id_index is None:
         return None
     plan = derive(collection.id_index, shape, (), collation)
-    if plan is None or _compiled(spec, collation) is None:
+    if plan is None:
         return None
+    if plan.simple and not cheap_filter({path: spec[path] for path, _ in plan.simple}, collation):
+        return None  # a path is invalid
     plan.summary = "IXSCAN { _id: 1 }"
     return plan
-
-
-def _compiled(spec: Document, collation: Collation | None) -> Match | None:
-    """Return the predicate of some conditions, or None unless they are valid and cheap."""
-    if not _is_short(spec):
-        return None
-    try:
-        compiled = compile_filter(spec, context_of(collation))
-    except MongoError as error:
-        without_traceback(error)
-        return None
-    if compiled.is_costly or compiled.has_expression or compiled.near or compiled.text:
-        return None
-    return compiled.matches
-
-
-def _is_short(spec: Document) -> bool:
-    """Return whether a filter is certain to compile and match without needing a pause."""
-    pending: list[Any] = [spec]
-    left = _RESIDUAL_VALUES_MAX
-    for value in pending:
-        left -= len(value)
-        if left < 0:
-            return False
-        values = value.values() if type(value) is dict else value
-        pending += [each for each in values if type(each) in (dict, list)]
-    return True

@@ -2,7 +2,6 @@
 
 It holds the winner of each trial, which `$planCacheStats` shows, and the prepared parts of
 statements: lookups, compiled filters, projections, updates and pipelines, and candidate plans.
-Prepared parts are immutable, so any number of requests can use them at once.
 
 There is one invalidation rule: the cache is discarded when the collection's options or indexes
 change, which includes an index that gets a new array path. Privileges, views, validators and shard
@@ -15,23 +14,24 @@ and the query is replanned if that is not enough. As in MongoDB, `explain` bypas
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Hashable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
+from psdb_query.context import CompileContext
+from psdb_server.optimizations import Optimizations
+from psdb_server.prepared.compiler import Compiler
+from psdb_server.prepared.parts import PreparedParts
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query
 from psdb_store.records.collection import Collection
 
 ENTRIES_MAX: Final = 512
-"""The maximum number of winners, and of prepared parts, per collection."""
-SOURCE_BYTES_MAX: Final = 512 * 1024
-"""The limit on the BSON from which a collection's prepared parts were compiled."""
-_RECENT_MAX: Final = 64
+"""The maximum number of winners per collection."""
 REPLAN_FACTOR: Final = 3
 SLACK: Final = 64
 """A cached plan may do `REPLAN_FACTOR` times its original work, and at most this much extra."""
@@ -58,16 +58,14 @@ class Entry(Struct):
         return min(self.work * REPLAN_FACTOR, self.work + SLACK)
 
 
-class StatementCache:
+class StatementCache(PreparedParts):
     """The cache of one collection. Both of its tables evict the least recently used entry."""
 
-    __slots__ = ("_bytes", "_entries", "_indexes", "_options", "_prepared", "_recent")
+    __slots__ = ("_entries", "_indexes", "_options")
 
     def __init__(self, collection: Collection) -> None:
+        super().__init__()
         self._entries: OrderedDict[Shape, Entry] = OrderedDict()
-        self._prepared: OrderedDict[Hashable, tuple[Any, int]] = OrderedDict()
-        self._recent: set[int] = set()
-        self._bytes = 0
         self._options = collection.options
         self._indexes = [
             (index, index.spec, index.multikey and index.array_state)
@@ -83,38 +81,6 @@ class StatementCache:
             if index.spec is not spec or (index.multikey and index.array_state != arrays):
                 return False
         return collection.options is self._options
-
-    # -- prepared parts --------------------------------------------------------------------------
-
-    def get(self, key: Hashable, default: Any = None) -> Any:
-        """Return a prepared part. The first element of its key names its kind."""
-        found = self._prepared.get(key)
-        if found is None:
-            return default
-        self._prepared.move_to_end(key)
-        return found[0]
-
-    def put(self, key: Hashable, part: Any, source_bytes: int = 0) -> None:
-        prepared = self._prepared
-        self._bytes += source_bytes - prepared.pop(key, (None, 0))[1]
-        prepared[key] = part, source_bytes
-        while len(prepared) > ENTRIES_MAX or self._bytes > SOURCE_BYTES_MAX:
-            self._bytes -= prepared.popitem(last=False)[1][1]
-
-    def is_repeated(self, source: bytes) -> bool:
-        """Note a source that contains constants, and return whether it was also sent recently.
-
-        Caching every such source would evict the parts that serve whole shapes.
-        """
-        digest, recent = hash(source), self._recent
-        if digest in recent:
-            return True
-        if len(recent) >= _RECENT_MAX:
-            recent.clear()
-        recent.add(digest)
-        return False
-
-    # -- winners of trials -----------------------------------------------------------------------
 
     def find(self, shape: Shape) -> Entry | None:
         entry = self._entries.get(shape)
@@ -134,8 +100,7 @@ class StatementCache:
 
     def clear(self, shape: Shape | None = None) -> None:
         """Remove the winners for one query shape, or all winners, and all prepared parts."""
-        self._prepared.clear()
-        self._bytes = 0
+        self.discard_parts()
         for key in [key for key in self._entries if shape is None or key[0] == shape]:
             del self._entries[key]
 
@@ -171,6 +136,13 @@ def cache_of(collection: Collection) -> StatementCache:
     if cache is None or not cache.is_valid(collection):
         cache = collection.statement_cache = StatementCache(collection)
     return cache
+
+
+def compiler_for(
+    optimizations: Optimizations, collection: Collection | None, context: CompileContext
+) -> Compiler:
+    """Return the compiler for a statement on a collection, which need not exist."""
+    return Compiler(optimizations, None if collection is None else cache_of(collection), context)
 
 
 def cache_key(query: Query, plans: int) -> Shape:

@@ -7,7 +7,7 @@ effect if they decline, which they do for anything invalid.
 from __future__ import annotations
 
 from types import NoneType
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from bson.int64 import Int64
 from msgspec import Struct, field
@@ -17,23 +17,25 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
-from psdb_base.scheduling.pausing import LARGE_BYTES, PAUSE_STEPS, TooLongError
-from psdb_query import steps
-from psdb_query.context import DEFAULT_CONTEXT, Collation, CompileContext, ScriptEngine
-from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_query.context import DEFAULT_CONTEXT, Collation
+from psdb_query.filters.shapes import is_by_id
 from psdb_query.projection import compile_project
-from psdb_query.sizes import GUARDED_STAGES
-from psdb_query.stages.model import Transform
-from psdb_query.stages.pipeline import needed_paths
-from psdb_query.stages.table import STAGES
+from psdb_query.stages.emulation.sbe import supports_filter
 from psdb_server.dispatch.operations import Operation
-from psdb_server.node import Node
-from psdb_shardsvr.planning.conditions import is_by_id
+from psdb_server.prepared.compiler import has_only_fields, plain_projection
+from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key
 from psdb_shardsvr.planning.lookups import Lookup, bind_lookup, order_of
-from psdb_shardsvr.planning.prepared import has_only_fields, plain_projection
 from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_shardsvr.reads.field_copying import copy_fields
+from psdb_shardsvr.reads.prepared_stages import (
+    SOURCE_BYTES_MAX,
+    SUPPORTED_STAGES,
+    PreparedStages,
+    prepare_pipeline,
+    prepare_projection,
+)
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_store.records.collection import Collection
@@ -47,13 +49,6 @@ FIND_OPTIONS: Final = frozenset(
     )
 )  # fmt: skip
 """The fields of a `find` that `prepare_find` takes into account."""
-_RESHAPING: Final = frozenset(name for name, row in STAGES.items() if row.in_update)
-"""The stages that compute each output document from one input document."""
-SECOND_STAGES: Final = _RESHAPING | {"$count", "$group", "$limit", "$skip", "$sort"}
-"""The stages that can follow the `$match` of a prepared pipeline."""
-_RESHAPING_BYTES_MAX: Final = 2048
-_RESHAPED_BYTES_MAX: Final = 64 * 1024
-"""Expressions run without pause points here, so both they and their input must be small."""
 _UNKNOWN: Final = object()
 
 
@@ -62,7 +57,7 @@ class PreparedRead(Struct):
 
     Attributes:
         closes: The cursor is closed after a full first batch.
-        stages: The compiled stages that reshape the matches.
+        stages: What computes the result from the matches, in place of a projector.
         needed: The paths that the result depends on, or None for whole documents.
         counted: If they are only counted, the name of the result's field.
         others: The fields that precede that one.
@@ -76,7 +71,7 @@ class PreparedRead(Struct):
     closes: bool = False
     hint: Any = None
     projector: Projector | None = None
-    stages: tuple[Transform, ...] = ()
+    stages: PreparedStages | None = None
     needed: frozenset[str] | None = None
     counted: str | None = None
     others: Document = field(default_factory=dict)
@@ -102,6 +97,8 @@ class PreparedRead(Struct):
             lookup = bind_lookup(op, state, spec, self.order, self.hint, self.collation)
             if lookup is None or self.skip > KEYS_MAX:
                 return None
+            if self.stages is not None and not self.stages.is_one_to_one:
+                return self._aggregated(op, lookup, spec, ownership)
             if self.counted:
                 raws = self._counted(lookup, ownership)
             else:
@@ -123,6 +120,7 @@ class PreparedRead(Struct):
             and not self.skip
             and self.hint is None
             and (self.closes or self.batch_size > 1)
+            and (self.stages is None or self.stages.is_one_to_one)
         )
 
     def _counted(self, lookup: Lookup, ownership: Ownership | None) -> list[bytes] | None:
@@ -135,6 +133,26 @@ class PreparedRead(Struct):
             return None
         count = count - self.skip if self.limit is None else min(count - self.skip, self.limit)
         return [bson_codec.encode({**self.others, self.counted or "": count})] if count > 0 else []
+
+    def _aggregated(
+        self, op: Operation, lookup: Lookup, spec: Document, ownership: Ownership | None
+    ) -> list[bytes] | None:
+        """Run stages that need all matches. If they fail, a running pipeline uses the lookup."""
+        assert self.stages is not None
+        others = None if lookup.others is None else lookup.others.tree
+        if self.stages.is_slot_based and not supports_filter(spec, others):
+            return None
+        if not lookup.may_aggregate():
+            return None
+        records = lookup.records(self.limit and self.skip + self.limit)
+        if records is None or (ownership is not None and not _are_owned(records, ownership)):
+            return None
+        raws = self.stages.output(records[self.skip :])
+        if raws is None or len(raws) >= self.batch_size:
+            lookup.give_up_aggregating()
+            return None
+        lookup.charge(op, self.needed)
+        return raws
 
     def _listed(
         self, op: Operation, lookup: Lookup, ownership: Ownership | None
@@ -150,10 +168,10 @@ class PreparedRead(Struct):
         self, op: Operation, records: list[Record], ownership: Ownership | None
     ) -> list[bytes] | None:
         raws = [record.raw for record in records]
-        is_stored = self.projector is None and not self.stages
+        is_stored = self.projector is None and self.stages is None
         if not (is_stored and ownership is None and len(raws) <= 1):
             sizes = list(map(len, raws))
-            if sum(sizes) > (_RESHAPED_BYTES_MAX if self.stages else YIELD_BYTES):
+            if sum(sizes) > YIELD_BYTES:
                 return None
             if not is_stored and max(sizes, default=0) >= LARGE_BYTES:
                 return None
@@ -161,7 +179,7 @@ class PreparedRead(Struct):
                 return None
         if self.projector is not None:
             return _projected(op, self.projector, records)
-        return raws if is_stored else _reshaped(records, self.stages)
+        return raws if self.stages is None else self.stages.output(records)
 
 
 def _projected(op: Operation, projector: Projector, records: list[Record]) -> list[bytes]:
@@ -176,26 +194,6 @@ def _are_owned(records: list[Record], ownership: Ownership) -> bool:
     return all(ownership.owns(record.document()) for record in records)
 
 
-def _reshaped(records: list[Record], stages: tuple[Transform, ...]) -> list[bytes] | None:
-    """Return the encoded output of the stages, or None if it takes long or grows too large.
-
-    A system variable such as `$$NOW` raises an error, which leaves the request to the planner.
-    """
-    raws, size = [], 0
-    try:
-        with steps.limited(PAUSE_STEPS):
-            for record in records:
-                batch = [record.document()]
-                for stage in stages:
-                    batch = stage.transform(batch, {})
-                raws.append(bson_codec.encode(batch[0]))
-                if (size := size + len(raws[-1])) > YIELD_BYTES:
-                    return None
-    except TooLongError:
-        return None
-    return raws
-
-
 def _amount(value: Any, minimum: int) -> int:
     """Return a skip, a limit or a batch size. Raises ValueError unless it is a plain one."""
     if type(value) not in (int, Int64) or value < minimum:
@@ -204,7 +202,7 @@ def _amount(value: Any, minimum: int) -> int:
 
 
 def prepare_find(
-    collection: Collection, args: Document, collation: Collation | None
+    contexts: QueryContexts, collection: Collection, args: Document, collation: Collation | None
 ) -> PreparedRead | None:
     """Return the read for the `FIND_OPTIONS` of a command, or None if it must be planned."""
     try:
@@ -216,9 +214,11 @@ def prepare_find(
             _amount(args.get("batchSize", FIRST_BATCH_COUNT), 1),
             hint=args.get("hint"),
         )
-        if spec := args.get("projection"):
+        if (spec := args.get("projection")) and has_only_fields(spec):
             read.projector = _projector(collection, spec)
             read.needed = read.projector.projection.paths
+        elif spec:
+            read.stages = prepare_projection(contexts, collection, spec, collation)
     except (MongoError, ValueError):
         return None
     is_limited = read.limit is not None and read.limit <= read.batch_size
@@ -236,52 +236,47 @@ def _projector(collection: Collection, spec: Any) -> Projector:
 
 
 def prepare_stages(
-    node: Node, collection: Collection, specs: list[Any], source: bytes, options: Document
+    contexts: QueryContexts,
+    collection: Collection,
+    specs: list[Any],
+    source: bytes,
+    options: Document,
 ) -> PreparedRead | None:
     """Return the read for the stages after a `$match`, or None if they need a running pipeline.
 
     Args:
         source: The BSON of `specs`.
-        options: The command's `cursor`, `hint` and `apiStrict`.
+        options: The command's `cursor` and `hint`.
     """
     cursor, hint = options.get("cursor"), options.get("hint")
-    if len(source) > _RESHAPING_BYTES_MAX or type(cursor) is not dict:
+    if len(source) > SOURCE_BYTES_MAX or type(cursor) is not dict:
         return None
-    cache, is_strict = cache_of(collection), bool(options.get("apiStrict"))
-    key = "read", source, is_strict, repr(cursor) if cursor else None, hint_key(hint)
+    cache = cache_of(collection)
+    key = "read", source, repr(cursor) if cursor else None, hint_key(hint)
     read: PreparedRead | None = cache.get(key, _UNKNOWN)
     if read is _UNKNOWN:
-        context = CompileContext(
-            collection.collation, javascript=node.scripts(), api_strict=is_strict
-        )
         try:
-            read = _read_of_stages(specs, source, context)
-            read.batch_size, read.hint = (
-                _amount(cursor.get("batchSize", FIRST_BATCH_COUNT), 1),
-                hint,
-            )
+            read = _read_of_stages(contexts, collection, specs, source)
+            read.batch_size = _amount(cursor.get("batchSize", FIRST_BATCH_COUNT), 1)
+            read.hint = hint
         except (MongoError, RecursionError, ValueError):
             read = None
-        cache.put(key, read, len(source))
+        if cache.is_repeated(source):
+            cache.put(key, read, len(source))
     return read
 
 
-def _read_of_stages(specs: list[Any], source: bytes, context: CompileContext) -> PreparedRead:
+def _read_of_stages(
+    contexts: QueryContexts, collection: Collection, specs: list[Any], source: bytes
+) -> PreparedRead:
     """Return what the stages after a `$match` do. Raises ValueError if that is unsupported."""
-    stages, read = list(map(stage_of, specs)), PreparedRead(context.collation)
+    stages, read = list(map(stage_of, specs)), PreparedRead(collection.collation)
+    if not SUPPORTED_STAGES.issuperset([name for name, _ in stages]):
+        raise ValueError
     _take_selection(stages, read)
-    if not stages:
-        return read
-    if read.counted or not _RESHAPING.issuperset([name for name, _ in stages]):
-        raise ValueError
-    if len(stages) > GUARDED_STAGES or b"$meta" in source:
-        raise ValueError
-    pipeline = compile_pipeline(specs[-len(stages) :], context, optimize=len(stages) > 1)
-    scripts: ScriptEngine | None = context.javascript
-    if scripts is None or scripts.used:  # the engine is what detects slow expressions
-        raise ValueError
-    read.stages = cast("tuple[Transform, ...]", pipeline.stages)
-    read.needed = needed_paths(pipeline.stages)
+    if stages:
+        read.stages = prepare_pipeline(contexts, collection, specs[-len(stages) :], source)
+        read.needed = read.stages.needed
     return read
 
 
@@ -305,26 +300,19 @@ def _take_selection(stages: list[tuple[str, Any]], read: PreparedRead) -> None:
     if is_next("$project") and len(stages) == 1 and has_only_fields(stages[0][1]):
         read.projector = Projector(compile_project(stages.pop(0)[1], DEFAULT_CONTEXT), {})
         read.needed = read.projector.projection.paths
-    elif not read.order and (is_next("$count") or is_next("$group")):
-        read.order, read.needed = COUNT, frozenset()
-        read.others, read.counted = _count_result(*stages.pop(0))
+    elif not read.order and len(stages) == 1 and (counted := _count_result(*stages[0])):
+        read.order, read.needed, (read.others, read.counted) = COUNT, frozenset(), counted
+        stages.clear()
 
 
-def _count_result(name: str, spec: Any) -> tuple[Document, str]:
-    """Return the other fields and the name of the count that a `$count` or `$group` outputs."""
+def _count_result(name: str, spec: Any) -> tuple[Document, str] | None:
+    """Return the other fields and the name of the count, if a stage does nothing but count."""
     others: Document = {}
-    if name == "$group":
-        if (
-            type(spec) is not dict
-            or len(spec) != 2
-            or type(spec.get("_id", "")) not in (int, NoneType)
-        ):
-            raise ValueError
-        others["_id"] = spec["_id"]
+    if name == "$group" and type(spec) is dict and len(spec) == 2:
+        if type(spec.get("_id", "")) not in (int, NoneType):
+            return None
         (counted,) = spec.keys() - {"_id"}
         if not order.identical(spec[counted], {"$sum": 1}):
-            raise ValueError
-        spec = counted
-    if type(spec) is not str or not spec.isalnum():
-        raise ValueError
-    return others, spec
+            return None
+        name, others, spec = "$count", {"_id": spec["_id"]}, counted
+    return (others, spec) if name == "$count" and type(spec) is str and spec.isalnum() else None

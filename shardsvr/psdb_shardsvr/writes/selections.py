@@ -22,6 +22,7 @@ from psdb_query.filters import Filter
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
+from psdb_server.prepared.compiler import Compiler
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import (
     check_no_text,
@@ -33,7 +34,7 @@ from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning import AnyExecution, Query, next_records, plan_query
 from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
 from psdb_shardsvr.planning.lookups import bind_lookup
-from psdb_shardsvr.planning.prepared import Compiler
+from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -217,7 +218,7 @@ class DocumentSelector:
             context = context.binding(*variables)
         env = self._contexts.env(let, request.op)
         sort, hint = split_natural(sort, hint)
-        compiler = Compiler(request.op.optimizations, collection, context)
+        compiler = compiler_for(request.op.optimizations, collection, context)
         sorter = compiler.sort(sort) if sort else None
         scope = self._versions.scope(request, name)
         scope.check()

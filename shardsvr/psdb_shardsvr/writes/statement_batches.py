@@ -124,9 +124,9 @@ class StatementBatches(Struct):
             target = self._open(request, name, writer)
             state = self._collections.state_of(op, target.collection)
             with writer.unit() as unit:
-                env, is_retryable = self._contexts.env, writer.retryable
+                contexts, is_retryable = self._contexts, writer.retryable
                 run = StatementRun(
-                    op, unit, target, state, self._preparer, env, is_retryable=is_retryable
+                    op, unit, target, state, self._preparer, contexts, is_retryable=is_retryable
                 )
                 for index, statement in enumerate(statements, first):
                     try:

@@ -7,24 +7,28 @@ general path, which alone reports errors.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.encoding import bson_codec
-from psdb_base.scheduling.pausing import LARGE_BYTES
-from psdb_query.context import Env
+from psdb_base.scheduling.pausing import LARGE_BYTES, PAUSE_STEPS, TooLongError
+from psdb_query import steps
+from psdb_query.filters.shapes import is_by_id, parameterize_simple
 from psdb_query.updates import Update, compile_update
+from psdb_query.updates.upserts import check_filter
 from psdb_server.arguments.empty_timestamps import with_current_time
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements
-from psdb_shardsvr.planning.conditions import SIMPLE_KINDS, is_by_id, parameterize
+from psdb_server.prepared.compiler import bind_update, plain_projection
+from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_shardsvr.planning.cheap_filters import cheap_filter, context_of
 from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, Order
-from psdb_shardsvr.planning.lookups import Lookup, bind_lookup, context_of, order_of
-from psdb_shardsvr.planning.prepared import bind_update, plain_projection
-from psdb_shardsvr.planning.statement_cache import cache_of
+from psdb_shardsvr.planning.lookups import Lookup, bind_lookup, order_of
+from psdb_shardsvr.planning.statement_cache import cache_of, compiler_for
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.new_documents import DocumentPreparer
@@ -38,13 +42,15 @@ from psdb_store.write_unit import WriteUnit
 MODIFIED: Final[Document] = {"n": 1, "nModified": 1}
 DELETED: Final[Document] = {"n": 1}
 FIND_AND_MODIFY_FIELDS: Final = frozenset(
-    ("fields", "new", "query", "remove", "sort", "update", "upsert")
+    ("arrayFilters", "fields", "new", "query", "remove", "sort", "update", "upsert")
 )
-_UPDATE_FIELDS: Final = frozenset(("multi", "q", "u", "upsert"))
+_UPDATE_FIELDS: Final = frozenset(("arrayFilters", "multi", "q", "u", "upsert"))
 _UPDATED_MAX: Final = 8
 """More matches are faster as one batch of the general path."""
 _STAGED_MAX: Final = 32
 """The limit on the matches of a statement in a transaction, which stages them one at a time."""
+_ARRAY_FILTERS_MAX: Final = 8
+_NO_FILTERS: Final[list[Document]] = []
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
 
 
@@ -59,7 +65,6 @@ class StatementRun:
     or MongoError if the statement needs the general path.
 
     Args:
-        new_env: Returns the variables for `$currentDate`.
         is_retryable: Statements that can write several documents are invalid.
 
     Attributes:
@@ -68,8 +73,20 @@ class StatementRun:
     """
 
     __slots__ = (
-        "_bound", "_first_new", "_is_retryable", "_last", "_lookup", "_new_env", "_op", "_preparer",
-        "_state", "_target", "_unit", "_written", "examined", "size",
+        "_bound",
+        "_contexts",
+        "_first_new",
+        "_is_retryable",
+        "_last",
+        "_lookup",
+        "_op",
+        "_preparer",
+        "_state",
+        "_target",
+        "_unit",
+        "_written",
+        "examined",
+        "size",
     )  # fmt: skip
 
     def __init__(
@@ -79,7 +96,7 @@ class StatementRun:
         target: Target,
         state: State,
         preparer: DocumentPreparer,
-        new_env: Callable[[None, Operation], Env],
+        contexts: QueryContexts,
         *,
         is_retryable: bool,
     ) -> None:
@@ -88,7 +105,7 @@ class StatementRun:
         self._target = target
         self._state = state
         self._preparer = preparer
-        self._new_env = new_env
+        self._contexts = contexts
         self._is_retryable = is_retryable
         self._first_new = target.collection.next_rid
         self._written: set[int] = set()
@@ -104,7 +121,11 @@ class StatementRun:
         if not _UPDATE_FIELDS.issuperset(statement) or not (type(multi) is type(upsert) is bool):
             raise NotSimpleError
         spec: Any = statement.get("u")
-        return self.update(statement.get("q"), self._bind_next(spec), multi=multi, upsert=upsert)
+        if "arrayFilters" in statement:
+            update = self.bind(spec, statement["arrayFilters"])
+        else:
+            update = self._bind_next(spec)
+        return self.update(statement.get("q"), update, multi=multi, upsert=upsert)
 
     def _bind_next(self, spec: Any) -> Update:
         """Like `bind`, but reuse the update of the previous statement if that is identical."""
@@ -138,8 +159,9 @@ class StatementRun:
             raise NotSimpleError from None
         query, self._last = args.get("query", {}), None
         if not removes:
-            result = self.update(query, self.bind(args["update"]), upsert=upsert, wanted=wanted)
-        elif wants_new or upsert:
+            update = self.bind(args["update"], args.get("arrayFilters", _NO_FILTERS))
+            result = self.update(query, update, upsert=upsert, wanted=wanted)
+        elif wants_new or upsert or "arrayFilters" in args:
             raise NotSimpleError
         else:
             result = self._delete(query, wanted=wanted)
@@ -151,20 +173,35 @@ class StatementRun:
                 value = b"\x03value\0" + _image(batch, projection, wants_new=wants_new)
         return result, _last_error(result, removes=removes) + value
 
-    def bind(self, spec: Any) -> Update:
-        """Return the compiled form of an operator-style update or a replacement."""
+    def bind(self, spec: Any, array_filters: Any = _NO_FILTERS) -> Update:
+        """Return the compiled form of an update."""
         c = self._target.collection
+        if array_filters is not _NO_FILTERS and not _are_cheap_array_filters(spec, array_filters):
+            raise NotSimpleError
+        if type(spec) is list:
+            return self._bind_pipeline(spec)
         if type(spec) is not dict:
             raise NotSimpleError
         if not next(iter(spec), "").startswith("$"):
             return compile_update(with_current_time(spec, self._preparer.clock), context_of(None))
         if "$pull" in spec and not _are_cheap_conditions(spec["$pull"]):
             raise NotSimpleError
-        update = bind_update(cache_of(c), spec, context_of(c.collation))
-        if update is None or update.needs_position:
+        update = bind_update(cache_of(c), spec, context_of(c.collation), array_filters)
+        if update is None:
             raise NotSimpleError
         if "$currentDate" in spec:
-            self._target.env = self._new_env(None, self._op)
+            self._target.env = self._contexts.env(None, self._op)
+        return update
+
+    def _bind_pipeline(self, spec: list[Any]) -> Update:
+        c, op = self._target.collection, self._op
+        compiler = compiler_for(op.optimizations, c, self._contexts.prepared(c.collation))
+        with _few_steps():
+            update = compiler.pipeline_update(spec) if compiler.context.javascript else None
+        if update is None or "$$USER_ROLES" in (text := repr(spec)):  # the fast path has no roles
+            raise NotSimpleError
+        if "$$" in text:
+            self._target.env = self._contexts.env(None, op)
         return update
 
     def update(
@@ -178,21 +215,41 @@ class StatementRun:
     ) -> Document:
         if multi and update.kind == "replacement":
             raise NotSimpleError
-        target, records = self._target, self._select(query, multi, _UPDATED_MAX, wanted)
+        records = self._select(query, multi, _UPDATED_MAX, wanted)
+        if upsert and self._lookup is not None and self._lookup.others is not None:
+            check_filter(self._lookup.others.tree)
         if len(records) == 1:
-            self._store(batch := updated(target, records[0], update))
+            self._store(batch := self._updated(records[0], update, query))
             result = MODIFIED if batch.raws[0] else {"n": 1, "nModified": 0}
         elif records:
-            self._store_all(batches := [updated(target, each, update) for each in records])
+            self._store_all(batches := [self._updated(each, update, query) for each in records])
             result = {"n": len(records), "nModified": sum([bool(each.raws[0]) for each in batches])}
         elif upsert:
-            new = update.upsert(query, target.env or {}, self._preparer.new_id)
-            self._store(Batch("upsert", [bson_codec.encode(new)], [new]))
-            result = {"n": 1, "nModified": 0, "upserted": new["_id"]}
+            self._store(batch := self._upserted(update, query))
+            result = {"n": 1, "nModified": 0, "upserted": batch.documents[0]["_id"]}
         else:
             result = {"n": 0, "nModified": 0}
         self._charge(records)
         return result
+
+    def _updated(self, record: Record, update: Update, query: Document) -> Batch:
+        target, position = self._target, None
+        if update.kind == "pipeline":
+            with _few_steps():
+                return updated(target, record, update)
+        if update.needs_position:
+            if (chosen := cheap_filter(query, target.collection.collation)) is None:
+                raise NotSimpleError
+            position = chosen.match_position(record.document(), {})
+        return updated(target, record, update, position)
+
+    def _upserted(self, update: Update, query: Document) -> Batch:
+        env, new_id = self._target.env or {}, self._preparer.new_id
+        if update.kind == "pipeline":
+            with _few_steps():
+                return Batch("upsert").add(None, None, update.upsert(query, env, new_id))
+        new = update.upsert(query, env, new_id)
+        return Batch("upsert", [bson_codec.encode(new)], [new])
 
     def _delete(self, query: Any, *, multi: bool = False, wanted: Order = ()) -> Document:
         records = self._select(query, multi, KEYS_MAX, wanted)
@@ -267,6 +324,23 @@ def count_result(counters: Counters, result: Document) -> None:
         counters.deleted(result["n"])
 
 
+@contextmanager
+def _few_steps() -> Iterator[None]:
+    """Leave a statement to the general path if its expressions take long."""
+    try:
+        with steps.limited(PAUSE_STEPS):
+            yield
+    except TooLongError:
+        raise NotSimpleError from None
+
+
+def _are_cheap_array_filters(spec: Any, filters: Any) -> bool:
+    if type(spec) is not dict or not next(iter(spec), "").startswith("$"):
+        return False
+    is_short = type(filters) is list and len(filters) <= _ARRAY_FILTERS_MAX
+    return is_short and all(map(parameterize_simple, filters))
+
+
 def _are_cheap_conditions(operands: Any) -> bool:
     """Return whether no operand of a `$pull` can take long to match, as a pattern can."""
     if type(operands) is not dict:
@@ -274,8 +348,7 @@ def _are_cheap_conditions(operands: Any) -> bool:
     for operand in operands.values():
         if type(operand) not in SCALAR_TYPES:
             is_filter = type(operand) is dict and not next(iter(operand), "").startswith("$")
-            found = parameterize(operand if is_filter else {"element": operand})
-            if found is None or not all(kind in SIMPLE_KINDS for _, kind in found[0]):
+            if parameterize_simple(operand if is_filter else {"element": operand}) is None:
                 return False
     return True
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import random
+from contextlib import ExitStack
 
 import bson
 import pytest
@@ -16,7 +17,7 @@ from pymongo import MongoClient, UpdateMany
 from pymongo.errors import OperationFailure
 from pymongo.read_concern import ReadConcern
 
-from psdb.testing import ReplicaSet
+from psdb.testing import ReplicaSet, ShardedCluster
 from psdb_server.optimizations import OPTIMIZATIONS
 from support.errors import code_of
 from support.servers import Server
@@ -32,6 +33,7 @@ INDEXES = [
     ([("n", 1)], {"unique": True}),
     ([("b", "hashed")], {}),
     ([("a", 1), ("n", 1)], {"partialFilterExpression": {"a": {"$gt": 1}}}),
+    ([("rows.k", 1), ("rows.v", 1)], {}),
 ]
 COLLECTIONS = [
     {},
@@ -47,16 +49,25 @@ SEEDS = int(os.environ.get("PSDB_STATEMENT_SEEDS", len(COLLECTIONS)))
 class History:
     """Random statements that have one correct answer, whichever plan runs them."""
 
-    def __init__(self, client, seed):
+    def __init__(self, client, seed, *, is_sharded=False):
         self.rng, self.db, self.answers = random.Random(seed), client.prepared, []
         self.numbers = iter(range(10**6))
         client.drop_database(self.db)
-        options = COLLECTIONS[seed % len(COLLECTIONS)]
+        options = COLLECTIONS[seed % (2 if is_sharded else len(COLLECTIONS))]
         self.db.create_collection("c", **options)
         self.db.create_collection("v", viewOn="c", collation=options.get("collation"))
+        if is_sharded:
+            self.shard()
         self.db.c.insert_many(self.document() for _ in range(DOCUMENTS))
-        for keys, options in self.rng.sample(INDEXES[:5], 3):
+        for keys, options in [*self.rng.sample(INDEXES[:5], 3), *INDEXES[-2:]]:
             self.db.c.create_index(keys, **options)
+
+    def shard(self):
+        admin, ns = self.db.client.admin, self.db.c.full_name
+        admin.command("shardCollection", ns, key={"n": 1}, collation={"locale": "simple"})
+        admin.command("split", ns, middle={"n": DOCUMENTS // 2})
+        for number, shard in enumerate(admin.command("listShards")["shards"]):
+            admin.command("moveChunk", ns, find={"n": number * DOCUMENTS}, to=shard["_id"])
 
     def value(self):
         return self.rng.choice(SCALARS if self.rng.random() < 0.95 else OTHERS)
@@ -64,7 +75,8 @@ class History:
     def document(self):
         number, pick = next(self.numbers), self.rng.choice
         fields = {"a": pick(SCALARS), "b": pick([*SCALARS, None]), "s": {"x": pick(SCALARS)}}
-        return {"_id": number, "n": number, **fields}
+        rows = [{"k": pick(SCALARS), "v": pick(range(5))} for _ in range(pick(range(4)))]
+        return {"_id": number, "n": number, **fields, "rows": rows}
 
     def filter(self, kind):
         one, number = self.value, self.rng.randrange(DOCUMENTS + 5)
@@ -82,6 +94,18 @@ class History:
             lambda: {"a": {"$nin": [1, "a"]}, "b": {"$exists": True}},
             lambda: {"_id": number, "a": {"$gte": one()}},
             lambda: {"_id": float(number)},
+            lambda: {"$or": [{"a": one()}, {"b": one(), "n": {"$lt": number}}, {"_id": number}]},
+            lambda: {"$or": [{"a": one()}, {"rows.k": one()}], "s.x": {"$ne": one()}},
+            lambda: {"$or": [{"a": {"$gt": (a := one())}}, {"a": a, "n": {"$gt": number}}]},
+            lambda: {"rows": {"$elemMatch": {"k": one(), "v": {"$gte": number % 5}}}},
+            lambda: {"rows.k": {"$gte": one(), "$lte": one()}},
+            lambda: {"rows.k": {"$all": [one(), one()]}},
+            lambda: {"a": Regex(self.rng.choice(["^a", "^A", "^b", "a"]))},
+            lambda: {"b": {"$in": [None, one()]}},
+            lambda: {"a": {"$gte": self.rng.choice([0, 2, 3])}, "n": {"$gt": number}},
+            lambda: {"a": one(), "$expr": {"$lt": ["$n", one()]}},
+            lambda: {"n": {"$gte": number, "$lt": number + 9}, "a": {"$in": [one(), one(), 1]}},
+            lambda: {"n": {"$in": [number, one()]}},
         ][kind]()
 
     def update(self, kind):
@@ -93,12 +117,19 @@ class History:
             lambda: {"$push": {"list": {"$each": [one()] * self.rng.randrange(3)}}},
             lambda: {"$pull": {"list": one()}, "$set": {"other": one()}},
             lambda: [{"$set": {"other": {"$type": "$a"}}}],
+            lambda: [{"$set": {"other": one(), "sum": self.expression()}}],
+            lambda: [{"$set": {"other": {"$literal": one()}}}, {"$unset": "sum"}],
+            lambda: {"$set": {"rows.$.seen": one()}},
         ][kind]()
+
+    def expression(self):
+        name = self.rng.choice(["$add", "$divide", "$ifNull", "$lt", "$max"])
+        return {name: [{"$subtract": [self.rng.choice([2, 0.5]), "$n"]}, self.value()]}
 
     def shape(self):
         """Return a function that makes the commands of one shape, each with new constants."""
         rng = self.rng
-        filters, updates, name = rng.randrange(13), rng.randrange(6), rng.choice("cccv")
+        filters, updates, name = rng.randrange(25), rng.randrange(9), rng.choice("cccv")
         sort = rng.choice([{"n": 1}, {"n": -1}, {"b": 1, "n": 1}, {"a": 1, "b": -1, "n": 1}])
         fields, flag = rng.choice([{"a": 1, "n": 1}, {"s": 0}, {}]), rng.random() < 0.5
 
@@ -115,12 +146,38 @@ class History:
             number = rng.choice([rng.randrange(DOCUMENTS), 1000 + next(self.numbers)])
             return {"q": {"_id": number, "n": number}, "u": u(), "upsert": True}
 
-        page = {"sort": sort, "projection": fields, "limit": 3}
+        def filtered():
+            update = {"$set": {"rows.$[row].seen": self.value()}}
+            chosen = [{rng.choice(["row.k"] * 9 + ["unused"]): {"$gte": self.value()}}]
+            return {"update": update, "arrayFilters": chosen, "new": True}
+
+        def grouped(key, value):
+            return {"$group": {"_id": key, "total": {"$sum": value}, "most": {"$max": "$n"}}}
+
+        def computed():
+            return {"rows": {"$slice": rng.randrange(-1, 2)}, "t": self.expression()}
+
+        def element():
+            return {"rows": {"$elemMatch": {"k": self.value()}}}
+
+        def page():
+            amounts = {"skip": rng.randrange(2), "limit": rng.choice([-1, 0, 1, 2, 3, 4])}
+            return {"sort": sort, "projection": fields, **amounts}
+
+        unwind, by_id = {"$unwind": "$rows"}, {"$sort": {"_id": 1}}
         modify = {"sort": sort, "fields": fields}
         return rng.choice(
             [
                 lambda: {"find": name, "filter": q(), "projection": fields},
-                lambda: {"find": name, "filter": q(), **page, "skip": rng.randrange(2)},
+                lambda: {"find": name, "filter": q(), **page()},
+                lambda: {"find": name, "filter": q(), "projection": computed()},
+                lambda: {"find": name, "filter": q(), "projection": element()},
+                lambda: pipeline({"$set": {"t": self.expression(), "u": self.value()}}),
+                lambda: pipeline(grouped({"$type": "$a"}, {"$lt": ["$n", self.value()]}), by_id),
+                lambda: pipeline(unwind, {"$match": {"rows.k": self.value()}}, grouped(0, "$n")),
+                lambda: pipeline(unwind, {"$match": self.filter(5)}, {"$count": "n"}),
+                lambda: pipeline(grouped("$n", 1), {"$match": {"most": {"$gt": self.value()}}}),
+                lambda: {"findAndModify": "c", "query": q(), **filtered(), **modify},
                 lambda: pipeline({"$sort": sort}, {"$limit": 4}, {"$set": {"t": {"$type": "$a"}}}),
                 lambda: pipeline({"$group": {"_id": 1, "n": {"$sum": 1}}}),
                 lambda: pipeline({"$sort": sort}, {"$group": {"_id": 0, "n": {"$push": "$n"}}}),
@@ -242,6 +299,22 @@ def test_a_history_has_the_same_answers_without_optimizations(server, seed):
         for wanted, actual in zip(expected, History(client, seed).run(6), strict=False):
             assert actual[1:] == wanted[1:], actual[0]
         assert uses(client)["preparedStatements"] > before["preparedStatements"] + 50
+
+
+@pytest.mark.parametrize("seed", sample(range(SEEDS // 2)))
+def test_a_history_has_the_same_answers_through_a_router(seed):
+    with ShardedCluster(2) as cluster, ExitStack() as stack:
+        client = stack.enter_context(MongoClient(cluster.uri, maxPoolSize=1))
+        hosts = [row["host"].rpartition("/")[2] for row in client.config.shards.find()]
+        shards = [stack.enter_context(MongoClient(host, directConnection=True)) for host in hosts]
+        answers = []
+        for names in (OPTIMIZATIONS, ()):
+            for node in (client, *shards):
+                disable(node, names)
+            answers.append(History(client, seed, is_sharded=True).run(3))
+        for wanted, actual in zip(*answers, strict=True):
+            assert actual[1:] == wanted[1:], actual[0]
+        assert all(uses(node)["preparedStatements"] > 0 for node in (client, *shards))
 
 
 @pytest.mark.parametrize(

@@ -10,10 +10,11 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pace
 from psdb_query.filters import tree
-from psdb_query.filters.filter import Filter, walk
+from psdb_query.filters.filter import walk
 from psdb_query.stages.emulation.sbe_errors import SBE_ERRORS, SBE_ERRORS_BY_MESSAGE
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.joins.lookup import LookupStage
@@ -82,17 +83,18 @@ def _query_plan_length(stages: list[Stage]) -> int | None:
             if following is None:
                 return at
             kind = following
-        if isinstance(stage, MatchStage) and not _supports_filter(stage.filter):
+        if isinstance(stage, MatchStage) and not supports_filter(stage.spec, stage.filter.tree):
             return None
         if stage.name == "$project" and not stage.reads_exhaustive:
             return None
     return None
 
 
-def _supports_filter(filter_: Filter) -> bool:
-    if len(filter_.spec) == 1 and type(filter_.spec.get("_id", {})) is not dict:
+def supports_filter(spec: Document, node: tree.Node | None) -> bool:
+    """Return whether SBE runs a filter. `node` may omit its simple conditions."""
+    if len(spec) == 1 and type(spec.get("_id", {})) is not dict:
         return False  # MongoDB's fast path for `_id` lookups does not use SBE
-    return not any(isinstance(node, _CLASSIC_ONLY_FILTERS) for node in walk(filter_.tree))
+    return node is None or not any(isinstance(each, _CLASSIC_ONLY_FILTERS) for each in walk(node))
 
 
 def _supports_group(stage: GroupStage) -> bool:

@@ -35,7 +35,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
     if body.get("tailable"):
         raise MongoError(Code.BAD_VALUE, "tailable cursor requested on a sharded collection")
     passthrough = Passthrough.of(replace(request, body=body))
-    key, shape, command = split_find(router.contexts, passthrough)
+    key, shape, command = split_find(router.contexts, chunk_map, passthrough)
     streams, missing = await open_shard_cursors(
         passthrough,
         request.db,

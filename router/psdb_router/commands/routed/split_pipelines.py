@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, TypeGuard
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -13,6 +13,7 @@ from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.output import check_output_read_concern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.targeting import exact_key
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.execution import (
     RoutedSource,
@@ -26,6 +27,7 @@ from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
 from psdb_server.dispatch.command import Request
 from psdb_server.execution.scripting import Scripts
+from psdb_server.prepared.compiler import Compiler
 from psdb_server.sessions.cursors import batch_size_of
 
 
@@ -36,8 +38,10 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     context, env = router.contexts.for_command(body, request.op)
     name = body["aggregate"]
     ns = f"{request.db}.{name if type(name) is str else '$cmd.aggregate'}"
-    compiled = compile_pipeline(
-        pipeline, context, database=body["$db"], collection=name if type(name) is str else None
+    # Splitting a pipeline changes its stages, so only one that stays whole can be cached.
+    cache = placement.statements if _stays_whole(placement, body) else None
+    compiled = Compiler(router.optimizations, cache, context).pipeline(
+        pipeline, body["$db"], name if type(name) is str else None, "top"
     )
     shards = target_shards(router.contexts, placement, compiled, body)
     is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
@@ -65,6 +69,18 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
         check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)
         size = max(size, 1)
     return await first_batch(router.cursors, request, source, ns, size)
+
+
+def _stays_whole(placement: ChunkMap | Target, body: Document) -> TypeGuard[ChunkMap]:
+    """Return whether a pipeline joins nothing, and its first stage selects one shard key."""
+    stages = body["pipeline"]
+    if not isinstance(placement, ChunkMap) or any(type(stage) is not dict for stage in stages):
+        return False
+    spec = stages[0].get("$match") if stages else None
+    if type(spec) is not dict or any("$lookup" in stage for stage in stages):
+        return False
+    collation = body.get("collation") or placement.collation
+    return exact_key(placement.pattern, spec, collation) is not None
 
 
 def _calls_scripts(spec: Any) -> bool:

@@ -21,7 +21,8 @@ from psdb_shardsvr.commands.queries.explain import explain_aggregate
 from psdb_shardsvr.commands.queries.lookups import lookup_state
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.reads.prepared_reads import SECOND_STAGES, prepare_stages, stage_of
+from psdb_shardsvr.reads.prepared_reads import prepare_stages, stage_of
+from psdb_shardsvr.reads.prepared_stages import SUPPORTED_STAGES
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
 
@@ -76,13 +77,13 @@ def _prepared(request: Request[Member], name: str) -> list[bytes] | None:
     ):
         return None
     (first, spec), rest = stage_of(args["pipeline"][0]), args["pipeline"][1:]
-    if first != "$match" or not SECOND_STAGES.issuperset([stage_of(each)[0] for each in rest]):
+    if first != "$match" or not SUPPORTED_STAGES.issuperset([stage_of(each)[0] for each in rest]):
         return None
     state = lookup_state(request, member.collections.get(request.op, request.db, name))
     if state is None or not member.optimizations.allows("preparedStatements"):
         return None
-    options = {**args, "apiStrict": request.generic.api_strict}
-    read = prepare_stages(member, state.collection, rest, bson_codec.encode({"": rest}), options)
+    source = bson_codec.encode({"": rest})
+    read = prepare_stages(member.contexts, state.collection, rest, source, args)
     return None if read is None else read.run(request.op, state, spec)
 
 

@@ -26,7 +26,7 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.encoding import encode_batches
 from psdb_shardsvr.pipelines.ports import run_over
 from psdb_shardsvr.planning.indexes import same_collation
-from psdb_shardsvr.planning.prepared import Compiler
+from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, no_score
 from psdb_store.records.collection import Collection
 
@@ -104,7 +104,7 @@ class Aggregation:
         )
         # The router has already validated the pipeline that this is a part of.
         place = "internal" if args.get("fromRouter") else "top"
-        compiler = Compiler(member.optimizations, collection, context)
+        compiler = compiler_for(member.optimizations, collection, context)
         self.pipeline = compiler.pipeline(spec, request.db, compiled_name, place)
         if request.generic.autocommit is not None:
             check_in_transaction(spec)

@@ -31,7 +31,7 @@ from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
 from psdb_shardsvr.planning.distinct_values import values_at
 from psdb_shardsvr.planning.lookup_plans import COUNT
 from psdb_shardsvr.planning.nodes import reads_index_keys
-from psdb_shardsvr.planning.prepared import Compiler
+from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import time_of
@@ -49,7 +49,7 @@ def query_plan(request: Request[Member], collection: Collection) -> Plan:
     if collection.is_timeseries:
         reject_near(args.get("query"))
     chosen = scope.guarded(
-        Compiler(member.optimizations, collection, context).filter(args.get("query", {}))
+        compiler_for(member.optimizations, collection, context).filter(args.get("query", {}))
     )
     env = member.contexts.env(op=request.op)
     # As in MongoDB, `$$CLUSTER_TIME` is unavailable here, and so is `$$NOW` in `distinct`.

@@ -29,7 +29,7 @@ from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query
-from psdb_shardsvr.planning.prepared import Compiler
+from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.reads.field_copying import FieldCopier
 from psdb_shardsvr.reads.metadata import check_available, meta_projection
@@ -190,7 +190,8 @@ def _prepared(request: Request[Member], collection: Collection | None) -> list[b
     args = request.args
     if not FIND_OPTIONS.issuperset(args) or (state := lookup_state(request, collection)) is None:
         return None
-    read = prepare_find(state.collection, args, collation_of(request, state.collection))
+    collation = collation_of(request, state.collection)
+    read = prepare_find(request.node.contexts, state.collection, args, collation)
     return None if read is None else read.run(request.op, state, args.get("filter", {}))
 
 
@@ -210,7 +211,7 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
     scope = member.versions.scope(request, request.target)
     if collection is not None and collection.is_timeseries:
         reject_near(args.get("filter"))
-    compiler = Compiler(member.optimizations, collection, context)
+    compiler = compiler_for(member.optimizations, collection, context)
     chosen = scope.guarded(compiler.filter(args.get("filter", {})))
     sorter = None
     sort, _hint = split_natural(args.get("sort"), args.get("hint"))

@@ -1,35 +1,37 @@
 """Compilation of the parts of a statement through the statement cache.
 
-A sort, a projection and the stages after a leading `$match` belong to a statement's shape, and are
-cached at once. An update is cached by its operators and paths, and takes its operands as
-parameters. A filter that has no lookup is cached with its constants, once it has been repeated.
+A sort, a projection and the stages of a pipeline belong to a statement's shape. The operands and
+array filters of an update, the constants of a pipeline update and those of a simple `$match` are
+parameters. Any other filter is cached with its constants, once it has been repeated.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from collections.abc import Callable, Hashable
+from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.errors import MongoError, is_interruption, without_traceback
 from psdb_base.scheduling.large_requests import is_large_request
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext
 from psdb_query.filters import Filter, compile_filter
+from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter, compile_sort
+from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.streaming.match import MatchStage
 from psdb_query.updates import Update, compile_update
 from psdb_query.updates.templates import UpdateTemplate, shape_of_update
+from psdb_query.updates.update import PipelineUpdate
 from psdb_server.optimizations import Optimizations
-from psdb_shardsvr.planning.conditions import SIMPLE_KINDS, parameterize
-from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
-from psdb_store.records.collection import Collection
+from psdb_server.prepared.parts import PreparedParts
 
 T = TypeVar("T")
 
@@ -42,7 +44,9 @@ _SHARED_STAGES: Final = frozenset(
 """The stages that are compiled in full before they run, if they have no sub-pipeline."""
 _FLAG_TYPES: Final = frozenset((bool, float, int, Int64))
 _PROJECTED_FIELDS_MAX: Final = 256
-_SUB_PIPELINE: Final = b"\x04pipeline\0"
+_TEMPLATE_BYTES_MAX: Final = 16 * 1024
+"""Parameterizing a pipeline update has no pause points."""
+_STAGES_MAX: Final = 32
 
 
 class Compiler:
@@ -54,13 +58,12 @@ class Compiler:
     __slots__ = ("_cache", "_optimizations", "_settings", "context")
 
     def __init__(
-        self, optimizations: Optimizations, collection: Collection | None, context: CompileContext
+        self, optimizations: Optimizations, cache: PreparedParts | None, context: CompileContext
     ) -> None:
         self.context = context
         self._optimizations = optimizations
-        self._cache: StatementCache | None = None
-        if collection is not None and optimizations.allows("preparedStatements"):
-            self._cache = None if is_large_request() else cache_of(collection)
+        is_allowed = optimizations.allows("preparedStatements") and not is_large_request()
+        self._cache = cache if is_allowed else None
         self._settings = (
             context.collation,
             frozenset(context.variables),
@@ -69,6 +72,7 @@ class Compiler:
             context.skip_scans,
             context.vectorized,
             context.javascript is None,
+            context.random is None,
         )
 
     @property
@@ -115,12 +119,12 @@ class Compiler:
         )
 
     @pausable
-    def projection(self, spec: Document, chosen: Filter) -> Projection:
+    def projection(self, spec: Document, chosen: Filter | None) -> Projection:
         return self._part(
             "projection",
             spec,
             lambda: compile_projection(spec, self.context, chosen),
-            has_constants=False,
+            has_constants=not has_only_fields(spec),
         )
 
     @pausable
@@ -139,45 +143,104 @@ class Compiler:
 
         if self._cache is None or constants is not None or supplied:
             return build()
-        if not array_filters and (bound := bind_update(self._cache, spec, self.context)):
+        if type(spec) is list:
+            bound = None if array_filters else self.pipeline_update(spec)
+        else:
+            bound = bind_update(self._cache, spec, self.context, array_filters)
+        if bound is not None:
             return bound
         if type(spec) is dict and not next(iter(spec), "").startswith("$"):
             return build()  # a replacement has nothing to compile
         return self._part("update", [spec, array_filters], build, has_constants=True)
 
     @pausable
+    def pipeline_update(self, spec: list[Any]) -> Update | None:
+        """Return a pipeline update from the template of its shape.
+
+        Return None if it has none, because it is long or invalid or needs the script engine.
+        """
+        cache, source = self._cache, bson_codec.encode({"": spec})
+        if cache is None or len(source) > _TEMPLATE_BYTES_MAX or not self._is_shareable:
+            return None
+        stages, values = parameterize_stages(spec, source)
+        shape = bson_codec.encode({"": stages}) if values else source
+        # Without values, the same text refers to undefined variables.
+        key = "pipeline update", shape, len(values), self._settings
+        template: PipelineUpdate | Literal[False] | None = self._get(key)
+        if template is None:
+            try:
+                template = PipelineUpdate(stages, self.context, dict.fromkeys(values))
+            except MongoError as error:  # its message could quote the parameters
+                if is_interruption(error):
+                    raise
+                without_traceback(error)
+                return None
+            cache.put(key, template := self._is_shareable and template, len(shape))
+        return template.with_constants(values) if template else None
+
+    @pausable
     def pipeline(self, spec: list[Any], db: str, name: str | None, place: str) -> Pipeline:
-        """Compile a pipeline. The constants of a simple leading `$match` are parameters."""
+        """Compile a pipeline. The constants of its simple `$match` stages are parameters."""
 
         def build() -> Pipeline:
             return compile_pipeline(spec, self.context, database=db, collection=name, place=place)
 
-        cache = self._cache
-        if cache is None or not all(
-            type(stage) is dict and _SHARED_STAGES.issuperset(stage) for stage in spec
-        ):
+        cache, kind = self._cache, ("pipeline", name, place)
+        if cache is None or len(spec) > _STAGES_MAX or not all(map(_is_shared, spec)):
             return build()
-        shape, kind = _leading_shape(spec), ("pipeline", name, place)
-        rest = bson_codec.encode({"": spec[1:] if shape else spec})
-        if len(rest) >= LARGE_BYTES or _SUB_PIPELINE in rest:
-            return build()
-        if not shape:
-            return self._part(kind, spec, build, has_constants=True)
-        condition, key = spec[0]["$match"], (kind, shape, rest, self._settings)
-        known = self._get(key)
-        if type(known) is Pipeline:
-            stages = (MatchStage(self.filter(condition)), *known.stages[1:])
-            return replace(known, stages=stages, spec=tuple(spec))
-        if known is not None:
-            return self._part(kind, spec, build, has_constants=True)
-        pipeline = build()
-        first = pipeline.stages[0] if pipeline.stages else None
-        if self._is_shareable and _is_reusable(pipeline):
-            # The optimizer may have merged a later `$match` into the first.
-            is_unmerged = isinstance(first, MatchStage) and first.spec is condition
-            size = len(rest) + len(bson_codec.encode(condition))
-            cache.put(key, pipeline if is_unmerged else "merged", size)
-        return pipeline
+        shapes = {at: shape for at, stage in enumerate(spec) if (shape := _match_shape(stage))}
+        # The optimizer may merge or split a `$match`. The earlier ones can still have parameters.
+        while shapes:
+            rest = bson_codec.encode({"": [s for at, s in enumerate(spec) if at not in shapes]})
+            if len(rest) >= LARGE_BYTES:
+                return build()
+            key = kind, *shapes.items(), rest, self._settings
+            template: _PipelineTemplate | Literal[False] | None = self._get(key)
+            if template is None:
+                pipeline = build()
+                if self._is_shareable and _is_reusable(pipeline):
+                    size = len(bson_codec.encode({"": spec}))
+                    cache.put(key, _template_of(pipeline, list(shapes)) or False, size)
+                return pipeline
+            if template:
+                stages = list(template.pipeline.stages)
+                for position, at in template.matches.items():
+                    stages[position] = MatchStage(self.filter(spec[at]["$match"]))
+                return replace(template.pipeline, stages=tuple(stages), spec=tuple(spec))
+            shapes.popitem()
+        return self._part(kind, spec, build, has_constants=True)
+
+
+class _PipelineTemplate(NamedTuple):
+    """A pipeline, and for each `$match` with parameters, its position and that in the request."""
+
+    pipeline: Pipeline
+    matches: dict[int, int]
+
+
+def _template_of(pipeline: Pipeline, parameterized: list[int]) -> _PipelineTemplate | None:
+    """Return None unless the optimizer has left each of some `$match` stages whole."""
+    matches = {
+        position: at
+        for position, stage in enumerate(pipeline.stages)
+        for at in parameterized
+        if type(stage) is MatchStage and stage.spec is pipeline.spec[at]["$match"]
+    }
+    return _PipelineTemplate(pipeline, matches) if len(matches) == len(parameterized) else None
+
+
+def _is_shared(stage: Any) -> bool:
+    """Return whether a stage is compiled in full before it runs."""
+    if type(stage) is not dict or not _SHARED_STAGES.issuperset(stage):
+        return False
+    return not (type(join := stage.get("$lookup")) is dict and "pipeline" in join)
+
+
+def _match_shape(stage: Document) -> Hashable | None:
+    """Return the shape of a `$match` that is valid with any constants, or else None."""
+    found = parameterize_simple(stage.get("$match")) if len(stage) == 1 else None
+    # MongoDB's choice of an engine, which `sbe` emulates, depends on how `_id` is compared.
+    return found and (found[0], len(stage["$match"]), type(stage["$match"].get("_id", {})) is dict)
 
 
 def _is_reusable(part: Any) -> bool:
@@ -187,13 +250,6 @@ def _is_reusable(part: Any) -> bool:
     if isinstance(part, Pipeline):
         return all(_is_reusable(each.filter) for each in part.stages if type(each) is MatchStage)
     return not (isinstance(part, Projection) and part.needs_position)
-
-
-def _leading_shape(spec: list[Any]) -> Any:
-    """Return the shape of a leading `$match` that is valid with any constants, or None."""
-    condition = spec[0].get("$match") if spec and len(spec[0]) == 1 else None
-    found = parameterize(condition) if type(condition) is dict else None
-    return found[0] if found and all(kind in SIMPLE_KINDS for _, kind in found[0]) else None
 
 
 def has_only_fields(spec: Any) -> bool:
@@ -206,7 +262,7 @@ def has_only_fields(spec: Any) -> bool:
     )
 
 
-def plain_projection(cache: StatementCache, spec: Any) -> Projection:
+def plain_projection(cache: PreparedParts, spec: Any) -> Projection:
     """Return a projection that needs no context. Raises ValueError unless it `has_only_fields`."""
     if not has_only_fields(spec):
         raise ValueError
@@ -218,7 +274,13 @@ def plain_projection(cache: StatementCache, spec: Any) -> Projection:
     return projection
 
 
-def bind_update(cache: StatementCache, spec: Any, context: CompileContext) -> Update | None:
+@pausable
+def bind_update(
+    cache: PreparedParts,
+    spec: Any,
+    context: CompileContext,
+    array_filters: list[Document] | None = None,
+) -> Update | None:
     """Return an operator-style update from the template of its shape, or None if it has none.
 
     Raises MongoError if the update is invalid.
@@ -228,6 +290,6 @@ def bind_update(cache: StatementCache, spec: Any, context: CompileContext) -> Up
         return None
     template: UpdateTemplate | None = cache.get(("operators", shape))
     if template is None:
-        template = UpdateTemplate(spec, context)
+        template = UpdateTemplate(spec, context, array_filters)
         cache.put(("operators", shape), template, template.source_bytes)
-    return template.bind(spec, context)
+    return template.bind(spec, context, array_filters)

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.documents.values import SCALAR_TYPES, Document
+from psdb_query.filters import tree
 
 EQUALITY: Final = "="
 IN: Final = "in"
@@ -15,10 +16,13 @@ SIMPLE_KINDS: Final = frozenset((EQUALITY, IN, RANGE))
 _RANGE_OPERATORS: Final = frozenset(("$gt", "$gte", "$lt", "$lte"))
 _CONDITIONS_MAX: Final = 64
 _OPERANDS_MAX: Final = 1024
+_BRANCHES_MAX: Final = 4
+"""Only this many branches of a logical operator contribute to a shape."""
 _LOGICAL: Final = ("$and", "$nor", "$or")
 
 FilterShape: TypeAlias = tuple[tuple[str, Any], ...]
-"""The name and kind of each condition. A kind that is not simple lists the operators in use."""
+"""The name and kind of each condition. Other kinds than the simple ones only describe the
+operators in use, so they can suggest a plan but prove nothing about a filter."""
 
 
 def is_by_id(spec: Any) -> bool:
@@ -41,8 +45,8 @@ def parameterize(spec: Document) -> tuple[FilterShape, Document] | None:
         if name[:1] == "$":
             if name == "$comment":
                 continue
-            if name in _LOGICAL and type(value) is list and value and type(value[0]) is dict:
-                kind = tuple(value[0]) if len(value[0]) <= _CONDITIONS_MAX else None
+            if name in _LOGICAL and type(value) is list:
+                kind = frozenset(map(_names, value[:_BRANCHES_MAX]))
         elif type(value) in SCALAR_TYPES:
             kind = EQUALITY
         elif type(value) is dict and len(value) <= len(_RANGE_OPERATORS):
@@ -53,10 +57,40 @@ def parameterize(spec: Document) -> tuple[FilterShape, Document] | None:
                 if len(listed) > _OPERANDS_MAX:
                     return None
                 kind = IN if listed and _are_scalars(listed) else kind
+            elif kind == ("$elemMatch",):
+                kind += _names(value["$elemMatch"])
             elif _is_range(value):
                 kind = RANGE
+        else:
+            kind = type(value)
         shape.append((name, kind))
     return tuple(shape), spec
+
+
+def parameterize_simple(spec: Any) -> tuple[FilterShape, Document] | None:
+    """Like `parameterize`, for a filter that has conditions, all of which are simple."""
+    found = parameterize(spec) if type(spec) is dict else None
+    if found is None or not found[0] or not SIMPLE_KINDS.issuperset([k for _, k in found[0]]):
+        return None
+    return found
+
+
+def simple_tree(spec: Document, conditions: Iterable[tuple[str, str]]) -> tree.Node:
+    """Return the syntax tree of some simple conditions of a normal form, without parsing it."""
+    parts: list[tree.Node] = []
+    for path, kind in conditions:
+        value = spec[path]
+        if kind is EQUALITY:
+            parts.append(tree.Compare(path, "$eq", value))
+        elif kind is IN:
+            parts.append(tree.In(path, tuple(value["$in"])))
+        else:
+            parts += [tree.Compare(path, *comparison) for comparison in value.items()]
+    return parts[0] if len(parts) == 1 else tree.And(tuple(parts))
+
+
+def _names(spec: Any) -> tuple[str, ...]:
+    return tuple(spec) if type(spec) is dict and len(spec) <= _CONDITIONS_MAX else ()
 
 
 def _are_scalars(values: Iterable[Any]) -> bool:

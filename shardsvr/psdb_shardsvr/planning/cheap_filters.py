@@ -1,0 +1,58 @@
+"""Cheap filters: those that compile and match quickly and cannot fail, so they need no yield."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from psdb_base.documents.values import Document
+from psdb_base.errors import MongoError, without_traceback
+from psdb_query.context import DEFAULT_CONTEXT, Collation, CompileContext
+from psdb_query.filters import Filter, compile_filter
+
+_VALUES_MAX: Final = 256
+_TOTAL_OPERATORS: Final = frozenset(
+    ("$and", "$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$not", "$or")
+)
+"""The operators of an `$expr` that accept any values."""
+
+
+def context_of(collation: Collation | None) -> CompileContext:
+    """Return the context for the parts of a statement that need no variables or scripts."""
+    return DEFAULT_CONTEXT if collation is None else CompileContext(collation)
+
+
+def cheap_filter(spec: Document, collation: Collation | None) -> Filter | None:
+    """Compile a filter, or return None unless it is valid and cheap."""
+    if not _is_short(spec):
+        return None
+    try:
+        compiled = compile_filter(spec, context_of(collation))
+    except MongoError as error:
+        without_traceback(error)
+        return None
+    return None if compiled.is_costly or compiled.near or compiled.text else compiled
+
+
+def _is_short(spec: Document) -> bool:
+    """Return whether a filter has few values, and any `$expr` only compares them to fields."""
+    pending: list[Any] = [spec]
+    left = _VALUES_MAX
+    for value in pending:
+        left -= len(value)
+        if left < 0:
+            return False
+        values = value.values() if type(value) is dict else value
+        pending += [each for each in values if type(each) in (dict, list)]
+    return all(_only_compares(each["$expr"]) for each in pending if _has_expression(each))
+
+
+def _has_expression(value: Any) -> bool:
+    return type(value) is dict and "$expr" in value
+
+
+def _only_compares(expression: Any) -> bool:
+    if type(expression) is dict:
+        return _TOTAL_OPERATORS.issuperset(expression) and _only_compares([*expression.values()])
+    if type(expression) is list:
+        return all(map(_only_compares, expression))
+    return not (type(expression) is str and expression.startswith("$$"))
