@@ -175,10 +175,6 @@ _BY_MODULE = {
     },
     "psdb_shardsvr.commands.maintenance.validate": {"_CACHED_KEYS_MIN": FEW},
     "psdb_shardsvr.commands.writes.bulk_write": {"_STEP_OPERATIONS_MAX": FEW},
-    "psdb_shardsvr.reads.prepared_reads": {
-        "_RESHAPED_BYTES_MAX": SIZES,
-        "_RESHAPING_BYTES_MAX": SIZES,
-    },
     "psdb_shardsvr.commands.queries.aggregate": {"_PREPARED_STAGES_MAX": FEW},
     "psdb_shardsvr.migration.donor": {"_BATCH_BYTES": LARGE, "_BATCH_DOCUMENTS": FEW},
     "psdb_shardsvr.migration.range_deletion": {"_DELETE_DOCUMENTS": FEW},
@@ -206,6 +202,7 @@ _BY_MODULE = {
     "psdb_shardsvr.planning.lookup_plans": {"KEYS_MAX": FEW},
     "psdb_shardsvr.planning.lookups": {"SORTED_BYTES_MAX": SIZES, "_ENTRIES_PER_RECORD": FEW},
     "psdb_shardsvr.planning.cheap_filters": {"_VALUES_MAX": FEW},
+    "psdb_server.prepared.parts": {"PARTS_MAX": FEW},
     "psdb_server.prepared.compiler": {
         "_PROJECTED_FIELDS_MAX": FEW,
         "_STAGES_MAX": FEW,

@@ -208,7 +208,7 @@ class WriteBatch:
                 raise missing_shard_key_error()
             return [placement.shard_of(key)]
         pace(30)
-        ranges = targeting.key_ranges(pattern, spec, context, env)
+        ranges = targeting.prepared_ranges(self._writer.contexts, placement, spec, context, env)
         shards = placement.shards_of(ranges) or placement.owners[:1]
         return placement.owners if write.document.get("upsert") and shards[1:] else shards
 

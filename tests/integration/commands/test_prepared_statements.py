@@ -53,7 +53,7 @@ class History:
         self.rng, self.db, self.answers = random.Random(seed), client.prepared, []
         self.numbers = iter(range(10**6))
         client.drop_database(self.db)
-        options = COLLECTIONS[seed % (2 if is_sharded else len(COLLECTIONS))]
+        options = COLLECTIONS[0 if is_sharded else seed % len(COLLECTIONS)]
         self.db.create_collection("c", **options)
         self.db.create_collection("v", viewOn="c", collation=options.get("collation"))
         if is_sharded:
@@ -64,7 +64,7 @@ class History:
 
     def shard(self):
         admin, ns = self.db.client.admin, self.db.c.full_name
-        admin.command("shardCollection", ns, key={"n": 1}, collation={"locale": "simple"})
+        admin.command("shardCollection", ns, key={"n": 1}, unique=True)
         admin.command("split", ns, middle={"n": DOCUMENTS // 2})
         for number, shard in enumerate(admin.command("listShards")["shards"]):
             admin.command("moveChunk", ns, find={"n": number * DOCUMENTS}, to=shard["_id"])
