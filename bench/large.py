@@ -30,6 +30,7 @@ from typing import Any
 import bson
 from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient, UpdateOne
+from pymongo.collection import Collection
 from sides import cpu_seconds
 
 from psdb.launch.ports import Ports
@@ -74,6 +75,32 @@ def batches(total: int, seed: int) -> Iterator[list[RawBSONDocument]]:
     for first in range(0, total, BATCH):
         numbers = range(first, min(first + BATCH, total))
         yield [RawBSONDocument(bson.encode(event(n))) for n in numbers]
+
+
+def descendants(process: subprocess.Popen[bytes]) -> list[int]:
+    """Return the ids of a running process and of all processes below it."""
+    found = [] if process.returncode is not None else [process.pid]
+    for pid in found:
+        for children in Path(f"/proc/{pid}").glob("task/*/children"):
+            found += map(int, children.read_text().split())
+    return found
+
+
+def total_of(pids: list[int], file: str, field: str) -> int:
+    """Return the sum of a field of /proc/PID/FILE over some processes."""
+    texts = [Path(f"/proc/{pid}/{file}").read_text() for pid in pids]
+    lines = [line for text in texts for line in text.splitlines() if line.startswith(field)]
+    return sum(int(line.split()[1]) for line in lines)
+
+
+def memory_mb(pids: list[int]) -> float:
+    return total_of(pids, "smaps_rollup", "Pss_Anon:") / 1024
+
+
+def create_indexes(events: Collection[Any], *, unique: bool = True) -> None:
+    events.create_index("key", unique=unique)
+    events.create_index([("device", 1), ("at", -1)])
+    events.create_index("tags")
 
 
 class Server:
@@ -127,20 +154,13 @@ class Server:
             time.sleep(0.2)
 
     def _pids(self) -> list[int]:
-        found = [] if self.process.returncode is not None else [self.process.pid]
-        for pid in found:
-            for children in Path(f"/proc/{pid}").glob("task/*/children"):
-                found += map(int, children.read_text().split())
-        return found
+        return descendants(self.process)
 
     def total(self, file: str, field: str) -> int:
-        """Return the sum of a field of /proc/PID/FILE over the server's processes."""
-        texts = [Path(f"/proc/{pid}/{file}").read_text() for pid in self._pids()]
-        lines = [line for text in texts for line in text.splitlines() if line.startswith(field)]
-        return sum(int(line.split()[1]) for line in lines)
+        return total_of(self._pids(), file, field)
 
     def memory_mb(self) -> float:
-        return self.total("smaps_rollup", "Pss_Anon:") / 1024
+        return memory_mb(self._pids())
 
     def measure(self, row: str, work: Callable[[], Any], count: int = 1) -> None:
         """Add the mean time of some calls to a row, in the unit that ends its name."""
@@ -156,9 +176,7 @@ class Server:
 def run(server: Server, total: int, seed: int) -> list[Any]:
     """Measure all rows, and return the final report."""
     rng, rows, measure = random.Random(seed), server.rows, server.measure
-    server.events.create_index("key", unique=True)
-    server.events.create_index([("device", 1), ("at", -1)])
-    server.events.create_index("tags")
+    create_indexes(server.events)
     for batch in batches(total, seed):
         measure("Load, s", lambda batch=batch: server.events.insert_many(batch))
     rows["Memory after the load, MB"] = server.memory_mb()

@@ -98,11 +98,14 @@ def test_one_or_two_mistakes_give_all_the_data_or_an_error(seed):
     try:
         assert run(opened, disk) == state
     except StorageDamagedError as error:
-        assert disk.files().get(error.path) == before.get(error.path)
-        findings = run(repaired, disk)
-        recovered = run(opened, disk)
-        # The journal is complete here, so it and the checkpoint each hold everything.
-        assert recovered == state or (count == 2 and findings)
+        damaged = error.path
+    else:
+        return
+    assert disk.files().get(damaged) == before.get(damaged)
+    findings = run(repaired, disk)
+    recovered = run(opened, disk)
+    # The journal is complete here, so it and the checkpoint each hold everything.
+    assert recovered == state or (count == 2 and findings)
 
 
 def test_data_files_alone_are_refused_and_then_loaded():
