@@ -13,7 +13,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine, StoreOptions
-from psdb_store.indexes.builds import check_index
+from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.sessions import unpack_runs
 from psdb_world.ports import Random, World
@@ -154,6 +154,19 @@ def state_of(engine: Engine) -> State:
                 "records": records,
             }
     return state
+
+
+def check_index(c: Collection, index: Index) -> list[str]:
+    """Compare an index with the records; return a message for each kind of mismatch."""
+    expected = {
+        entry_key + record.rid.to_bytes(8, "big")
+        for records in c.batches(1000)
+        for record in records
+        for entry_key in index.keys_of(record.peek())
+    }
+    found = set(index.entries())
+    counts = {"missing": len(expected - found), "extra": len(found - expected)}
+    return [f"{count} {kind} entries in {index.name}" for kind, count in counts.items() if count]
 
 
 def check_consistent(engine: Engine) -> None:

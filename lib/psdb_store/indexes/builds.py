@@ -14,7 +14,6 @@ from typing import Final, TypeAlias, cast
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import (
     LONG_SCAN_BYTES,
@@ -318,22 +317,3 @@ async def refill_in_slices(c: Collection, index: Index, slice_documents: int) ->
     slices = refill(c, [index], slice_documents)
     while await hosted_for_all(advance()):
         await yield_point()
-
-
-def check_index(c: Collection, index: Index) -> list[str]:
-    """Validate an index against the records; return a message for each kind of mismatch."""
-    expected: dict[bytes, None] = {}
-    for records in c.batches(YIELD_DOCUMENTS):
-        for record in records:
-            suffix = record.rid.to_bytes(8, "big")
-            for key in index.keys_of(record.peek()):
-                expected[key + suffix] = None
-    found = dict.fromkeys(index.entries())
-    missing = sum(1 for entry in expected if entry not in found)
-    extra = sum(1 for entry in found if entry not in expected)
-    problems = []
-    if missing:
-        problems.append(f"{missing} entries missing in index {index.name}")
-    if extra:
-        problems.append(f"{extra} extra entries in index {index.name}")
-    return problems

@@ -15,13 +15,13 @@ from collections import Counter
 from dataclasses import dataclass
 
 from psdb_server.optimizations import OPTIMIZATIONS
-from psdb_store.indexes.builds import check_index
 from sim.deployment import SHARDS, Deployment
 from sim.interleavings import clients, model
 from sim.interleavings.clients import DB
 from sim.interleavings.loop import DelayingLoop
 from sim.loop import START_SECONDS, running
 from sim.workload import expect
+from support.store_kit import check_index
 from support.thresholds import draw_store_options, draw_thresholds, shrunk
 
 ITERATION_SECONDS = 0.0001

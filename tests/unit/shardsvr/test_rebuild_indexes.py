@@ -8,8 +8,8 @@ import bson
 
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
 from psdb_shardsvr.commands.maintenance.validate import conforms
-from psdb_store.indexes.builds import check_index
 from support.planner_kit import Kit
+from support.store_kit import check_index
 
 
 def test_a_rebuild_repairs_a_damaged_index() -> None:
