@@ -267,7 +267,7 @@ class Script:
         self.node(words[0]).core.freeze(int(words[1]))
 
     def hurry(self, words: list[str]) -> None:
-        """`hurry a`: its connection to the leader closed."""
+        """`hurry a`: its connection to the leader closed, or it has just started."""
         self.node(words[0]).core.campaign_now()
 
     def unreachable(self, words: list[str]) -> None:
