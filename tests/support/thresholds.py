@@ -173,6 +173,7 @@ _BY_MODULE = {
         "_READ_BYTES": SIZES,
         "_READ_LINE_BYTES": SIZES,
     },
+    "psdb_shardsvr.commands.maintenance.key_checksums": {"_GROUPS": FEW},
     "psdb_shardsvr.commands.maintenance.validate": {"_CACHED_KEYS_MIN": FEW},
     "psdb_shardsvr.commands.writes.bulk_write": {"_STEP_OPERATIONS_MAX": FEW},
     "psdb_shardsvr.commands.queries.aggregate": {"_PREPARED_STAGES_MAX": FEW},

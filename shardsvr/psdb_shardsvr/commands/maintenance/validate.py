@@ -1,12 +1,15 @@
 """`validate`, which checks a collection's records against its indexes and its validator.
 
-Writes are not blocked. A mismatch is reported only if its record is still the latest version, so
-concurrent changes cause no false errors.
+Checksums find the records whose keys may differ from their index entries, and only those are
+compared exactly. Writes are not blocked. A mismatch is reported only if its record is still the
+latest version, so concurrent changes cause no false errors.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Callable
+from itertools import pairwise
+from typing import Any, Final, TypeAlias
 
 from bson.int64 import Int64
 
@@ -18,6 +21,7 @@ from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced, pausable, raise_if_interrupted
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.diagnostics.stats import as_number
+from psdb_shardsvr.commands.maintenance.key_checksums import KeyChecksums
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
@@ -30,6 +34,7 @@ from psdb_store.records.record import Record
 _ERRORS_MAX: Final = 20
 """The maximum number of errors of one kind that are reported individually."""
 _CACHED_KEYS_MIN: Final = 32
+_Entries: TypeAlias = list[tuple[bytes, int]]
 
 _INCOMPATIBLE: Final = (
     ("background", "full"),
@@ -80,6 +85,18 @@ _OBJECT: Final = 0x03
 _ARRAY: Final = 0x04
 
 
+@pausable
+def _decoded(record: Record) -> Document | None:
+    """Decode a record's BSON, or return None if it is invalid."""
+    raw = record.raw
+    pace(len(raw) // BYTES_PER_STEP)
+    try:
+        return bson_codec.decode(raw)
+    except MongoError:
+        raise_if_interrupted()
+        return None
+
+
 def _is_duplicate(index: Index, key: bytes, record: Record) -> bool:
     return index.unique and index.conflict([key], record.rid) is not None
 
@@ -95,7 +112,9 @@ class Validation:
         self.indexes = dict(collection.indexes)
         self.problems: dict[str, list[str]] = {name: [] for name in self.indexes}
         self.duplicates = dict.fromkeys(self.indexes, 0)
-        self._keys = dict.fromkeys(self.indexes, 0)
+        self._checksums = KeyChecksums()
+        # An `_id` index in memory is a hash table, which a scan would have to sort.
+        self._hashed = collection.id_index if collection.pages is None else None
         self._many_keys: dict[tuple[Index, Record], set[bytes]] = {}
         self.extra: list[Document] = []
         self.missing: list[Document] = []
@@ -106,31 +125,57 @@ class Validation:
 
     @pausable
     async def run(self) -> None:
-        """Check every record against the indexes, then every index entry against the records."""
+        """Check every record, and compare the keys of the records with the indexes."""
         self.scanned = True
-        collection = self.collection
-        began = self._member.engine.log_end
+        collection, by_id = self.collection, self.indexes.get("_id_")
+        ordered = [index for index in self.indexes.values() if index is not self._hashed]
+        await self._each_record(self._check_record)
+        if (
+            by_id is not None
+           
+            and by_id.entry_count != collection.count
+        ):
+            message = f"{by_id.entry_count} keys for {collection.count} documents"
+            self.problems[by_id.name].append(message)
+        for index in ordered:
+            await self._each_batch_of_entries(index, self._add_entries)
+        if self._checksums.has_suspects:
+            await self._each_record(self._find_keys)
+            for index in ordered:
+                await self._each_batch_of_entries(index, self._find_records)
+
+    @pausable
+    async def _each_record(self, check: Callable[[Record], None]) -> None:
         after: int | None = None
-        while batch := collection.scan(after, YIELD_DOCUMENTS):
+        while batch := self.collection.scan(after, YIELD_DOCUMENTS):
             after = batch[-1].rid
             for record in batch:
-                self._record(record)
+                check(record)
             await self._checkpoint(len(batch))
-        for name, index in self.indexes.items():
-            if name == "_id_":
-                if index.entry_count != collection.count:
-                    self.problems[name].append(
-                        f"{index.entry_count} keys for {collection.count} documents"
-                    )
-                continue
-            if self._member.engine.log_end == began and self._keys[name] == index.entry_count:
-                continue  # every key was found, and there are no more entries than keys
-            last: tuple[bytes, int] | None = None
-            while entries := index.scan(b"", b"", after=last, limit=YIELD_DOCUMENTS):
-                last = entries[-1]
-                for key, rid in paced(entries, 8):
-                    self._entry(index, key, rid)
-                await self._checkpoint(len(entries))
+
+    @pausable
+    async def _each_batch_of_entries(
+        self, index: Index, check: Callable[[Index, _Entries], None]
+    ) -> None:
+        last: tuple[bytes, int] | None = None
+        while self._live(index.name) and (
+            entries := index.scan(b"", b"", after=last, limit=YIELD_DOCUMENTS)
+        ):
+            if index.unique:
+                self._suspect_duplicates(entries if last is None else [last, *entries])
+            last = entries[-1]
+            check(index, entries)
+            await self._checkpoint(len(entries))
+
+    def _suspect_duplicates(self, entries: _Entries) -> None:
+        for (key, rid), (next_key, next_rid) in pairwise(entries):
+            if key == next_key:
+                self._checksums.suspect(rid)
+                self._checksums.suspect(next_rid)
+
+    @pausable
+    def _add_entries(self, index: Index, entries: _Entries) -> None:
+        self._checksums.add_entries(index.name, entries)
 
     async def check_files(self) -> None:
         """Verify the checksums, digest and hash chain of the data file and the journal."""
@@ -156,32 +201,46 @@ class Validation:
         return self.collection.indexes.get(name) is self.indexes[name]
 
     @pausable
-    def _record(self, record: Record) -> None:
+    def _check_record(self, record: Record) -> None:
+        """Check a record's BSON and schema, and add its keys to the checksums."""
         self.records += 1
-        raw = record.raw
-        pace(len(raw) // BYTES_PER_STEP)
-        try:
-            document = bson_codec.decode(raw)
-        except MongoError:
-            raise_if_interrupted()
+        if (document := _decoded(record)) is None:
             self.unreadable += 1
             return
-        if self._conformance and not conforms(raw):
+        if self._conformance and not conforms(record.raw):
             self.nonconformant += 1
         validator = self._member.validators.filter_of(self.collection)
         if validator is not None and not complies(validator, document, self._env):
             self.noncompliant += 1
         for name, index in self.indexes.items():
-            if not self._live(name):
-                continue
+            keys = index.keys_of(document)
+            if index is not self._hashed:
+                self._checksums.add_keys(name, keys, record.rid)
+            elif not all(index.holds(key, record.rid) for key in keys):
+                self._checksums.suspect(record.rid)
+
+    @pausable
+    def _find_keys(self, record: Record) -> None:
+        """Look up the keys of a record that is suspect."""
+        if not self._checksums.is_suspect(record.rid) or (document := _decoded(record)) is None:
+            return
+        for name, index in self.indexes.items():
             # In key order, consecutive lookups read the same leaf.
             for key in paced(paced_sorted(index.keys_of(document)), 2):
-                self._keys[name] += 1
-                if not index.holds(key, record.rid) and self._is_current(index, record):
+                if not self._is_current(index, record):
+                    break
+                if not index.holds(key, record.rid):
                     self.problems[name].append("a document's key is missing")
                     self.missing.append({"indexName": name, "recordId": Int64(record.rid)})
-                elif _is_duplicate(index, key, record) and self._is_current(index, record):
+                elif _is_duplicate(index, key, record):
                     self.duplicates[name] += 1
+
+    @pausable
+    def _find_records(self, index: Index, entries: _Entries) -> None:
+        """Look up the records of the entries that are suspect."""
+        for key, rid in paced(entries, 8):
+            if self._checksums.is_suspect(rid):
+                self._entry(index, key, rid)
 
     def _is_current(self, index: Index, record: Record) -> bool:
         return self._live(index.name) and self.collection.get(record.rid) is record
