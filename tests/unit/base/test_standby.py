@@ -106,5 +106,5 @@ def test_heartbeats_are_encrypted_and_pause_while_the_server_is_suspended(tmp_pa
 
 @pytest.mark.long
 def test_heartbeats_stop_when_one_call_exceeds_the_limit() -> None:
-    with computing_server(stall_seconds_max=0.5) as (_, connection):
+    with computing_server(stall_seconds_max=0.2) as (_, connection):  # of CPU time
         assert falls_silent(connection, beats_max=19), "before the first refill is used up"
