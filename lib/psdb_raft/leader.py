@@ -124,7 +124,7 @@ def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
     limits = state.settings
     full = progress.is_full(limits.window_messages, limits.window_bytes)
     nothing_new = progress.flow is Flow.REPLICATE and progress.next > state.log.last_index
-    if full or nothing_new:
+    if full or nothing_new or _is_backlogged(state, progress):
         return False
     previous = progress.next - 1
     if state.log.term_at(previous) is None:
@@ -139,6 +139,18 @@ def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
     progress.commit_sent = max(progress.commit_sent, min(last, state.commit))
     state.send(message)
     return progress.flow is Flow.REPLICATE and last < state.log.last_index
+
+
+def _is_backlogged(state: State, progress: PeerProgress) -> bool:
+    """Return whether a peer must apply some of its entries before it receives more.
+
+    A peer stores entries faster than it applies them, and keeps the difference in memory. One that
+    has applied all its committed entries is never held back, because a commit may depend on it.
+    """
+    applied = max(progress.applied, state.log.before.index)
+    if progress.flow is not Flow.REPLICATE or applied >= min(progress.match, state.commit):
+        return False
+    return state.log.bytes_between(applied, progress.next - 1) >= state.settings.window_bytes
 
 
 def _append(state: State, to: str, previous: int, last: int) -> Append:

@@ -104,6 +104,7 @@ class Settings(Struct, frozen=True):
             members that lose their leader at the same time from splitting the vote.
         append_entries, append_bytes: Limits of one AppendEntries. A single entry may be larger.
         window_messages, window_bytes: Limits of the unacknowledged data in flight to one peer.
+            `window_bytes` also limits the entries that the peer has not applied.
     """
 
     election_ticks: int = 20

@@ -98,7 +98,6 @@ class Engine:
             journal,
             state,
             self.writer,
-            self.schedule,
             alone=options.alone,
             saved_format=recovered.saved_format,
             recovered_terms=recovered.terms,
@@ -126,6 +125,7 @@ class Engine:
         )  # fmt: skip
         self.release_lock = release_lock
         self.record_cache.other_bytes = self._other_bytes
+        state.on_applied = self.schedule.note_entry
         self.record_cache.on_superseded = self.schedule.note_superseded
 
     def _other_bytes(self) -> int:

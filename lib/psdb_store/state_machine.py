@@ -9,6 +9,8 @@ They must not fail with that operation, so they are `uninterrupted`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
@@ -42,6 +44,7 @@ class StateMachine:
         last_at: Cluster time of the last applied entry, as an integer.
         last_wall: Its wall time in milliseconds.
         undone: Number of entries undone since startup.
+        on_applied: Called with the size of each entry that `applier` has applied.
     """
 
     def __init__(
@@ -60,6 +63,7 @@ class StateMachine:
         self.last_at = 0
         self.last_wall = time.time * 1000
         self.undone = 0
+        self.on_applied: Callable[[int], None] = lambda _: None
         self._note_time(time)
         self.versions.begin(position.index, self.last_time, self.last_wall)
 
@@ -107,6 +111,7 @@ class StateMachine:
         if entry.changes_catalog:
             self.catalog_index = entry.index
         self.last_wall = entry.wall
+        self.on_applied(len(entry.line))
 
     def _note_time(self, time: Timestamp) -> None:
         if timestamp_to_int(time) > self.last_at:

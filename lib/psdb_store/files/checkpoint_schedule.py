@@ -21,21 +21,19 @@ class CheckpointSchedule:
     """Runs background checkpoints, one at a time, between `begin` and `stop`.
 
     Attributes:
-        log_bytes: Bytes logged since the last checkpoint began. Code that increases it calls
-            `start` once it reaches `log_bytes_max`.
-        log_bytes_max: The amount of log that triggers a checkpoint.
+        log_bytes: Size of the log entries applied since the last checkpoint began.
         saving_bytes: The `unsaved_bytes` of the checkpoint in progress.
     """
 
     def __init__(self, options: StoreOptions, log_bytes: int) -> None:
         self.log_bytes = log_bytes
         # Dirty records cannot be evicted, so a small cache needs frequent checkpoints.
-        self.log_bytes_max = min(
+        self._log_bytes_max = min(
             options.checkpoint_log_bytes,
             max(options.cache_bytes // _UNSAVED_SHARE, _UNSAVED_BYTES_MIN),
         )
         self._superseded_bytes = self.saving_bytes = 0
-        self._backlog_bytes_max = max(options.cache_bytes // 4, 4 * self.log_bytes_max)
+        self._backlog_bytes_max = max(options.cache_bytes // 4, 4 * self._log_bytes_max)
         self._seconds = options.checkpoint_seconds
         self._checkpoint: Callable[[], Coroutine[Any, Any, None]] | None = None
         self._running: asyncio.Task[None] | None = None
@@ -48,10 +46,22 @@ class CheckpointSchedule:
         """Estimated memory of the records that have changed since the last checkpoint began."""
         return _BYTES_PER_LOG_BYTE * self.log_bytes + self._superseded_bytes
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether changes are so far ahead of the running checkpoint that they should wait."""
+        is_saving = self._running is not None and not self._is_waiting
+        return is_saving and self.unsaved_bytes > self._backlog_bytes_max
+
+    def note_entry(self, size_bytes: int) -> None:
+        """Account for a log entry whose changes are now in memory."""
+        self.log_bytes += size_bytes
+        if self.log_bytes >= self._log_bytes_max:
+            self.start()
+
     def note_superseded(self, size_bytes: int) -> None:
         """Account for the change of a saved record, which may be far larger than its log entry."""
         self._superseded_bytes += size_bytes
-        if self._superseded_bytes >= 2 * self.log_bytes_max:
+        if self._superseded_bytes >= 2 * self._log_bytes_max:
             self.start()
 
     def note_capture(self) -> None:
@@ -59,11 +69,10 @@ class CheckpointSchedule:
 
     async def throttle(self) -> None:
         """Slow a writer down that is far ahead of the running checkpoint."""
-        if self._running is not None and self.unsaved_bytes > self._backlog_bytes_max:
-            if not self._is_waiting:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(_PAUSE_SECONDS_MAX):
-                        await shield(self._running)
+        if self._running is not None and self.is_behind:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_PAUSE_SECONDS_MAX):
+                    await shield(self._running)
 
     def begin(
         self,

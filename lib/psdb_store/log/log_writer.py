@@ -120,7 +120,7 @@ class LogWriter:
         call. If the disk fails then, the fatal error is raised and the entry may or may not survive
         a restart.
         """
-        journal, state, schedule = self._journal, self._state, self._schedule
+        journal, state = self._journal, self._state
         index, line = journal.end.index + 1, None
         if (
             journal.has_single_writer
@@ -153,9 +153,7 @@ class LogWriter:
             state.sessions.note(session.lsid, session.txn_number, session.runs, wall_ms)
         state.versions.commit_direct(index, at, wall_ms, line, applied)
         state.waiters.committed(index)
-        schedule.log_bytes += len(line)
-        if schedule.log_bytes >= schedule.log_bytes_max:
-            schedule.start()
+        self._schedule.note_entry(len(line))
 
     def append_catalog(
         self,
@@ -294,10 +292,7 @@ class LogWriter:
         """Report a new line to Raft and to the checkpoint schedule."""
         if self.on_append is not None:
             self.on_append(index, size_bytes)
-        schedule = self._schedule
-        schedule.log_bytes += size_bytes
-        if schedule.log_bytes >= schedule.log_bytes_max:
-            schedule.start()
+        self._schedule.note_entry(size_bytes)
 
     def fail(self, error: MongoError) -> None:
         """Handle a fatal disk failure: reject all further writes and fail all commit waiters."""

@@ -10,7 +10,6 @@ from collections.abc import Callable
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import FORMAT, entry_format, entry_term
@@ -34,7 +33,6 @@ class RaftLog:
         journal: Journal,
         state: StateMachine,
         writer: LogWriter,
-        schedule: CheckpointSchedule,
         *,
         alone: bool,
         saved_format: int,
@@ -48,7 +46,6 @@ class RaftLog:
         self._journal = journal
         self._state = state
         self._writer = writer
-        self._schedule = schedule
         self._alone = alone
         self._saved_format = saved_format
         journal.on_durable = self._on_durable
@@ -103,13 +100,9 @@ class RaftLog:
 
         Raises OperationFailed (96) if a line is corrupt or does not continue this log.
         """
-        schedule = self._schedule
         for line in lines:
             self._journal.receive(line)
             self._state.enqueue(line)
-            schedule.log_bytes += len(line)
-        if schedule.log_bytes >= schedule.log_bytes_max:
-            schedule.start()
 
     async def truncate_to(self, index: int) -> None:
         """Roll back and remove the entries after `index`, which conflict with the leader's log."""

@@ -1,4 +1,4 @@
-"""A member that lost its log receives a snapshot of the primary's files while writes continue."""
+"""A member catches up from the primary's log, or from a snapshot of its files, under writes."""
 
 from __future__ import annotations
 
@@ -133,6 +133,50 @@ def test_a_member_without_its_log_catches_up_by_files_under_writes(tmp_path: Pat
         await _write(nodes[0], 900, 910)
         await _until(lambda: _reached(nodes[2], 910))
         assert nodes[0].member.engine.journal.end == nodes[2].member.engine.journal.end
+        for node in reversed(nodes):
+            await node.stop()
+
+    asyncio.run(main())
+
+
+def test_a_lagging_secondary_holds_a_bounded_backlog_and_saves_what_it_applies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    window = 40_000
+    limits = {"window_bytes": window, "append_bytes": window // 4}
+    monkeypatch.setattr(
+        driver, "settings_of", lambda config: msgspec.structs.replace(settings_of(config), **limits)
+    )
+    monkeypatch.setattr(replica_set_module, "settings_of", driver.settings_of)
+
+    async def main() -> None:
+        nodes = primary, secondary = [Node(tmp_path / str(port), port) for port in free_ports(2)]
+        for node in nodes:
+            await node.start()
+        primary.member.engine.schedule.stop()  # it keeps its whole log
+        rows = [
+            {"_id": 0, "host": primary.host},
+            {"_id": 1, "host": secondary.host, "votes": 0, "priority": 0},
+        ]
+        await primary.client.admin.command("replSetInitiate", {"_id": "rs0", "members": rows})
+        await _until(lambda: _is_primary(primary))
+        await _write(primary, 0, 1)
+        await _until(lambda: _reached(secondary, 1))
+        engine, backlogs = secondary.member.engine, []
+        secondary.member.replica_set.driver.applies = lambda: False
+        await _write_batches(primary, 1, 2001)
+
+        def applies() -> bool:
+            backlogs.append(len(engine.state.applier))
+            return True
+
+        async def is_saved() -> bool:
+            return len(engine.collection("t", "c").dirty) < 200
+
+        secondary.member.replica_set.driver.applies = applies
+        await _until(lambda: _reached(secondary, 2001))
+        assert 0 < max(backlogs) <= 10, "of 100 entries, each a quarter of the window"
+        await _until(is_saved)
         for node in reversed(nodes):
             await node.stop()
 

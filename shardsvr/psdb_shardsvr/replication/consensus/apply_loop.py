@@ -48,15 +48,15 @@ class ApplyLoop:
         self.committed = committed
         self._ahead_in = 0  # the term for which `catch_up` applies entries, committed or not
         self._driver = driver
-        self._building: asyncio.Task[None] | None = None
+        self._preparing: asyncio.Task[None] | None = None
 
     def advance(self, index: int) -> None:
         self.committed = max(self.committed, index)
 
-    def run(self) -> None:
-        """Apply the next batch of committed entries."""
+    def run(self, *, has_waited: bool = False) -> None:
+        """Apply the next batch of committed entries, after a pause if checkpoints lag behind."""
         driver, engine = self._driver, self._driver.engine
-        if driver.storage.is_busy or self._building is not None or driver.is_closed:
+        if driver.storage.is_busy or self._preparing is not None or driver.is_closed:
             return
         target = self.committed
         if target <= engine.commit_index:
@@ -64,11 +64,14 @@ class ApplyLoop:
         if driver.noop_index == 0:
             if self._ahead_in or not driver.applies():
                 return
+            if engine.schedule.is_behind and not has_waited:
+                self._preparing = asyncio.get_running_loop().create_task(self._throttle())
+                return
             applier = engine.state.applier
             target = applier.within_bytes(min(target, engine.commit_index + APPLY_ENTRIES))
             build = applier.next_to_prepare(target)
             if build == applier.applied.index + 1 == engine.commit_index + 1:
-                self._building = asyncio.get_running_loop().create_task(self._build(build))
+                self._preparing = asyncio.get_running_loop().create_task(self._build(build))
                 return
             target = target if build is None else build - 1
             if target <= engine.commit_index:
@@ -84,7 +87,7 @@ class ApplyLoop:
 
         Return True instead if only one ordinary batch remains.
         """
-        if self._building is not None:
+        if self._preparing is not None:
             return False
         state, end = self._driver.engine.state, self._driver.engine.log_end
         applier, first = state.applier, state.applier.applied.index + 1
@@ -94,7 +97,7 @@ class ApplyLoop:
             return True
         self._ahead_in = term
         if build == first and state.make_plannable():
-            self._building = asyncio.get_running_loop().create_task(self._build_ahead(first, term))
+            self._preparing = asyncio.get_running_loop().create_task(self._build_ahead(first, term))
         else:
             state.apply_to(target if build is None else max(first, build - 1))
             self._driver.schedule()
@@ -105,13 +108,21 @@ class ApplyLoop:
         term, self._ahead_in = self._ahead_in, 0
         return bool(term)
 
+    async def _throttle(self) -> None:
+        try:
+            await self._driver.engine.schedule.throttle()
+        finally:
+            self._preparing = None
+        self._driver.schedule()  # a new leader may be waiting to begin its term
+        self.run(has_waited=True)
+
     async def _build_ahead(self, index: int, term: int) -> None:
         driver, engine = self._driver, self._driver.engine
         try:
             if self._ahead_in == term:
                 await engine.state.applier.prepare(engine.options.slice_documents)
         finally:
-            self._building = None
+            self._preparing = None
         if self._ahead_in == term:
             engine.state.apply_to(index)
         driver.schedule()
@@ -127,7 +138,7 @@ class ApplyLoop:
                 7200004, "Cannot build an index", error=str(error)
             )
         finally:
-            self._building = None
+            self._preparing = None
         if driver.is_closed or driver.engine is not engine:
             return
         driver.schedule()  # a new leader may be waiting to begin its term
@@ -137,5 +148,5 @@ class ApplyLoop:
 
     def cancel(self) -> None:
         """Cancel the running preparation."""
-        if self._building is not None and self._building is not asyncio.current_task():
-            self._building.cancel()
+        if self._preparing is not None and self._preparing is not asyncio.current_task():
+            self._preparing.cancel()
