@@ -14,8 +14,9 @@ import queue
 import random
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
+from itertools import cycle
 from typing import Any, NamedTuple
 
 from pymongo import UpdateMany
@@ -170,6 +171,23 @@ def update(db: Database, fill: Callable[..., None], change: Any) -> Operations:
     yield lambda: (db.c.update_one({"_id": 0}, change).modified_count, stored)
 
 
+def update_each(
+    db: Database, change: Any, query: Document | None = None, **setting: Any
+) -> Operations:
+    """Update many large documents in turn, so that none of them stays decoded."""
+    db.create_collection("c", validator=setting.get("validator", {}))
+    documents(200, lambda i, rng: counters(i, rng) | {"tags": [{"k": 1, "n": 0}]})(db)
+    numbers = cycle(range(200))
+    with db.client.start_session() as session:
+
+        def run() -> int:
+            with session.start_transaction() if setting.get("transaction") else nullcontext():
+                wanted = {"_id": next(numbers)} | (query or {})
+                return db.c.update_one(wanted, change, session=session).modified_count
+
+        yield run
+
+
 def insert(db: Database, keys: Document, **options: Any) -> Operations:
     db.c.create_index(keys, **options)
     rng = random.Random(1)
@@ -304,13 +322,10 @@ core("two shards: watched update", watched_updates, 100, topology="sharded", ope
 core("two shards: 20,000 events skipped", skipped_events, 20_000, BY_NAMESPACE, topology="sharded")
 
 DEEP = ("h.3.7.n", "h.12.30.t", "h.23.59.v")
-core("$inc deep in 60 KB", update, COUNTERS, {"$inc": dict.fromkeys(DEEP, 1)})
-core(
-    "pipeline update deep in 60 KB",
-    update,
-    COUNTERS,
-    [{"$set": {path: {"$add": [f"${path}", 1]} for path in DEEP}}],
-)
+BY_OPERATOR = {"$inc": dict.fromkeys(DEEP, 1)}
+BY_PIPELINE = [{"$set": {path: {"$add": [f"${path}", 1]} for path in DEEP}}]
+core("$inc deep in 60 KB", update, COUNTERS, BY_OPERATOR)
+core("pipeline update deep in 60 KB", update, COUNTERS, BY_PIPELINE)
 core("one field of 100 tiny documents", find, TINY, {}, {"x": 1})
 core("exclude 8 fields of 100 x 8 KB", find, ARTICLES, {}, dict.fromkeys("abcdefgh", 0))
 core("dotted projection through arrays", find, TREES, {}, {"a.b.c.d.e.f": 1, "_id": 0})
@@ -353,6 +368,13 @@ related("8 fields of 100 x 8 KB", find, ARTICLES, {}, dict.fromkeys("abcdefgh", 
 related("nested fields of 100 x 8 KB", find, ARTICLES, {}, {"e.a": 1, "s18.title": 1})
 related("$inc at the top of 60 KB", update, COUNTERS, {"$inc": {"a": 1, "z": 1}})
 related("$push in 60 KB", update, COUNTERS, {"$push": {"log": {"$each": [1], "$slice": -50}}})
+SCHEMA = {"$jsonSchema": {"required": ["a"], "properties": {"z": {"bsonType": "int"}}}}
+related("each of 200 x 60 KB: $inc", update_each, BY_OPERATOR)
+related("each of 200 x 60 KB: with a condition", update_each, BY_OPERATOR, {"a": {"$lt": 1}})
+related("each of 200 x 60 KB: positional", update_each, {"$inc": {"tags.$.n": 1}}, {"tags.k": 1})
+related("each of 200 x 60 KB: pipeline", update_each, BY_PIPELINE)
+related("each of 200 x 60 KB: validator", update_each, BY_OPERATOR, validator=SCHEMA)
+related("each of 200 x 60 KB: transaction", update_each, BY_OPERATOR, transaction=True)
 related("insert 1,000, five-field index", insert, dict.fromkeys("abcgh", 1))
 related("insert 1,000, multikey compound index", insert, {"a": 1, "e.tags": 1})
 related("insert 1,000, wildcard index of all fields", insert, {"$**": 1})

@@ -210,7 +210,7 @@ class WriteUnit:
         names: frozenset[str],
         along: WrittenPathsGetter | None,
     ) -> bool:
-        """Apply one operator-style update to distinct plain records, like `update` for each.
+        """Apply one update to distinct plain records, like `update` for each, and log diffs.
 
         The documents need only have the written paths and the fields of `fields_for_update`.
         Return False, changing nothing, if a result is not plain or an index rejects it.

@@ -28,6 +28,8 @@ _ORDINARY_NODES: Final = frozenset(
     (tree.And, tree.Compare, tree.Exists, tree.Nor, tree.Not, tree.Or)
 )
 """The most common nodes, which `Filter._note_special` need not see."""
+_BY_NAME: Final = frozenset(("bsonType", "description", "properties", "required", "title", "type"))
+"""The keywords of a schema that read no fields other than those that they name."""
 
 
 class Filter:
@@ -53,6 +55,7 @@ class Filter:
     __slots__ = (
         "_conditions",
         "_ctx",
+        "_fields",
         "_is_long",
         "_paths",
         "_position",
@@ -76,6 +79,7 @@ class Filter:
         self._conditions: list[Match] | None = None
         self._position: Position | None = None
         self._paths: frozenset[str] | None = None
+        self._fields: frozenset[str] | None = None
         self.is_trivial = _is_trivial(node)
         self.is_costly = self.is_scripted = False
         self.cached_bytes = 0
@@ -149,6 +153,14 @@ class Filter:
         if self._paths is None:
             self._paths = frozenset(_paths(self.tree))
         return self._paths
+
+    @property
+    def fields(self) -> frozenset[str]:
+        """The top-level fields that it reads, even in a `$jsonSchema`; `""` stands for all."""
+        if self._fields is None:
+            paths = _paths(self.tree, in_schemas=True)
+            self._fields = frozenset(path.partition(".")[0] for path in paths)
+        return self._fields
 
     @property
     def context(self) -> CompileContext:
@@ -310,14 +322,17 @@ def _replaced(node: tree.Node, kinds: Any, make: Callable[[Any], tree.Node]) -> 
     return node
 
 
-def _paths(node: tree.Node) -> Iterator[str]:
+def _paths(node: tree.Node, *, in_schemas: bool = False) -> Iterator[str]:
     if isinstance(node, (tree.And, tree.Or, tree.Nor)):
         for child in paced(node.children):
-            yield from _paths(child)
+            yield from _paths(child, in_schemas=in_schemas)
     elif isinstance(node, tree.Not):
-        yield from _paths(node.child)
+        yield from _paths(node.child, in_schemas=in_schemas)
     elif isinstance(node, tree.ExprNode):
         yield from sorted(node.expression.paths)
+    elif in_schemas and isinstance(node, tree.JsonSchema) and node.spec.keys() <= _BY_NAME:
+        yield from node.spec.get("required", ())
+        yield from node.spec.get("properties", ())
     elif isinstance(node, (tree.JsonSchema, tree.Text, tree.Where)):
         yield ""
     elif isinstance(node, tree.Guard):

@@ -9,23 +9,28 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import compile_expression
 from psdb_query.projection import compile_add_fields, compile_project, compile_unset
-from psdb_query.projections import placeholders
+from psdb_query.projections import placeholders, tree
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.table import STAGES as KNOWN
 
 if TYPE_CHECKING:
     from psdb_query.projection import Projection
 
+_LEAVES_MAX: Final = 64
+
 Stage: TypeAlias = Callable[[Document, Env], Document]
 MakeStage: TypeAlias = Callable[[Any, CompileContext], "Stage | Projection"]
 
 
-def compile_stages(specs: list[Any], ctx: CompileContext) -> list[Stage]:
-    """Compile the stages of a pipeline-style update.
+def compile_stages(
+    specs: list[Any], ctx: CompileContext
+) -> tuple[list[Stage], frozenset[str] | None]:
+    """Compile the stages of a pipeline-style update. Also return its `Update.used_fields`.
 
     Raises InvalidOptions (72) for a stage that is not allowed in an update, and MongoDB's pipeline
     errors for a malformed or unknown stage.
@@ -46,7 +51,25 @@ def compile_stages(specs: list[Any], ctx: CompileContext) -> list[Stage]:
         if make is None:
             raise _stage_error(name)
         stages.append(make(operand, ctx))
-    return [_function_of(stages, at) for at in range(len(stages))]
+    return [_function_of(stages, at) for at in range(len(stages))], _used_fields(stages)
+
+
+def _used_fields(stages: list[Stage | Projection]) -> frozenset[str] | None:
+    if len(stages) > GUARDED_STAGES:  # the size of the whole document is then checked
+        return None
+    written: set[str] = set()
+    read: set[str] = set()
+    for stage in stages:
+        if callable(stage) or stage.kind == "inclusion" or len(stage.leaves) > _LEAVES_MAX:
+            return None
+        names = {path.partition(".")[0] for path, _ in stage.leaves}
+        if not written.isdisjoint(names):  # a field that is removed and then set again moves
+            return None
+        written |= names
+        for _, leaf in stage.leaves:
+            if isinstance(leaf, tree.Compute):
+                read.update(path.partition(".")[0] for path in paced(leaf.expression.paths))
+    return None if "" in read else frozenset(written | read)
 
 
 def _function_of(stages: list[Stage | Projection], at: int) -> Stage:

@@ -45,6 +45,11 @@ class Update:
         self.needs_position = False
         self.names: frozenset[str] | None = None
 
+    @property
+    def used_fields(self) -> frozenset[str] | None:
+        """Top-level fields such that it neither reads, changes nor moves the others, if known."""
+        return self.names
+
     def apply(
         self, doc: Document, env: Env, *, position: str | None = None, is_insert: bool = False
     ) -> Document:
@@ -194,7 +199,7 @@ class PipelineUpdate(Update):
     document to insert.
     """
 
-    __slots__ = ("_constants", "_stages", "_supplied")
+    __slots__ = ("_constants", "_fields", "_stages", "_supplied")
     kind = "pipeline"
 
     def __init__(
@@ -207,13 +212,18 @@ class PipelineUpdate(Update):
         super().__init__(ctx)
         self._constants = dict(constants)
         self._supplied = None if supplied is None else Replacement(supplied, ctx)
-        self._stages = compile_stages(spec, ctx.binding(*constants))
+        self._stages, self._fields = compile_stages(spec, ctx.binding(*constants))
+
+    @property
+    def used_fields(self) -> frozenset[str] | None:
+        return self._fields
 
     def with_constants(self, constants: Mapping[str, Any]) -> Update:
         """Return the same update with other values of its constants, without compiling it again."""
         other = object.__new__(PipelineUpdate)
         Update.__init__(other, self._ctx)
         other._constants, other._stages, other._supplied = dict(constants), self._stages, None
+        other._fields = self._fields
         if self._supplied is not None:
             other._supplied = Replacement(constants["new"], self._ctx)
         return other

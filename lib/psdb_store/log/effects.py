@@ -102,11 +102,16 @@ def updated(
     """
     if kind != "replacement":
         delta = differences.diff(old_doc, doc, along)
-        if kind == "operators" or differences.oplog_size(delta) + _DELTA_BYTES < len(raw):
+        if kind == "operators" or is_shorter(delta, raw):
             (line,) = document_lines([delta])
             return line, b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, line)
     line = document_line(raw, doc, is_source=is_source)
     return line, replaced(c, rid, key, line)
+
+
+def is_shorter(delta: Document, raw: bytes) -> bool:
+    """Return whether a pipeline update is logged as a diff, and not as the new document."""
+    return differences.oplog_size(delta) + _DELTA_BYTES < len(raw)
 
 
 def replaced(c: Collection, rid: int, key: bytes, line: bytes) -> bytes:

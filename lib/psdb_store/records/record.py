@@ -18,7 +18,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding.bson_codec import decode, decode_all_plain, decode_plain, encode
 from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.scheduling.batching import cache_sized
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import LONG_SCAN_BYTES, pace_bytes, pausable
 
 if TYPE_CHECKING:
     from psdb_store.records.record_cache import CachedFile
@@ -31,6 +31,11 @@ CACHE_BYTES: Final = 8 * 1024 * 1024
 _DECODED_RATIO: Final = 7
 _INHERITED_BYTES_MIN: Final = 1024
 """A smaller document is decoded again almost as fast as its changes are found."""
+_EXCERPTED_BYTES_MIN: Final = 8 * 1024
+_EXCERPT_FIELDS_MAX: Final = 8
+_EXCERPT_DIVISOR: Final = 4
+_SEARCH_SPEEDUP: Final = 16
+"""Locating a field in a document is at least this much faster than decoding the document."""
 
 
 class Record(Struct, eq=False, gc=False):
@@ -77,6 +82,22 @@ class Record(Struct, eq=False, gc=False):
         if doc is None:
             return decode_plain(self.raw)
         return decode(self.raw) if doc is NOT_PLAIN else doc
+
+    @pausable
+    def excerpt(self, fields: Iterable[str]) -> Document:
+        """Return a document with at least some top-level fields; "" stands for all.
+
+        The result is partial only if those are a small part of a large record that is not cached.
+        Otherwise `document` is cheaper, because it serves later calls too.
+        """
+        if self.doc is None and len(raw := self.raw) >= _EXCERPTED_BYTES_MIN:
+            names = sorted(set(fields))
+            if len(names) <= _EXCERPT_FIELDS_MAX and "" not in names:
+                selected = FieldSelector(names).select(raw)
+                pace_bytes(len(raw) * len(names) // _SEARCH_SPEEDUP)
+                if len(selected) < min(len(raw) // _EXCERPT_DIVISOR, LONG_SCAN_BYTES):
+                    return decode_plain(selected)
+        return self.document()
 
     @property
     def is_plain(self) -> bool:

@@ -116,7 +116,8 @@ class Lookup:
             size += (length := len(record.raw))
             if size > YIELD_BYTES or length >= LARGE_BYTES or self.docs_examined > keys_max:
                 return None
-            document = record.document()
+            if type(document := record.doc) is not dict:
+                document = record.excerpt(self._fields())
             if matches is None and not self._has_the_constants(document):
                 matches = self._residual()
             if matches is None or matches(document, _NO_ENV):
@@ -124,6 +125,12 @@ class Lookup:
                 if len(found) == limit:
                     break
         return found
+
+    def _fields(self) -> Iterator[str]:
+        """Yield the fields that the residual reads. They are computed only for a large record."""
+        yield from (path.partition(".")[0] for path, _ in self.plan.simple)
+        if self.others is not None:
+            yield from self.others.fields
 
     def _has_the_constants(self, document: Document) -> bool:
         """Return True if a document obviously matches, which spares compiling the residual."""

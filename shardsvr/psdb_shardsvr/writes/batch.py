@@ -23,6 +23,7 @@ from psdb_store.records.record import Record
 declare_pure(__name__)
 
 Kind: TypeAlias = Literal["delete", "insert", "operators", "pipeline", "replacement", "upsert"]
+_IN_PLACE: Final = ("operators", "pipeline")
 _UNAMBIGUOUS: Final = frozenset((bool, float, NoneType, str))
 """The types that encoding and decoding never change, as they do a large `int`."""
 
@@ -35,7 +36,7 @@ class Batch(Struct):
         lines: Their JSON, if a codec has produced it. It has then also checked their depth.
         records, olds: The versions that are updated or deleted.
         along: The paths that the update's operators write, for the log.
-        names: The top-level fields that the operators change, if all documents are plain.
+        names: The top-level fields that the update may change, if all documents are plain.
         fields: The top-level fields that are decoded whole, if a codec has omitted others.
         is_patched: Its only document was made from the old BSON, which has checked its depth.
         errors: The errors of the rejected documents, by position.
@@ -106,7 +107,7 @@ class Batch(Struct):
             return
         if fields is None:
             olds = [record.peek() for record in self.records]
-            if self.kind == "operators":  # the versions then share their other values
+            if self.kind in _IN_PLACE:  # the versions then share their other values
                 deltas = map(diff.diff, self.olds, self.documents, repeat(self.along))
                 self.documents = list(map(diff.apply, olds, deltas))
             else:

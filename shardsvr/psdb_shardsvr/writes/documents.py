@@ -55,8 +55,9 @@ class Target(Struct):
         """
         collection, owned, leaves_shard = self.collection, self.ownership, self.leaves_shard
         validators = self.validators if collection.has_validator else None
-        if validators is not None:
-            batch.decode()
+        if validators is not None and batch.fields is not None:
+            if not batch.fields.issuperset(self.validated_fields):
+                batch.decode()
         olds = batch.olds
         for at, raw in enumerate(batch.raws):
             if not raw:
@@ -86,6 +87,13 @@ class Target(Struct):
         """The environment in which to apply an update."""
         env = self.env or {}
         return {**env, HAS_VALIDATOR: True} if self.collection.has_validator else env
+
+    @property
+    def validated_fields(self) -> frozenset[str]:
+        """The top-level fields that the validator reads; "" stands for all."""
+        validators = self.validators if self.collection.has_validator else None
+        validator = None if validators is None else validators.filter_of(self.collection)
+        return frozenset() if validator is None else validator.fields
 
     @property
     def key_fields(self) -> list[str]:

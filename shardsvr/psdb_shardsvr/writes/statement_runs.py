@@ -240,7 +240,7 @@ class StatementRun:
         if update.needs_position:
             if (chosen := cheap_filter(query, target.collection.collation)) is None:
                 raise NotSimpleError
-            position = chosen.match_position(record.document(), {})
+            position = chosen.match_position(record.excerpt(chosen.fields), {})
         return updated(target, record, update, position)
 
     def _upserted(self, update: Update, query: Document) -> Batch:

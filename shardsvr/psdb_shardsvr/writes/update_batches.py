@@ -1,14 +1,15 @@
 """Codecs that apply an update without decoding or encoding what it leaves alone.
 
-Of a large plain document they decode only the fields that the operators and the indexes read, and
-copy the others as bytes.
+Of a large plain document they decode only the fields that the update, the indexes and the validator
+read, and copy the others as bytes.
 """
 
 from __future__ import annotations
 
+from psdb_base.documents.diff import diff
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec, raw_fields
-from psdb_base.encoding.patches import PATCHED_BYTES_MIN, decode_excerpt, patched
+from psdb_base.encoding.patches import PATCHED_BYTES_MIN, decode_excerpt
 from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
@@ -17,6 +18,7 @@ from psdb_query.updates import Update
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
+from psdb_store.log.effects import is_shorter
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 
 
@@ -24,7 +26,7 @@ from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 def updated(target: Target, record: Record, update: Update, position: str | None = None) -> Batch:
     """Return the batch that updates one document."""
     if record.doc is None and len(record.raw) >= PATCHED_BYTES_MIN:
-        if (batch := _try_excerpt(target, record, update)) is not None:
+        if (batch := _try_excerpt(target, record, update, position)) is not None:
             return batch
     old = record.peek() if len(record.raw) < LARGE_BYTES else record.document()
     new = update.apply(old, target.update_env, position=position)
@@ -32,30 +34,37 @@ def updated(target: Target, record: Record, update: Update, position: str | None
 
 
 @pausable
-def _try_excerpt(target: Target, record: Record, update: Update) -> Batch | None:
-    """Apply operators to the values on their paths, or return None if the whole is needed."""
-    raw, names, along = record.raw, update.names, update.along
-    if names is None or along is None or update.needs_position:
+def _try_excerpt(
+    target: Target, record: Record, update: Update, position: str | None
+) -> Batch | None:
+    """Apply an update to the values on its paths, or return None if the whole is needed."""
+    names, along, validated = update.used_fields, update.along, target.validated_fields
+    if names is None or "" in validated:
         return None
     affected = [index for index in target.collection.secondary if index.depends_on(names)]
-    if target.collection.has_validator or not all(index.is_ordinary for index in affected):
+    if not all(index.is_ordinary for index in affected):
         return None
-    whole = [*target.key_fields, *(name for index in affected for name in index.key_fields or ())]
-    old = decode_excerpt(raw, {**along(), **dict.fromkeys(whole)})
-    if old is None:
+    keys = [name for index in affected for name in index.key_fields or ()]
+    whole = frozenset((*target.key_fields, *keys, *validated))
+    if along is None or update.needs_position:
+        whole |= names
+        old: Document | None = record.excerpt(whole)
+    else:
+        old = decode_excerpt(record.raw, {**along(), **dict.fromkeys(sorted(whole))})
+    if old is None or record.is_decoded:
         return None
+    batch = Batch(update.kind, along=along, names=names, fields=whole)
     try:
-        new = update.apply(old, target.update_env)
+        batch.add(record, old, update.apply(old, target.update_env, position=position))
     except MongoError as error:  # the message may quote the document
         if is_interruption(error):
             raise
         return None
-    new_raw = b"" if new is old else patched(raw, old, new)
-    if new_raw is None:
-        return None
-    batch = Batch("operators", [new_raw], [new], None, [record], [old], along, names)
-    batch.fields, batch.is_patched = frozenset(whole), True
-    return batch
+    if not (raw := batch.raws[0]):
+        return batch
+    # The log needs the whole result of a pipeline if that is not longer than the diff.
+    logs_diff = along is not None or is_shorter(diff(old, batch.documents[0]), raw)
+    return batch if batch.is_patched and logs_diff else None
 
 
 @pausable

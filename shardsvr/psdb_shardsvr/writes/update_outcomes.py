@@ -71,19 +71,16 @@ class Outcomes:
         return made
 
     @pausable
-    def take(
-        self, record: Record, position: Callable[[Document], str | None] | None = None
-    ) -> tuple[Document, Document]:
+    def take(self, record: Record, position: str | None = None) -> tuple[Document, Document]:
         """Return a record's old and new document, which are the same object if nothing changes.
 
-        `position` finds the array element for the positional operator `$`, if the update uses it.
+        `position` is the array element for the positional operator `$`, if the update uses it.
         Raises MongoError if the update fails.
         """
         made = self._made.get(record.rid)
         if made is None or made[0] is not record:
             old = record.document()
-            at = None if position is None else position(old)
-            return old, self._update.apply(old, self._env, position=at)
+            return old, self._update.apply(old, self._env, position=position)
         if isinstance(made[2], MongoError):
             raise made[2].copy()
         return made[1], made[2]

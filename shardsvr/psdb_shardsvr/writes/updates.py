@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -78,13 +78,12 @@ def compile_update_statement(statement: Document, selection: Selection) -> Updat
 
 
 @pausable
-def position_finder(
-    selection: Selection, update: Update
-) -> Callable[[Document], str | None] | None:
-    """Return a function that finds the array element for `$`, or None if it is not used."""
+def position_in(record: Record, selection: Selection, update: Update) -> str | None:
+    """Return the array element for the positional operator `$`, if the update uses it."""
     if not update.needs_position:
         return None
-    return lambda document: selection.filter.match_position(document, selection.env)
+    chosen = selection.filter
+    return chosen.match_position(record.excerpt(chosen.fields), selection.env)
 
 
 def update_record(result: UpdateResult, *, keep_images: bool) -> Document:
@@ -241,18 +240,16 @@ class UpdateExecutor(Struct):
             identifier = update.apply(old, selection.env)["_id"]
             yield self.preparer.wide(target, "replacement", statement.wide, identifier, record)
             return
-        position = position_finder(selection, update)
         in_batches = len(records) > 1 and statement.request.op.optimizations.allows("updateBatches")
         for piece in pieces_of(records) if in_batches else (records,):
             if in_batches and (batch := try_update_batch(target, piece, update)) is not None:
                 yield batch
                 continue
             for record in piece:
-                if position is None and not outcomes.is_scripted:
-                    yield updated(target, record, update)
+                if outcomes.is_scripted:
+                    yield Batch(update.kind).add(record, *outcomes.take(record))
                 else:
-                    batch = Batch(update.kind, along=update.along)
-                    yield batch.add(record, *outcomes.take(record, position))
+                    yield updated(target, record, update, position_in(record, selection, update))
 
     async def _upsert(self, statement: UpdateStatement) -> None:
         """Insert the document of an upsert that has matched nothing."""

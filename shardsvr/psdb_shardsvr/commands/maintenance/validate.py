@@ -130,11 +130,7 @@ class Validation:
         collection, by_id = self.collection, self.indexes.get("_id_")
         ordered = [index for index in self.indexes.values() if index is not self._hashed]
         await self._each_record(self._check_record)
-        if (
-            by_id is not None
-           
-            and by_id.entry_count != collection.count
-        ):
+        if by_id is not None and by_id.entry_count != collection.count:
             message = f"{by_id.entry_count} keys for {collection.count} documents"
             self.problems[by_id.name].append(message)
         for index in ordered:

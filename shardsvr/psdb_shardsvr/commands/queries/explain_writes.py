@@ -63,11 +63,10 @@ class WritePlan:
             return
         selection = self._selection
         outcomes = Outcomes(self._update, selection.context, selection.env)
-        position = updates.position_finder(selection, self._update)
         if outcomes.lacks(records):
             await outcomes.prepare(op, records)
         for record in records:
-            old, new = outcomes.take(record, position)
+            old, new = outcomes.take(record, updates.position_in(record, selection, self._update))
             if new is not old and bson_codec.encode(new) != record.raw:
                 self._changed += 1
 

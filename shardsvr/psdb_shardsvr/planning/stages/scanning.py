@@ -19,17 +19,8 @@ from operator import itemgetter
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import decode_plain
-from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import (
-    LARGE_BYTES,
-    LONG_SCAN_BYTES,
-    LargeDocuments,
-    pace_bytes,
-    paced,
-    pausable,
-)
+from psdb_base.scheduling.pausing import LARGE_BYTES, LargeDocuments, paced, pausable
 from psdb_query.bounds.ranges import KeyRanges, Range, is_point
 from psdb_query.context import Env
 from psdb_query.filters import Filter
@@ -43,9 +34,6 @@ _AFTER_ALL_KEYS: Final = b"\xff" * 8
 _CHUNK_MIN: Final = 8
 """The entries that an index scan reads at least, unless it has just met nothing but a gap."""
 _RESIDUAL_DOCUMENTS_MIN: Final = 200
-_SELECTED_FIELDS_MAX: Final = 4
-_SEARCH_SPEEDUP: Final = 4
-"""Locating that many fields in a document is at least this much faster than decoding it."""
 
 
 class Stage:
@@ -199,20 +187,9 @@ class Selector:
 
     @pausable
     def matches(self, record: Record) -> bool:
-        is_large = record.doc is None and len(record.raw) >= LARGE_BYTES
-        document = self._fields_of(record) if is_large else record.document()
+        if type(document := record.doc) is not dict:
+            document = record.excerpt(self._filter.fields)
         return self._filter.matches(document, self._env)
-
-    @pausable
-    def _fields_of(self, record: Record) -> Document:
-        """Return the fields of a large record that the filter reads, and possibly the others."""
-        paths = self._filter.paths
-        if len(paths) <= _SELECTED_FIELDS_MAX and "" not in paths:
-            raw = FieldSelector(path.partition(".")[0] for path in paths).select(record.raw)
-            pace_bytes(len(record.raw) // _SEARCH_SPEEDUP)
-            if len(raw) < LONG_SCAN_BYTES:  # otherwise decoding pays, because the result is cached
-                return decode_plain(raw)
-        return record.document()
 
     @pausable
     def select(self, records: list[Record]) -> list[Record]:
