@@ -156,6 +156,13 @@ class ForkServer:
         """Stop the fork server."""
         self._writer.close()
 
+    def discard(self) -> None:
+        """End a fork server that has not been connected."""
+        os.kill(self.pid, signal.SIGKILL)
+        os.waitpid(self.pid, 0)
+        self._sock.close()
+        os.close(self._lifeline)
+
 
 class ForkLoop:
     """The main loop of the fork server process."""

@@ -20,6 +20,7 @@ from psdb.cli import recovery_bar
 from psdb.cli.argument_types import AutoRouterCount
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN, EXIT_FAILED
 from psdb.cli.messages import print_error, print_line
+from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.dashboard import child as dashboard
 from psdb.launch import access_warning, data_directory, first_user, orphans, roster
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
@@ -53,39 +54,48 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     dbpath = Path(options.dbpath).absolute()
     ports = Ports()
     orphans.wait_until_stopped(dbpath, STOP_SECONDS_MAX)
+    ownership.preserve(str(dbpath))
+    # The fork server imports the servers' code while this process verifies the directory.
+    fork_server = ForkServer(sorted({role for _, role, _ in shape.processes()}), main)
     try:
-        data_directory.require_whole(dbpath, "processes")
-        ownership.preserve(str(dbpath))
-        layout = Layout.plan(dbpath, shape, options.port, ports.reserve)
-        for process in layout.processes:
-            with suppress(OSError):  # the server reports that its port is in use
-                ports.reserve(process.port)
-        options.sharedPort = _shared_port(options, layout, ports)
-        layout.write(real_world().secrets)
-        if options.keyFile is None and layout.key_file.exists():
-            options.keyFile = str(layout.key_file)
-        if options.keyFile is not None:
-            read_keys(options.keyFile)
-        elif options.auth:
-            raise ValueError(
-                "this cluster has no key: create a key file and pass it with --keyFile"
-            )
-        if options.tls is not None:
-            Tls(options.tls)
-        for process in layout.processes:
-            if not layout.log(process).exists():
-                RealDisk().open(str(layout.log(process))).close()  # with the directory's owner
+        layout = _prepare(options, shape, dbpath, ports)
     except (data_directory.DirectoryError, MongoError) as error:
-        print_error(str(error))
-        return EXIT_CANNOT_OPEN
+        message, code = str(error), EXIT_CANNOT_OPEN
     except (KeyFileError, TlsError, ValueError) as error:
-        print_error(str(error))
-        return EXIT_BAD_OPTIONS
+        message, code = str(error), EXIT_BAD_OPTIONS
     except OSError as error:
-        print_error(f"cannot write to {dbpath}: {error}")
-        return EXIT_FAILED
-    fork_server = ForkServer(sorted({process.role for process in layout.processes}), main)
-    return asyncio.run(_Supervisor(options, layout, fork_server).run())
+        message, code = f"cannot write to {dbpath}: {error}", EXIT_FAILED
+    else:
+        return asyncio.run(_Supervisor(options, layout, fork_server).run())
+    fork_server.discard()
+    print_error(message)
+    return code
+
+
+def _prepare(options: argparse.Namespace, shape: Shape, dbpath: Path, ports: Ports) -> Layout:
+    """Verify the directory and the options, reserve the ports, and store the layout."""
+    data_directory.require_whole(dbpath, "processes")
+    layout = Layout.plan(dbpath, shape, options.port, ports.reserve)
+    for process in layout.processes:
+        with suppress(OSError):  # the server reports that its port is in use
+            ports.reserve(process.port)
+    first = layout.processes[0].port
+    if options.port not in (0, DEFAULT_PORTS["up"], first):
+        print_error(f"--port {options.port} applies only to new servers; the cluster keeps {first}")
+    options.sharedPort = _shared_port(options, layout, ports)
+    layout.write(real_world().secrets)
+    if options.keyFile is None and layout.key_file.exists():
+        options.keyFile = str(layout.key_file)
+    if options.keyFile is not None:
+        read_keys(options.keyFile)
+    elif options.auth:
+        raise ValueError("this cluster has no key: create a key file and pass it with --keyFile")
+    if options.tls is not None:
+        Tls(options.tls)
+    for process in layout.processes:
+        if not layout.log(process).exists():
+            RealDisk().open(str(layout.log(process))).close()  # with the directory's owner
+    return layout
 
 
 def _shared_port(options: argparse.Namespace, layout: Layout, ports: Ports) -> int | None:

@@ -17,7 +17,7 @@ _owners: dict[str, tuple[int, int]] = {}
 def preserve(directory: str) -> None:
     """If this process runs as root, give the files that it creates below `directory` its owner."""
     if sys.platform != "win32" and os.geteuid() == 0:
-        with suppress(FileNotFoundError):
+        with suppress(FileNotFoundError, NotADirectoryError):
             status = os.stat(directory)  # noqa: PTH116 -- paths are strings here
             if status.st_uid:
                 _owners[f"{os.path.abspath(directory)}/"] = status.st_uid, status.st_gid  # noqa: PTH100

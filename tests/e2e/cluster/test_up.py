@@ -38,6 +38,16 @@ def test_a_replica_set_of_one(tmp_path: Path) -> None:
         assert cluster.client().test.c.find_one() == {"_id": 1}
 
 
+def test_a_restart_reports_that_it_keeps_the_ports(tmp_path: Path) -> None:
+    flags = "--replset", "rs0", "--replicas", "1"
+    with Cluster(tmp_path / "data", *flags) as cluster:
+        port = cluster.port
+        assert "--port" not in cluster.errors()
+    with Cluster(tmp_path / "data", *flags, port=port + 1) as cluster:
+        assert cluster.port == port
+        assert f"applies only to new servers; the cluster keeps {port}" in cluster.errors()
+
+
 def test_servers_started_without_fork(tmp_path: Path) -> None:
     """This is the mode on macOS, where a forked process is unsafe without exec."""
     cluster = Cluster(tmp_path / "data", "--replset", "solo")
