@@ -20,10 +20,10 @@ from support.waiting import wait_until
 Doc = dict[str, Any]
 DOCUMENTS = 3000
 BOUND_SECONDS = 60.0
-# A few tenths of a millisecond of work that no index can avoid.
+# Work that no index can avoid. It takes a second for all documents even if it is vectorized.
 SLOW: Doc = {
     "$reduce": {
-        "input": {"$range": [0, 600]},
+        "input": {"$range": [0, 6000]},
         "initialValue": "$_id",
         "in": {"$add": ["$$value", "$$this"]},
     }

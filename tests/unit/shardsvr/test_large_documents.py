@@ -10,6 +10,7 @@ from bson import DatetimeMS
 
 from psdb_base.scheduling import pausing
 from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_shardsvr.commands.maintenance.key_checksums import KeyChecksums
 from psdb_shardsvr.writes import units
 from psdb_store.indexes import index, merging_tree
 from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
@@ -300,7 +301,7 @@ def test_a_large_commit_is_sliced_and_atomic() -> None:
     on_deployment(scenario)
 
 
-def test_validate_looks_up_the_keys_of_a_document_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_validate_looks_up_the_keys_of_a_suspect_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     keys, holds = [], index.Index.holds
 
     def recording(self: index.Index, key: bytes, rid: int) -> bool:
@@ -311,6 +312,10 @@ def test_validate_looks_up_the_keys_of_a_document_in_order(monkeypatch: pytest.M
         await server.run(INDEX)
         await server.run(insert({**LARGE, "a": LARGE["a"][::-1]}))
         monkeypatch.setattr(index.Index, "holds", recording)
+        assert (await server.run({"validate": "c"}))["valid"]
+        assert not keys, "matching checksums need no lookup"
+        monkeypatch.setattr(KeyChecksums, "has_suspects", True)
+        monkeypatch.setattr(KeyChecksums, "is_suspect", lambda *_: True)
         assert (await server.run({"validate": "c"}))["valid"]
 
     on_deployment(scenario)
