@@ -20,10 +20,10 @@ from support.waiting import wait_until
 Doc = dict[str, Any]
 DOCUMENTS = 3000
 BOUND_SECONDS = 60.0
-# Work that no index can avoid. It takes a second for all documents even if it is vectorized.
+# Work that no index can avoid. Even vectorized, it takes far longer than a time limit below.
 SLOW: Doc = {
     "$reduce": {
-        "input": {"$range": [0, 6000]},
+        "input": {"$range": [0, 4000]},
         "initialValue": "$_id",
         "in": {"$add": ["$$value", "$$this"]},
     }

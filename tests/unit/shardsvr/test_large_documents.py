@@ -319,7 +319,8 @@ def test_validate_looks_up_the_keys_of_a_suspect_in_order(monkeypatch: pytest.Mo
         assert (await server.run({"validate": "c"}))["valid"]
 
     on_deployment(scenario)
-    assert (len(keys), keys) == (COUNT, sorted(keys))
+    assert keys == 2 * sorted(set(keys)), "for the record, and then for the entries"
+    assert len(keys) == 2 * COUNT
 
 
 def test_the_phrases_of_a_text_search_are_checked_in_slices() -> None:
