@@ -88,6 +88,12 @@ class FieldBounds(Struct, frozen=True):
         parts = self.intervals
         return type(parts) is _Points or all(part.low[0] == part.high[0] for part in paced(parts))
 
+    @property
+    def is_open(self) -> bool:
+        """Whether the bounds extend to the first or the last value of a type."""
+        parts = self.intervals
+        return bool(parts) and not _TYPE_ENDS.isdisjoint((parts[0].low[0], parts[-1].high[0]))
+
 
 UNBOUNDED: Final = FieldBounds(ALL)
 
@@ -184,6 +190,7 @@ _EXTENTS: Final[dict[int, tuple[Any, Any, bool]]] = {
     order.RANK_MAX_KEY: (MaxKey(), MaxKey(), True),
 }
 """NaN sorts below the range of numbers, because no inequality with a number matches it."""
+_TYPE_ENDS: Final = frozenset(order.key(end) for extent in _EXTENTS.values() for end in extent[:2])
 
 _RANK_OF_TYPE: Final[dict[int, int]] = {
     -1: order.RANK_MIN_KEY,

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import pausable
-from psdb_shardsvr.planning import cardinality
+from psdb_shardsvr.planning import cardinality, tie_breaks
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
@@ -173,8 +173,7 @@ def race(query: Query, plans: list[Node]) -> tuple[int, list[Trial]]:
     """Run plans against each other, and return the winner's position and all trials.
 
     Each round gives every plan the same work budget. The first plan to finish or to fill a batch
-    wins. If none does, the most productive plan wins, and ties go to a plan without a blocking
-    sort.
+    wins. If none does, the most productive plan wins.
     """
     trials = [Trial(node, Execution(query, node)) for node in plans]
     size = FIRST_ROUND
@@ -189,17 +188,24 @@ def race(query: Query, plans: list[Node]) -> tuple[int, list[Trial]]:
         if not finished and all(trial.failed for trial in trials):
             return 0, trials
         if finished:
-            return min(finished, key=lambda number: _finished_rank(trials[number])), trials
+            return _best(plans, {number: _cost(trials[number]) for number in finished}), trials
         size *= 2
-    return min(range(len(trials)), key=lambda number: _unfinished_rank(trials[number])), trials
+    alive = {number: -trial.productivity for number, trial in enumerate(trials) if not trial.failed}
+    return _best(plans, alive), trials
 
 
-def _finished_rank(trial: Trial) -> tuple[bool, float]:
-    """Rank successful plans: by total cost if exhausted, otherwise by cost per batch."""
+def _best(plans: list[Node], scores: dict[int, float]) -> int:
+    """Return the position of the plan with the lowest score."""
+    lowest = min(scores.values())
+    return tie_breaks.preferred(plans, [number for number in scores if scores[number] == lowest])
+
+
+def _cost(trial: Trial) -> float:
+    """Return the total cost of a plan that is exhausted, or else its cost per batch."""
     execution = trial.execution
     if execution.root.done:
-        return (False, trial.cost)
-    return (False, trial.cost * RESULTS_WANTED / max(execution.found, 1))
+        return trial.cost
+    return trial.cost * RESULTS_WANTED / max(execution.found, 1)
 
 
 def _examined_and_matched(stage: Stage) -> tuple[int, int]:
@@ -209,8 +215,3 @@ def _examined_and_matched(stage: Stage) -> tuple[int, int]:
         child_counts = _examined_and_matched(child)
         docs, matched = docs + child_counts[0], matched + child_counts[1]
     return docs, matched
-
-
-def _unfinished_rank(trial: Trial) -> tuple[bool, float, bool]:
-    """Rank unfinished plans, the most productive first."""
-    return (trial.failed, -trial.productivity, trial.node.stage == "SORT")
