@@ -12,6 +12,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
@@ -100,8 +101,7 @@ class CatalogStore:
         first = b"".join(order.key(value) for value in prefix)
         found = collection.indexes[index].scan(
             first if low is None else first + order.key(low),
-            first if high is None else first + order.key(high),
-            high_inclusive=high is None,
+            first + (PREFIX_END if high is None else order.key(high)),
             reverse=reverse,
             limit=limit,
         )

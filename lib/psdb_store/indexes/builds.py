@@ -24,6 +24,7 @@ from psdb_base.scheduling.pausing import (
     pausable,
     yield_point,
 )
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.indexes.btree import SortedRuns
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.maintenance import checked_keys
@@ -98,7 +99,7 @@ async def _insert_collected(
     suspects = iter(list(conflicts))  # a large write records all of its keys unchecked
     while (keys := list(islice(suspects, slice_documents))) or index.is_merging:
         for key in keys:
-            if len(index.scan(key, key, limit=2)) < 2:
+            if len(index.scan(key, key + PREFIX_END, limit=2)) < 2:
                 del conflicts[key]
         await end_step()
 
@@ -232,7 +233,7 @@ def check_finished(c: Collection, index: Index) -> None:
             index.note_paths(paths)
             index.add(keys, rid)
     for key in index.conflicts or ():
-        held = index.scan(key, key, limit=2)
+        held = index.scan(key, key + PREFIX_END, limit=2)
         if len(held) > 1:
             raise duplicate_key_error(c.ns, index, c.records[held[1][1]].document())
     index.conflicts = index.skipped = None

@@ -20,7 +20,7 @@ from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import in_background, paced, pausable
-from psdb_query.bounds.ranges import is_point
+from psdb_query.bounds.ranges import PREFIX_END, is_point
 from psdb_query.describe import text_of
 from psdb_store.indexes.batch_keys import batch_entries
 from psdb_store.indexes.btree import ENTRY_OVERHEAD_BYTES, BTree
@@ -34,14 +34,6 @@ _pack_rid: Final = struct.Struct(">Q").pack
 _rid_bytes: Final = itemgetter(slice(-_RID_BYTES, None))
 _ID_BYTES: Final = 100
 _DATE_LOW: Final = order.bracket(order.RANK_DATE)[0]
-
-
-def after_prefix(prefix: bytes) -> bytes | None:
-    """Return the smallest byte string greater than all that start with `prefix`, if any."""
-    stripped = prefix.rstrip(b"\xff")
-    if not stripped:
-        return None
-    return stripped[:-1] + bytes((stripped[-1] + 1,))
 
 
 _RECENT_ENTRIES_MAX: Final = 16_384
@@ -250,39 +242,30 @@ class Index:
         low: bytes,
         high: bytes,
         *,
-        low_inclusive: bool = True,
-        high_inclusive: bool = True,
         after: tuple[bytes, int] | None = None,
         reverse: bool = False,
         limit: int,
         tree: Any = None,
     ) -> list[tuple[bytes, int]]:
-        """Return up to `limit` (key, record id) pairs between two bounds, in index order.
+        """Return up to `limit` (key, record id) pairs in the range [low, high), in index order.
 
         Args:
-            low: The lower bound, a key or a prefix of whole components; b"" is unbounded.
-            high: The upper bound, in the same form.
-            low_inclusive: Whether keys that start with `low` are included.
-            high_inclusive: Whether keys that start with `high` are included.
+            low: A key or a prefix of one; b"" is unbounded.
+            high: The same. With `PREFIX_END` appended, it includes the keys that start with it.
             after: The last pair of the previous batch; the scan resumes after it.
             reverse: Scan from high to low.
             tree: A set of entries to scan instead of the index's own.
         """
-        start = low if low_inclusive or not low else after_prefix(low)
-        end = None
-        if high:
-            end = after_prefix(high) if high_inclusive else high
-        if start is None:
-            return []
-        if tree is None:
-            tree = self._ordered()
-        if reverse:
-            return self._scan_reverse(tree, start, end, after, limit)
         if after is not None:
-            start = max(start, after[0] + after[1].to_bytes(_RID_BYTES, "big") + b"\0")
-        # `end` is a bare prefix and entries end in a record id below 0x80…, so no entry equals
-        # `end`.
-        return _pairs(islice(tree.irange(start, end), limit))
+            last = after[0] + _pack_rid(after[1])
+            if reverse:
+                high = min(high or last, last)
+            else:
+                low = max(low, last + b"\0")
+        entries = (self._ordered() if tree is None else tree).irange(
+            low, high or None, (True, False), reverse
+        )
+        return _pairs(islice(entries, limit))
 
     def rids(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[int]:
         """Iterate over the record ids in the range [low, high), while the index is unchanged."""
@@ -299,19 +282,6 @@ class Index:
         """Count the entries in the range [low, high). Both bounds are key prefixes."""
         return self._ordered().between(low, high)
 
-    def _scan_reverse(
-        self,
-        tree: Any,
-        start: bytes,
-        end: bytes | None,
-        after: tuple[bytes, int] | None,
-        limit: int,
-    ) -> list[tuple[bytes, int]]:
-        if after is not None:
-            resumed = after[0] + after[1].to_bytes(_RID_BYTES, "big")
-            end = resumed if end is None else min(end, resumed)
-        return _pairs(islice(tree.irange(start, end, (True, False), reverse=True), limit))
-
     def expired(self, now_ms: int, limit: int, seconds: float | None = None) -> list[int]:
         """Return the ids of up to `limit` records that have expired under a TTL index.
 
@@ -326,7 +296,7 @@ class Index:
         low, high = _DATE_LOW, order.key(DatetimeMS(max(horizon, -(1 << 63))))
         if is_descending(direction):
             low, high = order.descending(high), order.descending(low)
-        found = self.scan(low, high, limit=limit)
+        found = self.scan(low, high + PREFIX_END, limit=limit)
         return list(dict.fromkeys(rid for _, rid in found))
 
     # -- write interface -------------------------------------------------------------------------

@@ -271,10 +271,10 @@ class Collection:
         *,
         after: tuple[bytes, int] | None,
         limit: int,
-        **bounds: Any,
+        reverse: bool = False,
     ) -> list[tuple[bytes, int]]:
         """Return up to `limit` index entries; fewer signal the end. See `Index.scan`."""
-        return index.scan(low, high, after=after, limit=limit, **bounds)
+        return index.scan(low, high, after=after, limit=limit, reverse=reverse)
 
     def warm(self, records: list[Record]) -> None:
         """Read the evicted ones among these records back from disk, in one batch."""

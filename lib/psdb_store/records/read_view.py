@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import version_keys
@@ -78,8 +79,6 @@ class ReadView:
         low: bytes,
         high: bytes,
         *,
-        low_inclusive: bool = True,
-        high_inclusive: bool = True,
         after: tuple[bytes, int] | None = None,
         reverse: bool = False,
         limit: int,
@@ -89,13 +88,10 @@ class ReadView:
         The arguments are those of `Index.scan`. An empty list signals the end. Entries of old
         versions can make the result exceed `limit`.
         """
-        bounds: dict[str, Any] = {
-            "low_inclusive": low_inclusive, "high_inclusive": high_inclusive, "reverse": reverse,
-        }  # fmt: skip
         old = self.old_entries(c, index)
         while True:
             batches = [
-                index.scan(low, high, after=after, limit=limit, tree=tree, **bounds)
+                index.scan(low, high, after=after, limit=limit, tree=tree, reverse=reverse)
                 for tree in (None, *old)
             ]
             # A full batch may have successors, so the union is complete only up to the first end.
@@ -141,7 +137,7 @@ class ReadView:
     def was_key_added_since(self, c: Collection, index: Index, key: bytes) -> bool:
         """Return whether a superseded version that is newer than the view had this index key."""
         old = self.old_entries(c, index)
-        found = (index.scan(key, key, limit=sys.maxsize, tree=tree) for tree in old)
+        found = (index.scan(key, key + PREFIX_END, limit=sys.maxsize, tree=tree) for tree in old)
         for _, rid in chain.from_iterable(found):
             record: Record | None = c.records[rid] if rid in c.records else c.tombstones[rid][1]
             while record is not None and record.at > self.at:

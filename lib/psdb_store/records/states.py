@@ -14,7 +14,7 @@ concerns or transactions. There are four kinds:
 
 from __future__ import annotations
 
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
@@ -102,12 +102,12 @@ class Committed(Snapshot):
         *,
         after: tuple[bytes, int] | None,
         limit: int,
-        **bounds: Any,
+        reverse: bool = False,
     ) -> list[tuple[bytes, int]]:
         """Return about `limit` entries; fewer signal the end. See `Index.scan`."""
         if not self._versions.tail:
-            return index.scan(low, high, after=after, limit=limit, **bounds)
-        return super().index_scan(index, low, high, after=after, limit=limit, **bounds)
+            return index.scan(low, high, after=after, limit=limit, reverse=reverse)
+        return super().index_scan(index, low, high, after=after, limit=limit, reverse=reverse)
 
 
 State: TypeAlias = Collection | Snapshot

@@ -84,13 +84,13 @@ class Snapshot:
         *,
         after: tuple[bytes, int] | None,
         limit: int,
-        **bounds: Any,
+        reverse: bool = False,
     ) -> list[tuple[bytes, int]]:
         """Return about `limit` entries; fewer signal the end. See `Index.scan`."""
         found: list[tuple[bytes, int]] = []
         while len(found) < limit:
             more = self.view.index_scan(
-                self.collection, index, low, high, after=after, limit=limit, **bounds
+                self.collection, index, low, high, after=after, limit=limit, reverse=reverse
             )
             if not more:
                 break
@@ -131,9 +131,9 @@ class Snapshot:
     def _merged_records(
         self, index: Index, low: bytes, high: bytes, *, reverse: bool
     ) -> Iterator[Record]:
-        after, bounds = None, {"high_inclusive": False, "reverse": reverse}
+        after = None
         while pairs := self.index_scan(
-            index, low, high, after=after, limit=_MERGED_ENTRIES, **bounds
+            index, low, high, after=after, limit=_MERGED_ENTRIES, reverse=reverse
         ):
             yield from filter(None, [self.get(rid) for _, rid in pairs])
             after = pairs[-1]

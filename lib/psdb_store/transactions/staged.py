@@ -18,6 +18,7 @@ from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import chunks, paced, pausable
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.records.collection import Collection
@@ -113,23 +114,22 @@ class StagedCollection(Snapshot):
         *,
         after: tuple[bytes, int] | None,
         limit: int,
-        **bounds: Any,
+        reverse: bool = False,
     ) -> list[tuple[bytes, int]]:
         """Return about `limit` entries; fewer signal the end. See `Index.scan`."""
         self._transaction.check()
         staged = self.records
         if not staged:
-            return super().index_scan(index, low, high, after=after, limit=limit, **bounds)
-        reverse = bool(bounds.get("reverse", False))
+            return super().index_scan(index, low, high, after=after, limit=limit, reverse=reverse)
         from_staged = index.scan(
-            low, high, after=after, limit=limit, tree=self._entries(index), **bounds
+            low, high, after=after, limit=limit, tree=self._entries(index), reverse=reverse
         )
         # A source that filled its batch may have more entries, so the merged result is complete
         # only up to the earliest such last entry.
         edges = [from_staged[-1]] if len(from_staged) == limit else []
         found: list[tuple[bytes, int]] = []
         while len(found) < limit:
-            more = super().index_scan(index, low, high, after=after, limit=limit, **bounds)
+            more = super().index_scan(index, low, high, after=after, limit=limit, reverse=reverse)
             found += [pair for pair in more if pair[1] not in staged]
             if len(more) < limit:
                 break
@@ -234,10 +234,10 @@ class StagedCollection(Snapshot):
         ):  # no version of any record has the key
             self._acquire_key_intent(index.name, key)
             return True
-        for _, holder in self.index_scan(index, key, key, after=None, limit=2):
+        for _, holder in self.index_scan(index, key, key + PREFIX_END, after=None, limit=2):
             if holder != rid:
                 return False
-        for _, holder in index.scan(key, key, limit=sys.maxsize):
+        for _, holder in index.scan(key, key + PREFIX_END, limit=sys.maxsize):
             if holder != rid and holder not in self.records:
                 raise write_conflict()
         if self.view.was_key_added_since(self.collection, index, key):

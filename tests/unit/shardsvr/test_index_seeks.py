@@ -113,3 +113,16 @@ def test_two_lists_cost_the_keys_that_exist_not_their_combinations(monkeypatch):
     query = {"a": {"$in": list(range(300))}, "b": {"$in": list(range(990, 1400))}}
     assert len(kit.find(query)) == 10
     assert len(reads) < 50
+
+
+@pytest.mark.parametrize("direction", [1, -1])
+def test_short_gaps_are_read_through_after_a_long_one(monkeypatch, direction):
+    values = [0] * 50 + list(range(1, 900)) + [900] * 50
+    kit = Kit([{"a": n, "b": int(n == 450)} for n in values], [{"key": {"a": 1, "b": 1}}])
+    reads, scan = [], Index.scan
+    monkeypatch.setattr(
+        Index, "scan", lambda *args, **options: reads.append(1) or scan(*args, **options)
+    )
+    found = kit.find({"a": {"$gte": 0}, "b": 1}, sort={"a": direction}, batch=200)
+    assert [row["a"] for row in found] == [450]
+    assert len(reads) < 50

@@ -18,8 +18,9 @@ from psdb_base.documents.values import UNDEFINED, Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_hash import hash64
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.engine import Engine
-from psdb_store.indexes.index import Index, after_prefix
+from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import component
 from psdb_store.indexes.kinds import make_index
 from psdb_store.indexes.specifications import check
@@ -271,36 +272,25 @@ def test_scans_are_the_sorted_entries_between_the_bounds(
     entries.sort()
     bounds = [b"", *(order.key(a) for a, _ in rows), *(key for key, _ in entries)]
     low, high = data.draw(st.sampled_from(bounds)), data.draw(st.sampled_from(bounds))
-    low_in, high_in = data.draw(st.booleans()), data.draw(st.booleans())
+    is_inclusive = bool(high) and data.draw(st.booleans())
 
     def within(one: bytes) -> bool:
-        above = not low or (one >= low and (low_in or not one.startswith(low)))
-        below = not high or one < high or (high_in and one.startswith(high))
-        return bool(above and below)
+        return one >= low and (not high or one < high or (is_inclusive and one.startswith(high)))
 
     wanted = [entry for entry in entries if within(entry[0])]
-    options: dict[str, Any] = {"low_inclusive": low_in, "high_inclusive": high_in}
-    assert index.scan(low, high, limit=100, **options) == wanted
-    assert index.scan(low, high, limit=100, reverse=True, **options) == wanted[::-1]
+    high += PREFIX_END if is_inclusive else b""
+    assert index.scan(low, high, limit=100) == wanted
+    assert index.scan(low, high, limit=100, reverse=True) == wanted[::-1]
     for reverse in (False, True):
         found: list[tuple[bytes, int]] = []
         while True:
             after = found[-1] if found else None
-            batch = index.scan(low, high, after=after, limit=2, reverse=reverse, **options)
+            batch = index.scan(low, high, after=after, limit=2, reverse=reverse)
             if not batch:
                 break
             found += batch
         assert found == (wanted[::-1] if reverse else wanted)
     assert index.entry_count == len(entries)
-
-
-@given(st.binary(min_size=1, max_size=4), st.binary(max_size=6))
-def test_after_prefix(prefix: bytes, other: bytes) -> None:
-    bound = after_prefix(prefix)
-    if bound is None:
-        assert set(prefix) == {255}
-    else:
-        assert (other < bound) == (other < prefix or other.startswith(prefix))
 
 
 @given(st.dictionaries(st.sampled_from("abc"), bson_values(), max_size=3), st.booleans())

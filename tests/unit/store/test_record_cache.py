@@ -14,6 +14,7 @@ import pytest
 from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError
 from psdb_store.records.collection import Collection
@@ -295,7 +296,7 @@ def _with_n(c: Collection, n: int) -> list[bytes]:
     """Find documents by an index where there is one."""
     if "n_1" not in c.indexes:
         return [one.raw for batch in c.batches(7) for one in batch if one.document()["n"] == n]
-    found = c.indexes["n_1"].scan(key(n), key(n), limit=10**6)
+    found = c.indexes["n_1"].scan(key(n), key(n) + PREFIX_END, limit=10**6)
     return [c.records[rid].raw for _, rid in found]
 
 

@@ -109,9 +109,7 @@ class DistinctKeys(Stage):
         self.seeks += 1
         if low >= high:
             return None
-        pairs = self._collection.index_scan(
-            self._index, low, high, high_inclusive=False, after=self._after, limit=1
-        )
+        pairs = self._collection.index_scan(self._index, low, high, after=self._after, limit=1)
         self.keys_examined += len(pairs)
         return pairs[0] if pairs else None
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES, LargeDocuments, paced, pausable
-from psdb_query.bounds.ranges import KeyRanges, Range, is_point
+from psdb_query.bounds.ranges import PREFIX_END, KeyRanges, Range, is_point
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_store.indexes.index import IdIndex, Index
@@ -32,6 +32,8 @@ from psdb_store.records.states import State
 rid_of_entry: Final = itemgetter(1)
 _AFTER_ALL_KEYS: Final = b"\xff" * 8
 _CHUNK_MIN: Final = 8
+_SHORT_GAP_KEYS: Final = 3
+"""Reading through a gap of fewer keys costs less than a seek."""
 """The entries that an index scan reads at least, unless it has just met nothing but a gap."""
 _RESIDUAL_DOCUMENTS_MIN: Final = 200
 
@@ -319,8 +321,8 @@ class IndexScan(Stage):
         self, pair: tuple[bytes, int], high: bytes, limit: int
     ) -> list[tuple[bytes, int]]:
         key, rid = pair
-        after = key, rid - 1
-        return self._collection.index_scan(self._index, key, high, after=after, limit=limit)
+        after, end = (key, rid - 1), high + PREFIX_END
+        return self._collection.index_scan(self._index, key, end, after=after, limit=limit)
 
     def _deduplicate(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
         """Drop the entries of records that were already returned under another key."""
@@ -357,25 +359,25 @@ class IndexScan(Stage):
 
     @pausable
     def _skip_gaps(self, want: int) -> list[tuple[bytes, int]]:
-        """Read one key per seek until one is in bounds. The last chunk was all in one gap."""
-        run_of = self._ranges.behind if self._reverse else self._ranges.ahead
-        found: list[tuple[bytes, int]] = []
+        """Seek from gap to gap while the gaps are long. The last chunk was all in one gap."""
+        reverse = self._reverse
+        run_of = self._ranges.behind if reverse else self._ranges.ahead
         gaps = 0
         while gaps < want and not self.done:
-            pairs = self._read(self._low, self._high, self._after, 1)
+            pairs = self._read(self._low, self._high, self._after, _SHORT_GAP_KEYS)
             if not pairs:
                 self.done = True
                 break
-            self._after = pairs[0]
             is_inside, edge = run_of(pairs[0][0])
-            if is_inside:
-                found, self._chunk = pairs, _CHUNK_MIN
-                self.keys_examined += 1
-                break
+            if is_inside or (pairs[-1][0] >= edge) is not reverse:
+                self._count_gaps(gaps)
+                pairs = pairs[: want - gaps]
+                self._after = pairs[-1]
+                return self._in_bounds(pairs)
             gaps += 1
             self._seek(edge)
         self._count_gaps(gaps)
-        return found
+        return []
 
     def _seek(self, edge: bytes) -> None:
         self._low, self._high = (self._low, edge) if self._reverse else (edge, self._high)
@@ -393,13 +395,7 @@ class IndexScan(Stage):
         self, low: bytes, high: bytes, after: tuple[bytes, int] | None, limit: int
     ) -> list[tuple[bytes, int]]:
         return self._collection.index_scan(
-            self._index,
-            low,
-            high,
-            high_inclusive=False,
-            after=after,
-            reverse=self._reverse,
-            limit=limit,
+            self._index, low, high, after=after, reverse=self._reverse, limit=limit
         )
 
     def _in_bounds(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
