@@ -30,29 +30,35 @@ class Budget:
 
     Attributes:
         bytes_max: The limit.
-        measured_bytes: The size when it was last measured, which is slow.
+        measured_bytes: The size when it was last measured, plus the changes reported since then.
         scans: The number of scans started, which serves as the clock for eviction.
     """
 
     def __init__(self) -> None:
         self.bytes_max = self.measured_bytes = 0
         self.scans = 0
+        self._measured_in = self._evicted_in = -1
         self.tenants: WeakSet[Tenant] = WeakSet()
-
-    @property
-    def size_bytes(self) -> int:
-        self.measure()
-        return self.measured_bytes
 
     def measure(self) -> None:
         self.measured_bytes = sum(tenant.size_bytes for tenant in self.tenants)
 
-    def admits(self, size_bytes: int) -> bool:
-        """Return whether this much more fits, after evicting unused columns if necessary."""
-        if self.size_bytes + size_bytes > self.bytes_max:
+    def admit(self, size_bytes: int) -> bool:
+        """Account for this much more if it fits, after evicting unused columns if necessary.
+
+        Measuring and evicting visit every chunk, so a scan does each only once.
+        """
+        if self._measured_in != self.scans:
+            self._measured_in = self.scans
+            self.measure()
+        if self.measured_bytes + size_bytes > self.bytes_max and self._evicted_in != self.scans:
+            self._evicted_in = self.scans
             for tenant in self.tenants:
                 tenant.evict(self.scans - _RECENT_SCANS)
-        return self.size_bytes + size_bytes <= self.bytes_max
+            self.measure()
+        fits = self.measured_bytes + size_bytes <= self.bytes_max
+        self.measured_bytes += size_bytes if fits else 0
+        return fits
 
 
 COLUMN_BUDGET: Final = Budget()

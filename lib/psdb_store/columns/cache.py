@@ -57,9 +57,9 @@ class Segment:
     def update(self, collection: Collection, removed: list[int], added: list[Any]) -> None:
         """Make the next version of the chunk; see `Chunk.revised`. `added` is from `_existing`."""
         make = Chunk.of if collection.pages is None else Chunk.of_ids
-        self.chunk.is_latest = False
-        self.chunk = self.chunk.revised(removed, make(added, self._next_stamp))
-        self.chunk.is_latest = True
+        old, self.chunk = self.chunk, self.chunk.revised(removed, make(added, self._next_stamp))
+        old.is_latest, self.chunk.is_latest = False, True
+        COLUMN_BUDGET.measured_bytes += self.chunk.size_bytes - old.size_bytes
         self._next_stamp += len(added)
 
 

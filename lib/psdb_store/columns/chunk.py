@@ -35,14 +35,16 @@ class CachedColumns:
         """Cache a column if the budget allows it."""
         self.discard(path)
         size = packed.size_bytes + stamps.nbytes
-        if COLUMN_BUDGET.admits(size):
+        if COLUMN_BUDGET.admit(size):
             self._columns[path] = (packed, stamps)
             self.size_bytes += size
 
     def discard(self, path: Path) -> None:
         if path in self._columns:
             packed, stamps = self._columns.pop(path)
-            self.size_bytes -= packed.size_bytes + stamps.nbytes
+            size = packed.size_bytes + stamps.nbytes
+            self.size_bytes -= size
+            COLUMN_BUDGET.measured_bytes -= size
 
 
 class PagedRows:

@@ -10,7 +10,7 @@ import pytest
 from psdb_base.encoding.bson_codec import encode
 from psdb_query.columnar.column import batch_of
 from psdb_store.columns import cache, reader
-from psdb_store.columns.budget import COLUMN_BUDGET
+from psdb_store.columns.budget import COLUMN_BUDGET, Budget
 from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
@@ -53,6 +53,10 @@ def batches_of(state, after=0, limit=None):
 
 def read(state, name):
     return [value for batch in batches_of(state) for value in batch.field(name).values()]
+
+
+def cached_bytes():
+    return sum(tenant.size_bytes for tenant in COLUMN_BUDGET.tenants)
 
 
 def shown(batch, depth=3):
@@ -123,18 +127,36 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
         await put(engine, c, *({"_id": n, **dict.fromkeys("abc", n / 3)} for n in range(384)))
         read(c, "a")
         read(c, "b")
-        COLUMN_BUDGET.bytes_max = COLUMN_BUDGET.size_bytes
+        COLUMN_BUDGET.bytes_max = cached_bytes()
 
         def cost(names):
             extracted.clear()
             for name in names:
                 assert read(c, name) == [n / 3 for n in range(384)]
-                assert COLUMN_BUDGET.size_bytes <= COLUMN_BUDGET.bytes_max
+                assert cached_bytes() <= COLUMN_BUDGET.bytes_max
             return sum(extracted) // 384
 
         assert cost("abc" * 3) == 3  # only `c` is read each time
         cost("bc" * 17)
         assert (cost("bc"), cost("a")) == (0, 1)
+
+    run(scenario, SimDisk(1))
+
+
+@pytest.mark.parametrize("bytes_max", [40_000, 10**9])
+def test_a_scan_accounts_for_its_columns_without_measuring_each_time(monkeypatch, bytes_max):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": n / 3} for n in range(20 * 192)))
+        COLUMN_BUDGET.bytes_max, calls, measure = bytes_max, [], Budget.measure
+        monkeypatch.setattr(Budget, "measure", lambda self: calls.append(measure(self)))
+        columns, after = ColumnReader(c), 0
+        while more := columns.slice_after(after):
+            more.documents.field("a")
+            after = more.last
+            assert COLUMN_BUDGET.measured_bytes == cached_bytes()
+        assert len(calls) <= 2
 
     run(scenario, SimDisk(1))
 
