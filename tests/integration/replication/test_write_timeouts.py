@@ -78,9 +78,9 @@ def test_every_write_honors_its_wtimeout_and_eventually_completes(tmp_path: Path
         await hold_replication(other)
         for case in [*AT_ONCE, *WAITING]:
             await _timed_out(primary, case)
-        missing = {"dropIndexes": "old", "index": "none", "writeConcern": CONCERN}
-        reply = await primary.command("t", missing)
-        assert (reply["code"], reply["writeConcernError"]["code"]) == (27, 64)
+        refused = {"dropIndexes": "old", "index": "_id_", "writeConcern": CONCERN}
+        reply = await primary.command("t", refused)
+        assert (reply["code"], reply["writeConcernError"]["code"]) == (72, 64)
 
         await other.done("admin", {"configureFailPoint": "stopReplProducer", "mode": "off"})
         engine = primary.member.engine
