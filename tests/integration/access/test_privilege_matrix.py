@@ -32,7 +32,9 @@ def test_roles_and_commands(guarded, root):
             role: stack.enter_context(matrix.connect(guarded.port, role)) for role in matrix.ROLES
         }
         for row in ROWS:
-            expected = row.router if through_router else row.member
+            # mongos refuses `local`, but the single-process cluster serves that of its shard.
+            is_routed = through_router and row.db != "local"
+            expected = row.router if is_routed else row.member
             if expected is None:
                 continue
             codes = {role: matrix.error_code(client, row) for role, client in clients.items()}
