@@ -50,6 +50,7 @@ def page() -> str:
         f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
         *_measured(_footprint, "footprint"),
         *_measured(_large, "large"),
+        *_measured(_maintenance, "maintenance"),
         *_measured(_memory, "memory"),
         "## Other benchmarks",
         "These programs have no published results. Run them on your own machine.",
@@ -94,13 +95,25 @@ def _large(results: Results) -> list[str]:
         "system's cache, and memory is anonymous memory."
     )
     larger = (
-        "With ten million events and the same cache, on a busy machine, PSDB's memory peaked at "
+        "With ten million events and the same cache, PSDB's memory peaked at "
         f"{cell(tenfold['Peak memory, MB'])} MB. A restart took "
-        f"{cell(tenfold['cpu']['Restart, s'])} s of CPU time, after which it used "
+        f"{cell(tenfold['Restart, s'])} s, after which it used "
         f"{cell(tenfold['Memory after the restart, MB'])} MB."
     )
     figures = table(("Measurement", "PSDB", "MongoDB", "Ratio"), rows)
     return ["## Data larger than the cache", method, figures, larger]
+
+
+def _maintenance(results: Results) -> list[str]:
+    rows = [
+        [name, f"{row['seconds']:.0f}", f"{row['peakMB']:.0f}"]
+        for name, row in results["rows"].items()
+    ]
+    method = (
+        f"`bench/maintenance.py` runs each operation on {results['documents']:,} of the same "
+        "events, with a cache of 256 MB. Memory is the peak of the largest process that takes part."
+    )
+    return ["## Maintenance", method, table(("Operation", "Time, s", "Peak memory, MB"), rows)]
 
 
 def _memory(results: Results) -> list[str]:
