@@ -18,7 +18,7 @@ from support.waiting import wait_until
 
 SHOWN_MS = 2000
 EVIL = "<img src=x onerror=document.title='evil'>"
-BUSY = "for (let i = 0; i < 3000000; i++) {} return true"
+BUSY = "for (let i = 0; i < 30000000; i++) {} return true"
 OVERFLOW = "return page.evaluate(() => document.documentElement.scrollWidth - innerWidth)"
 
 
