@@ -9,14 +9,11 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import is_plain
 from psdb_base.encoding.extjson import document_line
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_keys import KeyPattern
-from psdb_store.indexes.index import Index
 from psdb_store.log import effects
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
 from psdb_store.records.collection import Collection
@@ -25,7 +22,6 @@ from psdb_store.records.record import Record
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import LogWriter
 
-EXACT_PREFIX: Final = b'{"$psdbExact"'
 PLAN_ATTEMPTS_MAX: Final = 4
 """After this many plans have become stale, a write takes the ordinary path so that it completes."""
 
@@ -49,13 +45,10 @@ class WritePlan:
         self._capped: dict[Collection, tuple[int, int, int]] = {}
         self._evicted: list[tuple[Collection, Record]] = []
 
-    def key_fields(self, c: Collection) -> list[str]:
-        """Return the fields that suffice for a document whose JSON is given as well.
-
-        The collection's indexes must be ordinary, and the plan depends on them from now on.
-        """
+    def key_fields(self, c: Collection) -> list[str] | None:
+        """Return the collection's `key_fields`. The plan depends on its indexes from now on."""
         self.changes.of(c)
-        return key_fields(self._shard_key(c), c.secondary)
+        return key_fields(self._writer, c, self._shard_key(c))
 
     @pausable
     def insert(
@@ -74,7 +67,7 @@ class WritePlan:
             assert c not in self._capped, "a plan inserts one document into a capped collection"
             self._capped[c] = _extent(c)
         line = line or document_line(raw, doc)
-        self.changes.add(c, rid, None, Version(raw, doc, not line.startswith(EXACT_PREFIX), line))
+        self.changes.add(c, rid, None, effects.whole_version(raw, doc, line))
         self.effects.append(effects.inserted(c, rid, line, pattern, doc, upsert=upsert))
         if c.is_capped:
             self._evict(c, c.data_size_bytes + len(raw), c.count + 1)
@@ -88,39 +81,13 @@ class WritePlan:
                 return
             size_bytes, count = size_bytes - len(record.raw), count - 1
             self._evicted.append((c, record))
-            self.delete(
-                c, record.rid, Version(record.raw, record.peek(), record.is_plain), "capped"
-            )
-
-    @pausable
-    def update(
-        self,
-        c: Collection,
-        rid: int,
-        new: tuple[bytes, Document],
-        old: Version,
-        kind: str,
-        along: WrittenPathsGetter | None,
-        *,
-        is_source: bool = False,
-    ) -> None:
-        """Plan an update. `is_source` means that the new BSON was encoded from the new document."""
-        raw, doc = new
-        key = effects.key_line(self._shard_key(c), old.document)
-        line, effect = effects.updated(
-            c, rid, key, raw, doc, old.document, kind, along, is_source=is_source
-        )
-        plain = not line.startswith(EXACT_PREFIX) and (old.is_plain or is_plain(raw, doc))
-        self.changes.add(c, rid, old.document, Version(raw, doc, plain))
-        self._log(c, effect, old)
+            self.delete(c, record.rid, Version.of(record, record.peek()), "capped")
 
     @pausable
     def replace(self, c: Collection, rid: int, new: Version, old: Version) -> None:
-        """Plan a replacement by a document whose JSON is known."""
-        assert new.line is not None
         key = effects.key_line(self._shard_key(c), old.document)
         self.changes.add(c, rid, old.document, new)
-        self._log(c, effects.replaced(c, rid, key, new.line), old)
+        self._log(c, effects.updated(c, rid, key, new), old)
 
     @pausable
     def delete(self, c: Collection, rid: int, old: Version, by: str = "") -> None:
@@ -174,8 +141,19 @@ class WritePlan:
         return None if pattern is None else list(pattern.spec.items()), c.options, c.log_insert
 
 
-def key_fields(shard_key: KeyPattern | None, indexes: list[Index]) -> list[str]:
-    """Return the top-level fields of the document key and of some ordinary indexes."""
+def key_fields(
+    writer: LogWriter,
+    c: Collection,
+    shard_key: KeyPattern | None,
+    changed: frozenset[str] | None = None,
+) -> list[str] | None:
+    """Return the top-level fields that a write needs besides its JSON, or None if it needs all.
+
+    They are those of the document key, and of the indexes that depend on the `changed` fields.
+    """
+    indexes = [index for index in c.secondary if index.depends_on(changed)]
+    if c.keeps_pre_images or writer.entry_format == 1 or not all(i.is_ordinary for i in indexes):
+        return None
     names = ["_id", *(path.partition(".")[0] for path in (shard_key.names if shard_key else ()))]
     return names + [name for index in indexes for name in index.key_fields or ()]
 

@@ -12,24 +12,31 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, Self
 
 from psdb_base.documents import order
-from psdb_base.documents.diff import WrittenPathsGetter, diff
+from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import decode, encode, is_plain
-from psdb_base.encoding.extjson import document_line, document_lines
+from psdb_base.encoding.bson_codec import decode, encode
+from psdb_base.encoding.extjson import document_line
+from psdb_base.encoding.patches import PATCHED_BYTES_MIN
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_base.sharding.shard_keys import KeyPattern
-from psdb_store.indexes.maintenance import change_keys, keys_or_none, plan_write, reindex_batch
+from psdb_store.indexes.maintenance import (
+    change_keys,
+    keys_or_none,
+    may_meet_intents,
+    plan_write,
+    reindex_batch,
+)
 from psdb_store.log import effects
-from psdb_store.log.effects import key_line
+from psdb_store.log.effects import EXACT_PREFIX, key_line
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.bulk_writes import delete_batch, insert_batch, supports_batch_insert
+from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 from psdb_store.records.sessions import pack_statements
-from psdb_store.write_plan import EXACT_PREFIX, WritePlan, key_fields
+from psdb_store.write_plan import WritePlan, key_fields
 
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import Acknowledge, LogWriter
@@ -165,40 +172,33 @@ class WriteUnit:
             kind: The update type for the log: `operators`, `pipeline` or `replacement`.
             along: The paths that the update operators wrote, for the logged diff.
         """
+        old = Version.of(record, record.document() if old_doc is None else old_doc)
+        new = effects.updated_version(raw, decode(raw) if doc is None else doc, old, kind, along)
+        return self.replace(c, record, new, old.document)
+
+    def replace(self, c: Collection, record: Record, new: Version, old_doc: Document) -> Record:
+        """Like `update`, for a version that has its JSON."""
         self._check(c)
         rid = record.rid
         assert c.records.get(rid) is record, "an update of a version that is not the latest"
-        if doc is None:
-            doc = decode(raw)
-        if old_doc is None:
-            old_doc = record.document()
-        planned = plan_write(c, rid, old_doc, doc, by=self._by)
+        planned = plan_write(c, rid, old_doc, new.document, by=self._by)
         if self._writer.entry_format == 1:
-            line, effect = effects.updated_format_1(c, rid, raw, doc, old_doc)
+            effect = effects.updated_format_1(c, rid, new, old_doc)
         else:
-            key = key_line(self._shard_key(c), old_doc)
-            line, effect = effects.updated(c, rid, key, raw, doc, old_doc, kind, along)
+            effect = effects.updated(c, rid, key_line(self._shard_key(c), old_doc), new)
             if c.keeps_pre_images:
                 effect = effects.with_pre_image(effect, record.raw, old_doc)
-        # A plain diff applied to a plain document gives a plain document.
-        plain = not line.startswith(EXACT_PREFIX) and (record.is_plain or is_plain(raw, doc))
-        new = Record(rid, raw, self._at, record, doc=None if plain else NOT_PLAIN)
-        c.replace(new, record)
+        latest = new.record(rid, self._at, record)
+        c.replace(latest, record, new.line)
         if planned:
             change_keys(planned, rid)
-        self._applied.append((c, new, record))
+        self._applied.append((c, latest, record))
         self.effects.append(effect)
-        return new
+        return latest
 
-    def fields_for_update(self, c: Collection, names: frozenset[str]) -> list[str] | None:
-        """Return the top-level fields that `update_all` needs for an update of the fields `names`.
-
-        Return None if the collection's documents must be updated one at a time.
-        """
-        affected = [index for index in c.secondary if index.depends_on(names)]
-        if not self._takes_batches(c) or not all(index.is_ordinary for index in affected):
-            return None
-        return key_fields(self._shard_key(c), affected)
+    def key_fields(self, c: Collection, changed: frozenset[str] | None = None) -> list[str] | None:
+        """Return the collection's `key_fields`."""
+        return key_fields(self._writer, c, self._shard_key(c), changed)
 
     def update_all(
         self,
@@ -208,19 +208,20 @@ class WriteUnit:
         docs: list[Document],
         old_docs: list[Document],
         names: frozenset[str],
-        along: WrittenPathsGetter | None,
+        diffs: list[bytes],
     ) -> bool:
-        """Apply one update to distinct plain records, like `update` for each, and log diffs.
+        """Update distinct plain records, like `update` for each, given their `plain_diffs`.
 
-        The documents need only have the written paths and the fields of `fields_for_update`.
-        Return False, changing nothing, if a result is not plain or an index rejects it.
+        Only the top-level fields `names` may change. The documents need only have their
+        `key_fields`, which must not be None. Return False, changing nothing, on any doubt.
         """
         self._check(c)
-        diffs = document_lines(list(map(diff, old_docs, docs, repeat(along))))
         rids = [record.rid for record in records]
-        keys = effects.key_lines(self._shard_key(c), old_docs)
         affected = [index for index in c.secondary if index.depends_on(names)]
-        if EXACT_PREFIX in b"".join(diffs) or not reindex_batch(affected, rids, old_docs, docs):
+        if not self._takes_batches(c) or may_meet_intents(c, rids, affected):
+            return False
+        keys = effects.key_lines(self._shard_key(c), old_docs)
+        if not reindex_batch(affected, rids, old_docs, docs):
             return False
         versions = list(map(Record, rids, raws, repeat(self._at), records))
         for new, old in zip(versions, records, strict=True):
@@ -232,27 +233,21 @@ class WriteUnit:
     def delete_all(self, c: Collection, records: list[Record]) -> bool:
         """Delete distinct records, like `delete` for each.
 
-        Return False, changing nothing, if the collection requires deleting them one at a time.
+        Return False, changing nothing, if they must be deleted one at a time.
         """
         self._check(c)
-        if not self._takes_batches(c):
-            return False
-        is_ordinary = all(index.is_ordinary for index in c.secondary)
-        fields = key_fields(self._shard_key(c), c.secondary) if is_ordinary else None
-        docs = peek_all(records, fields)
         rids = [record.rid for record in records]
+        if not self._takes_batches(c) or may_meet_intents(c, rids, []):
+            return False
+        docs = peek_all(records, self.key_fields(c))
         encoded = effects.all_deleted(c, rids, effects.key_lines(self._shard_key(c), docs))
         self._applied += delete_batch(c, records, docs, self._at)
         self.effects += encoded
         return True
 
     def _takes_batches(self, c: Collection) -> bool:
-        """Return whether changes need no write intent checks, pre-images or older log format."""
-        return (
-            c.intents is None
-            and not (c.building or c.is_timeseries or c.keeps_pre_images)
-            and self._writer.entry_format > 1
-        )
+        is_special = c.building or c.is_timeseries or c.keeps_pre_images
+        return not is_special and self._writer.entry_format > 1
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Delete a record, given its latest version. `by` overrides the unit's origin."""
@@ -261,10 +256,10 @@ class WriteUnit:
         assert c.records.get(rid) is record, "a deletion of a version that is not the latest"
         if c.intents is not None:
             c.intents.check_record(rid, self._by)
-        if len(record.raw) < LARGE_BYTES or c.secondary or c.keeps_pre_images:
+        if len(record.raw) < PATCHED_BYTES_MIN:
             doc = record.peek()
         else:
-            (doc,) = peek_all([record], key_fields(self._shard_key(c), []))
+            (doc,) = peek_all([record], self.key_fields(c))
         for index in c.secondary:
             index.discard(keys_or_none(index, doc), rid)
         c.mark_deleted(record, c.key_of(doc, rid), self._at)

@@ -218,7 +218,7 @@ _BY_MODULE = {
     "psdb_shardsvr.writes.statement_batches": {"_EXAMINED_MAX": FEW},
     "psdb_shardsvr.writes.statement_runs": {
         "_ARRAY_FILTERS_MAX": FEW,
-        "_STAGED_MAX": FEW,
+        "_BATCHED_MIN": (2,),
         "_UPDATED_MAX": FEW,
     },
     "psdb_store.transactions.snapshot": {"_MERGED_ENTRIES": FEW},

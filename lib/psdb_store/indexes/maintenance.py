@@ -58,6 +58,14 @@ def plan_write(
     return planned
 
 
+def may_meet_intents(c: Collection, rids: list[int], indexes: list[Index]) -> bool:
+    """Return whether a batch that changes some records and indexes might meet a write intent."""
+    if (intents := c.intents) is None:
+        return False
+    adds_unique_keys = any(index.rejects_duplicates for index in indexes)
+    return (adds_unique_keys and bool(intents.keys)) or not intents.records.keys().isdisjoint(rids)
+
+
 def change_keys(planned: list[KeyChange], rid: int) -> None:
     """Apply a result of `plan_write`."""
     for index, removed, added, paths in planned:

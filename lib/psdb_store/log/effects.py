@@ -7,7 +7,7 @@ format an update is a diff or the whole document, whichever is smaller, and the 
 
 from __future__ import annotations
 
-from itertools import count
+from itertools import count, repeat
 from typing import Final
 
 from bson.objectid import ObjectId
@@ -15,14 +15,17 @@ from bson.objectid import ObjectId
 from psdb_base.documents import diff as differences
 from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.bson_codec import encode, is_plain
 from psdb_base.encoding.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
 from psdb_base.scheduling.pausing import declare_pure
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 
 declare_pure(__name__)
 
+EXACT_PREFIX: Final = b'{"$psdbExact"'
+"""The start of the JSON of a document or a diff that is not plain."""
 _DELTA_BYTES: Final = 15
 """The overhead that MongoDB adds to a diff before it compares it with the whole document."""
 _DIFF_WORTHWHILE_BYTES: Final = 128
@@ -78,35 +81,47 @@ def all_inserted(
     return list(map((head + b'%d,"k":%b,"o":%b}').__mod__, rows))
 
 
-def updated(
-    c: Collection,
-    rid: int,
-    key: bytes,
+def whole_version(
+    raw: bytes, doc: Document, line: bytes | None = None, *, is_source: bool = False
+) -> Version:
+    """Return a version that is logged whole. For `is_source`, see `document_line`."""
+    line = line or document_line(raw, doc, is_source=is_source)
+    return Version(raw, doc, not line.startswith(EXACT_PREFIX), line)
+
+
+def updated_version(
     raw: bytes,
     doc: Document,
-    old_doc: Document,
+    old: Version,
     kind: str,
-    along: WrittenPathsGetter | None = None,
+    along: WrittenPathsGetter | None,
     *,
     is_source: bool = False,
-) -> tuple[bytes, bytes]:
-    """Encode an update. Returns the JSON of the diff or document, and the effect.
+) -> Version:
+    """Return the result of an update, with the JSON to log.
 
     Args:
-        key: The encoded key of the old document.
-        raw, doc: The new document.
         kind: `operators` is always logged as a diff, `replacement` always as the whole document,
             and `pipeline` as whichever is smaller.
         along: The paths that the update operators wrote.
         is_source: See `document_line`.
     """
     if kind != "replacement":
-        delta = differences.diff(old_doc, doc, along)
+        delta = differences.diff(old.document, doc, along)
         if kind == "operators" or is_shorter(delta, raw):
             (line,) = document_lines([delta])
-            return line, b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, line)
-    line = document_line(raw, doc, is_source=is_source)
-    return line, replaced(c, rid, key, line)
+            # A plain diff applied to a plain document gives a plain document.
+            plain = not line.startswith(EXACT_PREFIX) and (old.is_plain or is_plain(raw, doc))
+            return Version(raw, doc, plain, None, line)
+    return whole_version(raw, doc, is_source=is_source)
+
+
+def plain_diffs(
+    old_docs: list[Document], docs: list[Document], along: WrittenPathsGetter | None
+) -> list[bytes] | None:
+    """Return the JSON of the diffs of a batch, or None if one of them is not plain."""
+    diffs = document_lines(list(map(differences.diff, old_docs, docs, repeat(along))))
+    return None if EXACT_PREFIX in b"".join(diffs) else diffs
 
 
 def is_shorter(delta: Document, raw: bytes) -> bool:
@@ -114,9 +129,12 @@ def is_shorter(delta: Document, raw: bytes) -> bool:
     return differences.oplog_size(delta) + _DELTA_BYTES < len(raw)
 
 
-def replaced(c: Collection, rid: int, key: bytes, line: bytes) -> bytes:
-    """Encode an update that is logged as the whole document."""
-    return b'%b%d,"k":%b,"o":%b}' % (c.log_update, rid, key, line)
+def updated(c: Collection, rid: int, key: bytes, new: Version) -> bytes:
+    """Encode an update, given the JSON of the old document's key."""
+    if new.diff is not None:
+        return b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, new.diff)
+    assert new.line is not None
+    return b'%b%d,"k":%b,"o":%b}' % (c.log_update, rid, key, new.line)
 
 
 def all_updated(
@@ -127,19 +145,16 @@ def all_updated(
     return list(map(form.__mod__, zip(rids, keys, diffs, strict=True)))
 
 
-def updated_format_1(
-    c: Collection, rid: int, raw: bytes, doc: Document, old_doc: Document
-) -> tuple[bytes, bytes]:
+def updated_format_1(c: Collection, rid: int, new: Version, old_doc: Document) -> bytes:
     """Encode an update in entry format 1."""
+    raw, doc = new.raw, new.document
     if len(raw) > _DIFF_WORTHWHILE_BYTES:
         delta = differences.diff(old_doc, doc)
         delta_raw = encode(delta)
         if 2 * len(delta_raw) <= len(raw):
             line = document_line(delta_raw, delta)
-            key = key_line(None, doc)
-            return line, b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key, line)
-    line = document_line(raw, doc)
-    return line, b'%b%d,"o":%b}' % (c.log_update, rid, line)
+            return b'%b%d,"k":%b,"diff":%b}' % (c.log_update, rid, key_line(None, doc), line)
+    return b'%b%d,"o":%b}' % (c.log_update, rid, new.line or document_line(raw, doc))
 
 
 def deleted(c: Collection, rid: int, key: bytes, by: str = "") -> bytes:

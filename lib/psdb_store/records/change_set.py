@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from itertools import repeat
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
@@ -29,13 +30,26 @@ class NotPlannableError(Exception):
     """The changes need the ordinary write path. Nothing has been changed."""
 
 
-class Version(NamedTuple):
-    """A new version of a document. `line` is its JSON, if that is known."""
+class Version(Struct, gc=False):
+    """A version of a document.
+
+    Attributes:
+        document: If the version has its JSON, the collection's key fields suffice.
+        line, diff: A new version has one of them: its JSON, or that of its diff from the old one.
+    """
 
     raw: bytes
     document: Document
     is_plain: bool
     line: bytes | None = None
+    diff: bytes | None = None
+
+    @classmethod
+    def of(cls, record: Record, document: Document) -> Version:
+        return cls(record.raw, document, record.is_plain)
+
+    def record(self, rid: int, at: int, prev: Record | None = None) -> Record:
+        return Record(rid, self.raw, at, prev, None if self.is_plain else NOT_PLAIN)
 
 
 class _IndexChanges:
@@ -160,7 +174,7 @@ class CollectionChanges:
                 steps.append(deletes := {})
             deletes[self._step_keys[-1]] = rid
             return
-        record = Record(rid, new.raw, 0, doc=None if new.is_plain else NOT_PLAIN)
+        record = new.record(rid, 0)
         if old is not None:
             self._step_keys.append(b"")
             steps.append(record)

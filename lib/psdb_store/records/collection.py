@@ -509,7 +509,7 @@ class Collection:
 
     def id_key_of(self, record: Record) -> bytes:
         """Return the `_id` key of a record."""
-        return self.key_of(record.document(), record.rid)
+        return self.key_of(record.excerpt(("_id",)), record.rid)
 
     def key_of(self, doc: Document, rid: int) -> bytes:
         """Return a document's key in `ids`, which is normally the key of its `_id`.

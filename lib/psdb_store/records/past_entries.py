@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 from sortedcontainers import SortedDict, SortedList
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, pausable, uninterrupted
@@ -142,9 +143,15 @@ def _removed_entries(index: Index, new: Record | None, old: Record) -> list[byte
     return [key + tail for key in version_keys(index, old) if key not in kept]
 
 
+@pausable
+def keyed_part(index: Index, record: Record) -> Document:
+    """Return a version's document, with at least the fields on which an index depends."""
+    return record.excerpt(index.key_fields or ()) if index.is_ordinary else record.document()
+
+
 def version_keys(index: Index, record: Record) -> list[bytes]:
     """Return a version's keys; none if it cannot be indexed, which an index build allows."""
     try:
-        return uninterrupted(lambda: index.keys_of(record.document()))
+        return uninterrupted(lambda: index.keys_of(keyed_part(index, record)))
     except MongoError:
         return []

@@ -22,6 +22,7 @@ from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.indexes.index import Index, duplicate_key_error
 from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.records.collection import Collection
+from psdb_store.records.past_entries import keyed_part
 from psdb_store.records.read_view import entry_of, up_to
 from psdb_store.records.record import Record
 from psdb_store.transactions.snapshot import Snapshot
@@ -163,12 +164,27 @@ class StagedCollection(Snapshot):
             tree = SortedSet()
             for record in paced(list(self.records.values())):
                 if record is not None:
-                    _change_entries(tree, index, record.rid, None, record.document())
+                    _change_entries(tree, index, record.rid, None, keyed_part(index, record))
             self._transaction.check()
             self._by_index[index.name] = tree
         return tree
 
     # -- staging ---------------------------------------------------------------------------------
+
+    def insert(self, new: Record, doc: Document) -> None:
+        """Claim and stage an insert. Like the next two methods, it raises like `claim`."""
+        id_key = self.collection.key_of(doc, new.rid)
+        self.claim(new.rid, None, doc, id_key)
+        self.stage(new.rid, new, doc, id_key)
+
+    def patch(self, old: Record, new: Record, doc: Document, old_doc: Document) -> None:
+        """Claim and stage an update, given the fields of the indexes that it affects."""
+        self.claim(old.rid, old, doc, old_doc=old_doc)
+        self.stage(old.rid, new)
+
+    def delete(self, old: Record) -> None:
+        self._acquire_record_intent(old.rid)
+        self.stage(old.rid, None)
 
     @pausable
     def claim(
@@ -246,25 +262,35 @@ class StagedCollection(Snapshot):
         return True
 
     @pausable
-    def entries_after(self, rid: int, doc: Document | None) -> dict[str, Any]:
+    def entries_after(self, rid: int, new: Record | None, doc: Document | None) -> dict[str, Any]:
         """Return the staged index entries as they are after a write, for `stage`.
 
-        They are detached, and so rebuilt on demand if the write is never staged.
+        They are detached, and so rebuilt on demand if the write is never staged. `doc` is the new
+        document, if the caller has all of its key fields.
         """
         trees, self._by_index, old = self._by_index, {}, self.records.get(rid)
         for name, tree in trees.items():
             if (index := self.collection.indexes.get(name)) is not None:
-                _change_entries(tree, index, rid, None if old is None else old.document(), doc)
+                after = keyed_part(index, new) if new is not None and doc is None else doc
+                before = None if old is None else keyed_part(index, old)
+                _change_entries(tree, index, rid, before, after)
         return trees
 
     def stage(
-        self, rid: int, new: Record | None, doc: Document | None, entries: dict[str, Any] | None
+        self,
+        rid: int,
+        new: Record | None,
+        doc: Document | None = None,
+        id_key: bytes = b"",
+        entries: dict[str, Any] | None = None,
     ) -> None:
-        """Stage a claimed write. `entries` is the result of `entries_after`, if that is known."""
+        """Stage a claimed write; an insert has an `id_key`. `entries` is from `entries_after`."""
         if entries is not None or self._by_index:
-            self._by_index = entries or self.entries_after(rid, doc)
-        old = self.records.get(rid)
-        if new is None and old is not None and rid >= FIRST_TEMPORARY_RID:
+            self._by_index = entries or self.entries_after(rid, new, doc)
+        if id_key:
+            self._inserted.append(rid)
+            self._ids[id_key] = rid
+        elif new is None and rid >= FIRST_TEMPORARY_RID and (old := self.records[rid]) is not None:
             del self._ids[self.collection.id_key_of(old)]
         self.records[rid] = new
 
@@ -274,9 +300,10 @@ class StagedCollection(Snapshot):
             self._ids[self.collection.id_key_of(old)] = old.rid
         self.records[old.rid], self._by_index = old, {}
 
-    def note_insert(self, rid: int, id_key: bytes) -> None:
-        self._inserted.append(rid)
-        self._ids[id_key] = rid
+    def withdraw(self, new: Record) -> None:
+        """Undo the latest insert. Its write intents remain."""
+        del self.records[self._inserted.pop()], self._ids[self.collection.id_key_of(new)]
+        self._by_index = {}
 
     # -- write intents ---------------------------------------------------------------------------
 

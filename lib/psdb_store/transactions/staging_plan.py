@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import pausable
-from psdb_store.records.change_set import Version
+from psdb_store.records.change_set import NotPlannableError, Version
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 from psdb_store.transactions.apply import Step
 
 if TYPE_CHECKING:
@@ -19,18 +19,24 @@ class StagingPlan:
     """One write that is checked and claimed with pause points, and staged by `Transaction.apply`.
 
     Its methods take the arguments of those of `WritePlan`, and raise like those of `Transaction`.
+    `key_fields` must be called first.
 
     Attributes:
         collections: The collection that it writes to.
-        write: The step, the new document and the staged index entries that follow from them.
+        write: The step, an insert's `_id` key, and the staged index entries after the step.
     """
 
     def __init__(self, transaction: Transaction) -> None:
         self.collections: list[Collection] = []
-        self.write: tuple[Step, Document | None, dict[str, Any]] | None = None
+        self.write: tuple[Step, bytes, dict[str, Any]] | None = None
         self._transaction = transaction
         self._steps = len(transaction.steps)
         self._settings: object = None
+
+    def key_fields(self, c: Collection) -> list[str] | None:
+        """Return the collection's `key_fields`. The plan depends on its indexes from now on."""
+        self.collections, self._settings = [c], (c.secondary, c.options)
+        return self._transaction.key_fields(c)
 
     @pausable
     def insert(
@@ -42,39 +48,34 @@ class StagingPlan:
         upsert: bool = False,
         line: bytes | None = None,
     ) -> None:
-        del line
-        new = self._transaction.version(self._transaction.next_rid, raw, doc)
-        self._claim(Step(c, new, None, "upsert" if upsert else ""), new.rid, doc)
+        self._claim(self._transaction.insertion(c, raw, doc, line, upsert=upsert), doc)
 
     @pausable
-    def update(
-        self,
-        c: Collection,
-        rid: int,
-        new: tuple[bytes, Document],
-        old: Version,  # noqa: ARG002
-        kind: str,
-        along: WrittenPathsGetter | None,
-        *,
-        is_source: bool = False,  # noqa: ARG002
-    ) -> None:
-        record = self._transaction.version(rid, *new)
-        self._claim(Step(c, record, self._transaction.state(c).get(rid), kind, along), rid, new[1])
+    def replace(self, c: Collection, rid: int, new: Version, old: Version) -> None:
+        step = Step.of_update(c, self._latest(c, rid), new, self._transaction.view.at)
+        self._claim(step, new.document, old.document)
 
     @pausable
     def delete(self, c: Collection, rid: int, old: Version) -> None:  # noqa: ARG002
-        self._claim(Step(c, None, self._transaction.state(c).get(rid)), rid, None)
+        self._claim(Step(c, "delete", [], [self._latest(c, rid)], []), None)
 
     def finish(self, document: Document) -> None:
         """Do nothing: the unique keys have been checked."""
 
+    def _latest(self, c: Collection, rid: int) -> Record:
+        record = self._transaction.state(c).get(rid)
+        if record is None:
+            raise NotPlannableError
+        return record
+
     @pausable
-    def _claim(self, step: Step, rid: int, doc: Document | None) -> None:
-        c = step.collection
-        self.collections, self._settings = [c], (c.secondary, c.options)
+    def _claim(self, step: Step, doc: Document | None, old_doc: Document | None = None) -> None:
+        c, rid = step.collection, step.records[0].rid
         state = self._transaction.writable(c)
-        state.claim(rid, step.old, doc, b"" if doc is None else c.key_of(doc, rid))
-        self.write = step, doc, state.entries_after(rid, doc)
+        new, old = next(iter(step.news), None), next(iter(step.olds), None)
+        id_key = c.key_of(doc, rid) if old is None and doc is not None else b""
+        state.claim(rid, old, doc, id_key, old_doc)
+        self.write = step, id_key, state.entries_after(rid, new, doc)
 
     @property
     def is_current(self) -> bool:

@@ -11,41 +11,37 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext
-from typing import Final, Self
+from itertools import count, repeat
+from typing import Any, Final, Self
 
 from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import decode, is_plain
+from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
 from psdb_store.latch import Latch
+from psdb_store.log.effects import updated_version, whole_version
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import WITH_PREPARED
-from psdb_store.records.change_set import NotPlannableError
+from psdb_store.records.change_set import NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
-from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.records.record import Record
 from psdb_store.state_machine import StateMachine
-from psdb_store.transactions.apply import (
-    Decoded,
-    Step,
-    apply_steps,
-    effects_of,
-    plan_steps,
-    writes_of,
-)
+from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps, writes_of
 from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
 from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.transactions.staging_plan import StagingPlan
-from psdb_store.write_plan import EXACT_PREFIX, PLAN_ATTEMPTS_MAX, WritePlan
+from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan, key_fields
 from psdb_store.write_unit import WriteUnit
 from psdb_world.collector import release_later
 
 _SMALL_STEPS: Final = 500
 _DECODED_BYTES_MAX: Final = 64 * 1024
+"""The BSON whose decoded documents are kept for the commit. They take much more memory."""
 
 
 class Transaction:
@@ -94,7 +90,9 @@ class Transaction:
         self._states: dict[Collection, StagedCollection] = {}
         self.next_rid = FIRST_TEMPORARY_RID
         self.has_large_steps = False
-        self._staged_bytes = 0
+        self._decoded_bytes = 0
+        # The cost of the commit, as that of so many single writes with so many bytes.
+        self._commit_writes, self._commit_bytes = 0.0, 0
         self._planned: tuple[WritePlan, Writes] | None = None
 
     def check(self) -> None:
@@ -145,23 +143,20 @@ class Transaction:
         line: bytes | None = None,
     ) -> Record:
         """Stage an insert; see `WriteUnit.insert`."""
-        state = self.writable(c)
-        if doc is None:
-            doc = decode(raw)
-        rid = self.next_rid
-        id_key = c.key_of(doc, rid)
-        if line is None:
-            record = self.version(rid, raw, doc)
-        else:
-            record = Record(rid, raw, self.view.at)
-            record.doc = NOT_PLAIN if line.startswith(EXACT_PREFIX) else None
-        state.claim(rid, None, doc, id_key)
-        state.stage(rid, record, doc, None)
-        state.note_insert(rid, id_key)
-        self.next_rid += 1
-        kind, decoded = "upsert" if upsert else "", self._kept(raw, (doc, None, line))
-        self.steps.append(Step(c, record, None, kind, None, self._next_timestamp(), decoded))
+        state, doc = self.writable(c), decode(raw) if doc is None else doc
+        step = self.insertion(c, raw, doc, line, upsert=upsert)
+        (record,) = step.news
+        state.insert(record, doc)
+        self._add(step, [doc])
         return record
+
+    def insert_all(
+        self, c: Collection, raws: list[bytes], docs: list[Document], lines: list[bytes]
+    ) -> bool:
+        """Stage inserts; see `WriteUnit.insert_all`."""
+        news = list(map(Record, count(self.next_rid), raws, repeat(self.view.at)))
+        step = Step(c, "insert", news, [], lines)
+        return self._add_all(step, docs, StagedCollection.insert, news, docs)
 
     def update(
         self,
@@ -175,64 +170,114 @@ class Transaction:
         along: WrittenPathsGetter | None = None,
     ) -> Record:
         """Stage an update; see `WriteUnit.update`."""
-        if doc is None:
-            doc = decode(raw)
-        new, state = self.version(record.rid, raw, doc), self.writable(c)
-        state.claim(record.rid, record, doc, old_doc=old_doc)
-        state.stage(record.rid, new, doc, None)
-        decoded = self._kept(raw, (doc, old_doc, None))
-        self.steps.append(Step(c, new, record, kind, along, self._next_timestamp(), decoded))
-        return new
+        state, doc = self.writable(c), decode(raw) if doc is None else doc
+        old = Version.of(record, record.document() if old_doc is None else old_doc)
+        step = Step.of_update(c, record, updated_version(raw, doc, old, kind, along), self.view.at)
+        state.claim(record.rid, record, doc, old_doc=old.document)
+        state.stage(record.rid, step.news[0], doc)
+        self._add(step, [doc], [old.document])
+        return step.news[0]
+
+    def key_fields(self, c: Collection, changed: frozenset[str] | None = None) -> list[str] | None:
+        """Return the collection's `key_fields`."""
+        return key_fields(self._writer, c, self._writer.shard_key(c), changed)
+
+    def update_all(
+        self,
+        c: Collection,
+        records: list[Record],
+        raws: list[bytes],
+        docs: list[Document],
+        old_docs: list[Document],
+        names: frozenset[str],
+        diffs: list[bytes],
+    ) -> bool:
+        """Stage updates; see `WriteUnit.update_all`."""
+        news = list(map(Record, [record.rid for record in records], raws, repeat(self.view.at)))
+        step = Step(c, "diff", news, records, diffs, names)
+        return self._add_all(step, None, StagedCollection.patch, records, news, docs, old_docs)
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Stage a delete; see `WriteUnit.delete`."""
         del by
-        state = self.writable(c)
-        state.claim(record.rid, record, None)
-        state.stage(record.rid, None, None, None)
-        self.steps.append(Step(c, None, record, at=self._next_timestamp()))
+        self.writable(c).delete(record)
+        self._add(Step(c, "delete", [], [record], []))
+
+    def delete_all(self, c: Collection, records: list[Record]) -> bool:
+        """Stage deletes; see `WriteUnit.delete_all`."""
+        step = Step(c, "delete", [], records, [])
+        return self._add_all(step, None, StagedCollection.delete, records)
 
     def apply(self, plan: StagingPlan) -> bool:
         """Stage a planned write. Return False, changing nothing, if the plan is stale."""
         if plan.write is None or not plan.is_current:
             return False
-        step, doc, entries = plan.write
-        c, record = step.collection, step.new or step.old
-        assert record is not None
-        state = self.writable(c)
-        state.stage(record.rid, step.new, doc, entries)
-        if step.old is None and doc is not None:
-            state.note_insert(record.rid, c.key_of(doc, record.rid))
-            self.next_rid += 1
-        self.steps.append(step._replace(at=self._next_timestamp()))
+        step, id_key, entries = plan.write
+        new = next(iter(step.news), None)
+        self.writable(step.collection).stage(step.records[0].rid, new, None, id_key, entries)
+        self._add(step)
         self.has_large_steps = True
         return True
 
     def savepoint(self) -> int:
-        """Return a savepoint for `rollback_to`. Only updates and deletes can be rolled back."""
+        """Return a savepoint for `rollback_to`."""
         return len(self.steps)
 
     def rollback_to(self, mark: int) -> None:
         """Undo the writes that were staged since a savepoint."""
         while len(self.steps) > mark:
             step = self.steps.pop()
-            assert step.old is not None
-            self._states[step.collection].restore(step.old)
+            self._undo(step, len(step.records))
 
-    def _kept(self, raw: bytes, decoded: Decoded) -> Decoded:
-        """Return what a step keeps of its decoded documents, which take much more memory."""
-        self._staged_bytes += len(raw)
-        return decoded if self._staged_bytes < _DECODED_BYTES_MAX else (None, None, None)
-
-    def _next_timestamp(self) -> int:
-        """Return a timestamp that orders staged writes within and across shards."""
-        self._writer.clock.advance(at := self._writer.clock.next())
-        return at
+    # -- staging ---------------------------------------------------------------------------------
 
     @pausable
-    def version(self, rid: int, raw: bytes, doc: Document) -> Record:
-        """Return the record of a write that has not been staged yet."""
-        return Record(rid, raw, self.view.at, doc=None if is_plain(raw, doc) else NOT_PLAIN)
+    def insertion(
+        self, c: Collection, raw: bytes, doc: Document, line: bytes | None, *, upsert: bool
+    ) -> Step:
+        """Return the step of the next insert, without staging it."""
+        new = whole_version(raw, doc, line)
+        assert new.line is not None
+        record = new.record(self.next_rid, self.view.at)
+        return Step(c, "upsert" if upsert else "insert", [record], [], [new.line])
+
+    def _add_all(
+        self, step: Step, docs: list[Document] | None, write: Callable[..., None], *columns: Any
+    ) -> bool:
+        """Stage a batch, calling `write` for each row. If one fails, undo all and return False."""
+        done = 0
+        try:
+            state = self.writable(step.collection)
+            for row in zip(*columns, strict=True):
+                write(state, *row)
+                done += 1
+        except MongoError:
+            self._undo(step, done)
+            return False
+        self._add(step, docs)
+        return True
+
+    def _add(
+        self, step: Step, docs: list[Document] | None = None, old_docs: list[Document] | None = None
+    ) -> None:
+        """Append a step whose writes have been staged."""
+        # The timestamp orders staged writes within and across shards.
+        self._writer.clock.advance(at := self._writer.clock.next())
+        step.at, records, speedup = at, step.records, step.speedup
+        size = sum([len(record.raw) for record in records])
+        self._commit_writes += len(records) / speedup
+        self._commit_bytes += size // speedup
+        if docs is not None and (kept := self._decoded_bytes + size) < _DECODED_BYTES_MAX:
+            step.docs, step.old_docs, self._decoded_bytes = docs, old_docs, kept
+        if not step.olds:
+            self.next_rid += len(records)
+        self.steps.append(step)
+
+    def _undo(self, step: Step, done: int) -> None:
+        """Undo the first writes of the latest step."""
+        undo = StagedCollection.restore if step.olds else StagedCollection.withdraw
+        for record in reversed((step.olds or step.news)[:done]):
+            undo(self._states[step.collection], record)
 
     def writable(self, c: Collection) -> StagedCollection:
         """Return a collection's state for a write. Raises like `check_writable`."""
@@ -301,10 +346,7 @@ class Transaction:
     @property
     def is_large(self) -> bool:
         """Whether `commit` would block other requests noticeably unless it is given a plan."""
-        if len(self.steps) > _SMALL_STEPS:
-            return True
-        records = filter(None, (step.new or step.old for step in self.steps))
-        return sum(len(record.raw) for record in records) >= LARGE_BYTES
+        return self._commit_writes > _SMALL_STEPS or self._commit_bytes >= LARGE_BYTES
 
     @pausable
     async def plan_commit(self) -> WritePlan | None:
@@ -403,7 +445,7 @@ class Transaction:
         self._release()
         if self._planned is not None:
             plan, writes = self._planned
-            is_complete = len(plan.effects) == len(self.steps)
+            is_complete = len(plan.effects) == sum(len(step.records) for step in self.steps)
             if is_complete and plan.is_current and all(c.busy is None for c in plan.collections):
                 return writes
         return writes_of(self.made.values(), self.steps, effects_of(self._writer, by, self.steps))
@@ -419,7 +461,7 @@ class Transaction:
         self.is_open = False
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
-        if len(self.steps) > _SMALL_STEPS or self.has_large_steps:
+        if self._commit_writes > _SMALL_STEPS or self.has_large_steps:
             release_later([self._states, self.steps, self._planned])
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
         self._planned = None

@@ -8,6 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import hosted_for_all, pausable
+from psdb_store.log.effects import whole_version
 from psdb_store.records.change_set import NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
@@ -62,7 +63,7 @@ async def plan_copy(
 async def _plan(
     plan: WritePlan, c: Collection, old: Record | None, new: tuple[bytes, Document] | None
 ) -> PlannedCopy:
-    before = None if old is None else Version(old.raw, old.peek(), old.is_plain)
+    before = None if old is None else Version.of(old, old.peek())
     copy = PlannedCopy(
         old, {} if before is None else before.document, 0 if old is None else old.rid
     )
@@ -73,7 +74,7 @@ async def _plan(
         elif new is None:
             plan.delete(c, copy.rid, before)
         else:
-            plan.update(c, copy.rid, new, before, "replacement", None)
+            plan.replace(c, copy.rid, whole_version(*new), before)
         plan.finish(copy.old_document if new is None else new[1])
     except (MongoError, NotPlannableError):
         return copy

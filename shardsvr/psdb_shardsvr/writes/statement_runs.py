@@ -33,7 +33,7 @@ from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.new_documents import DocumentPreparer
 from psdb_shardsvr.writes.storing import store_now
-from psdb_shardsvr.writes.update_batches import updated
+from psdb_shardsvr.writes.update_batches import try_update_batch, updated
 from psdb_shardsvr.writes.writer import Unit
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
@@ -45,10 +45,9 @@ FIND_AND_MODIFY_FIELDS: Final = frozenset(
     ("arrayFilters", "fields", "new", "query", "remove", "sort", "update", "upsert")
 )
 _UPDATE_FIELDS: Final = frozenset(("arrayFilters", "multi", "q", "u", "upsert"))
-_UPDATED_MAX: Final = 8
-"""More matches are faster as one batch of the general path."""
-_STAGED_MAX: Final = 32
-"""The limit on the matches of a statement in a transaction, which stages them one at a time."""
+_UPDATED_MAX: Final = 32
+_BATCHED_MIN: Final = 4
+"""Fewer matches are faster one at a time."""
 _ARRAY_FILTERS_MAX: Final = 8
 _NO_FILTERS: Final[list[Document]] = []
 _FOUND: Final = document_elements({"lastErrorObject": {"n": 1, "updatedExisting": True}})
@@ -222,8 +221,8 @@ class StatementRun:
             self._store(batch := self._updated(records[0], update, query))
             result = MODIFIED if batch.raws[0] else {"n": 1, "nModified": 0}
         elif records:
-            self._store_all(batches := [self._updated(each, update, query) for each in records])
-            result = {"n": len(records), "nModified": sum([bool(each.raws[0]) for each in batches])}
+            raws = self._update_all(records, update, query)
+            result = {"n": len(records), "nModified": len(raws) - raws.count(b"")}
         elif upsert:
             self._store(batch := self._upserted(update, query))
             result = {"n": 1, "nModified": 0, "upserted": batch.documents[0]["_id"]}
@@ -231,6 +230,22 @@ class StatementRun:
             result = {"n": 0, "nModified": 0}
         self._charge(records)
         return result
+
+    def _update_all(self, records: list[Record], update: Update, query: Document) -> list[bytes]:
+        """Store all updates of a statement or none, and return their `Batch.raws`."""
+        if len(records) >= _BATCHED_MIN and self._op.optimizations.allows("updateBatches"):
+            batch = try_update_batch(self._target, records, update)
+            if batch is not None and self._try_store(batch):
+                return batch.raws
+        batches = [self._updated(record, update, query) for record in records]
+        mark: Any = self._unit.savepoint()
+        try:
+            for batch in batches:
+                self._store(batch)
+        except BaseException:
+            self._unit.rollback_to(mark)
+            raise
+        return [batch.raws[0] for batch in batches]
 
     def _updated(self, record: Record, update: Update, query: Document) -> Batch:
         target, position = self._target, None
@@ -253,9 +268,7 @@ class StatementRun:
 
     def _delete(self, query: Any, *, multi: bool = False, wanted: Order = ()) -> Document:
         records = self._select(query, multi, KEYS_MAX, wanted)
-        if len(records) > 1 and type(self._unit) is not WriteUnit:
-            self._store_all([Batch("delete", records=[record]) for record in records])
-        elif records:
+        if records:
             self._store(Batch("delete", records=records))
         self._charge(records)
         return DELETED if len(records) == 1 else {"n": len(records)}
@@ -271,7 +284,6 @@ class StatementRun:
             record, self._lookup = self._state.by_id(order.key(spec["_id"], c.collation)), None
             records = [] if record is None else [record]
         else:
-            most = _STAGED_MAX if is_staged else most
             lookup = self._lookup = bind_lookup(
                 self._op, self._state, spec, wanted, None, c.collation
             )
@@ -290,22 +302,17 @@ class StatementRun:
         return records
 
     def _store(self, batch: Batch) -> None:
-        if not store_now(self._unit, self._target, batch, self._op.optimizations):
+        if not self._try_store(batch):
             raise NotSimpleError
+
+    def _try_store(self, batch: Batch) -> bool:
+        if not store_now(self._unit, self._target, batch, self._op.optimizations):
+            return False
         self._last = batch
         for record in batch.records:
             self._written.add(record.rid)
-        self.size += len(batch.raws[0]) if batch.raws else sum([len(r.raw) for r in batch.records])
-
-    def _store_all(self, batches: list[Batch]) -> None:
-        """Store the updates or deletes of one statement, or none of them."""
-        mark: Any = self._unit.savepoint()
-        try:
-            for batch in batches:
-                self._store(batch)
-        except BaseException:
-            self._unit.rollback_to(mark)
-            raise
+        self.size += sum(map(len, batch.raws or [record.raw for record in batch.records]))
+        return True
 
     def _charge(self, records: list[Record]) -> None:
         """Count the work of the last selection, whose statement has succeeded."""

@@ -22,11 +22,12 @@ from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.writer import Plan, Unit, Writer
+from psdb_store.log.effects import plain_diffs, updated_version, whole_version
 from psdb_store.records.change_set import NotPlannableError, Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan
+from psdb_store.write_plan import PLAN_ATTEMPTS_MAX
 from psdb_store.write_unit import WriteUnit
 
 Resume: TypeAlias = Callable[[], Awaitable[bool]]
@@ -176,22 +177,22 @@ async def _plan(writer: Writer, c: Collection, batch: Batch) -> _Planned | None:
 
 @pausable
 def _add_to_plan(plan: Plan, c: Collection, batch: Batch) -> None:
-    needs_only_keys = not c.keeps_pre_images and all(index.is_ordinary for index in c.secondary)
-    batch.decode(plan.key_fields(c) if type(plan) is WritePlan and needs_only_keys else None)
+    batch.decode(plan.key_fields(c))
     line = batch.lines[0] if batch.lines else None
     if not batch.records:
         plan.insert(c, batch.raws[0], batch.documents[0], upsert=batch.kind == "upsert", line=line)
         plan.finish(batch.documents[0])
         return
     (record,) = batch.records
-    old = Version(record.raw, batch.olds[0] if batch.olds else record.peek(), record.is_plain)
+    old = Version.of(record, batch.olds[0] if batch.olds else record.peek())
     if batch.kind == "delete":
         plan.delete(c, record.rid, old)
-    elif line is not None and type(plan) is WritePlan:
-        plan.replace(c, record.rid, Version(batch.raws[0], batch.documents[0], True, line), old)
+    elif line is not None:
+        plan.replace(c, record.rid, whole_version(batch.raws[0], batch.documents[0], line), old)
     else:
-        new = batch.raws[0], batch.documents[0]
-        plan.update(c, record.rid, new, old, batch.kind, batch.along, is_source=True)
+        raw, document = batch.raws[0], batch.documents[0]
+        new = updated_version(raw, document, old, batch.kind, batch.along, is_source=True)
+        plan.replace(c, record.rid, new, old)
     plan.finish(batch.documents[0] if batch.documents else old.document)
 
 
@@ -236,7 +237,7 @@ def _apply_one(unit: Unit, c: Collection, batch: Batch, at: int) -> None:
         if batch.records:
             unit.delete(c, batch.records[at])
     elif raw := batch.raws[at]:
-        if batch.is_patched and type(unit) is WriteUnit and _update_all(unit, c, batch):
+        if batch.is_patched and _update_all(unit, c, batch):
             return
         if batch.fields is not None:
             batch.decode()
@@ -265,8 +266,6 @@ def _apply_plan(unit: Unit, c: Collection, batch: Batch, planned: _Planned) -> b
 
 def _apply_together(unit: Unit, c: Collection, batch: Batch, optimizations: Optimizations) -> bool:
     """Apply a batch with one pass over each index. Return False, changing nothing, on any doubt."""
-    if type(unit) is not WriteUnit:
-        return False
     if not batch.records:
         if batch.lines is None or not unit.insert_all(c, batch.raws, batch.documents, batch.lines):
             return False
@@ -280,9 +279,9 @@ def _apply_together(unit: Unit, c: Collection, batch: Batch, optimizations: Opti
     return True
 
 
-def _update_all(unit: WriteUnit, c: Collection, batch: Batch) -> bool:
+def _update_all(unit: Unit, c: Collection, batch: Batch) -> bool:
     names = batch.names
-    if names is None or (needed := unit.fields_for_update(c, names)) is None:
+    if names is None or (needed := unit.key_fields(c, names)) is None:
         return False
     if batch.fields is not None and not batch.fields.issuperset(needed):
         return False
@@ -290,4 +289,7 @@ def _update_all(unit: WriteUnit, c: Collection, batch: Batch) -> bool:
     if not all(raws):
         records, documents = list(compress(records, raws)), list(compress(documents, raws))
         olds, raws = list(compress(olds, raws)), list(filter(None, raws))
-    return unit.update_all(c, records, raws, documents, olds, names, batch.along)
+    if not records:
+        return True
+    diffs = plain_diffs(olds, documents, batch.along)
+    return diffs is not None and unit.update_all(c, records, raws, documents, olds, names, diffs)
