@@ -287,16 +287,16 @@ def test_an_interrupted_write_changes_nothing(name: str, how: str, code: int) ->
 def test_a_large_commit_is_sliced_and_atomic() -> None:
     async def scenario(server: Deployment) -> None:
         await server.run(INDEX)
-        documents = [{"_id": n, "a": n} for n in range(600)]
+        documents = [{"_id": n, "a": n} for n in range(2400)]
         await server.run({**insert(*documents), **IN_TRANSACTION, "startTransaction": True})
         commit, counts = await started(server.run(COMMIT)), []
-        while 600 not in counts and len(counts) < 1000:  # polling stops the virtual clock
+        while 2400 not in counts and len(counts) < 1000:  # polling stops the virtual clock
             counts.append((await server.run({"count": "c", "query": {"a": {"$gte": 0}}}))["n"])
             await asyncio.sleep(0)
         await commit
         assert counts.count(0) > 3
-        assert set(counts) <= {0, 600}
-        assert (await server.run({"count": "c", "hint": "a"}))["n"] == 600
+        assert set(counts) <= {0, 2400}
+        assert (await server.run({"count": "c", "hint": "a"}))["n"] == 2400
 
     on_deployment(scenario)
 
