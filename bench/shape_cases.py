@@ -20,6 +20,7 @@ from itertools import cycle
 from typing import Any, NamedTuple
 
 from pymongo import UpdateMany
+from pymongo.client_session import ClientSession
 from pymongo.collection import Collection
 from pymongo.database import Database
 
@@ -186,6 +187,25 @@ def update_each(
                 return db.c.update_one(wanted, change, session=session).modified_count
 
         yield run
+
+
+def in_transaction(
+    db: Database, fill: Callable[..., None], write: Callable[..., int]
+) -> Operations:
+    """Commit one statement. `write` takes the collection and the session."""
+    db.c.create_index("b")
+    fill(db)
+    with db.client.start_session() as session:
+        yield lambda: session.with_transaction(partial(write, db.c))
+
+
+def insert_copies(c: Collection, session: ClientSession) -> int:
+    copies = [reading(n, random.Random(n)) for n in range(1000)]
+    return len(c.insert_many(copies, session=session).inserted_ids)
+
+
+def increment_all(c: Collection, session: ClientSession) -> int:
+    return c.update_many({}, {"$inc": {"a": 1}}, session=session).modified_count
 
 
 def insert(db: Database, keys: Document, **options: Any) -> Operations:
@@ -375,6 +395,9 @@ related("each of 200 x 60 KB: positional", update_each, {"$inc": {"tags.$.n": 1}
 related("each of 200 x 60 KB: pipeline", update_each, BY_PIPELINE)
 related("each of 200 x 60 KB: validator", update_each, BY_OPERATOR, validator=SCHEMA)
 related("each of 200 x 60 KB: transaction", update_each, BY_OPERATOR, transaction=True)
+related("transaction: insert 1,000", in_transaction, ARTICLES, insert_copies)
+related("transaction: update 100 x 8 KB", in_transaction, ARTICLES, increment_all)
+related("transaction: update 2,000", in_transaction, documents(2000, reading), increment_all)
 related("insert 1,000, five-field index", insert, dict.fromkeys("abcgh", 1))
 related("insert 1,000, multikey compound index", insert, {"a": 1, "e.tags": 1})
 related("insert 1,000, wildcard index of all fields", insert, {"$**": 1})
