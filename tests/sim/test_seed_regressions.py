@@ -14,8 +14,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter
 from psdb_shardsvr.writes.upsert_retry import should_retry
-from sim.client import RETRYABLE_LABEL, ConnectionLost, SimClient
+from sim.client import RETRYABLE_LABEL, ConnectionLost, SimClient, statement_errors
 from sim.cluster import SHARD_ADDRESS, SimCluster
+from sim.deployment import Deployment
+from sim.loop import SimLoop, running
 from sim.script import play
 
 
@@ -139,6 +141,33 @@ def test_sharded_seed_448_an_upsert_is_retried_on_a_shard_with_orphans() -> None
         Code.DUPLICATE_KEY, "", extra={"keyPattern": {"_id": 1}, "keyValue": {"_id": 1}}
     )
     assert should_retry(found.tree, None, error)
+
+
+def test_sharded_seed_311_a_retried_move_meets_its_prepared_attempt() -> None:
+    """The old owner had forgotten it, and the client got PreparedTransactionInProgress (267)."""
+
+    async def script(deployment: Deployment) -> None:
+        await deployment.start()
+        client = deployment.client("client")
+        await client.command("admin", {"enableSharding": "db", "primaryShard": "shard0"})
+        await client.command("admin", {"shardCollection": "db.c", "key": {"k": 1}})
+        await client.command("admin", {"moveRange": "db.c", "min": {"k": 5}, "toShard": "shard1"})
+        await client.command("db", {"insert": "c", "documents": [{"_id": 1, "k": 0}]})
+        earlier = deployment.client("router", deployment.groups["shard1"][0])
+        await earlier.claim()
+        number = {"lsid": client.lsid, "txnNumber": Int64(1)}
+        part = number | {"autocommit": False}
+        insert = {"insert": "c", "documents": [{"_id": 1, "k": 9}], "startTransaction": True}
+        await earlier.command("db", insert | part)
+        await earlier.command("admin", {"_shardsvrPrepareTransaction": 1} | part)
+        move = {"update": "c", "updates": [{"q": {"k": 0}, "u": {"$set": {"k": 9}}}]}
+        reply = await client.command("db", move | number)
+        assert statement_errors(reply) == [Code.INCOMPLETE_TRANSACTION_HISTORY]
+        await earlier.command("admin", {"_shardsvrDecideTransaction": 1} | part)
+        assert await client.find_all("db", {"find": "c"}) == [{"_id": 1, "k": 0}]
+
+    with running(SimLoop(0)) as loop:
+        loop.run_until_complete(script(Deployment(loop, 0, sharded=True)))
 
 
 class _Everything:

@@ -97,6 +97,14 @@ def _invalid(message: str) -> MongoError:
     return MongoError(Code.INVALID_OPTIONS, message)
 
 
+def converted_write_retried() -> MongoError:
+    """Return the error for the retry of a write that has run as a transaction."""
+    return MongoError(
+        Code.INCOMPLETE_TRANSACTION_HISTORY,
+        "Cannot retry a retryable write that has been converted into a transaction",
+    )
+
+
 def not_supported(message: str) -> MongoError:
     """Return an OperationNotSupportedInTransaction (263) error."""
     return MongoError(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message)

@@ -28,6 +28,7 @@ from psdb_router.transactions.sessions import (
     abort_participants,
 )
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
+from psdb_server.sessions.transactions import converted_write_retried
 from psdb_wire.channel import error_of
 from psdb_world.hybrid_clock import HybridClock
 
@@ -164,5 +165,8 @@ async def _abort_for_retry(transaction: RoutedTransaction, error: MongoError) ->
 
 def _without_labels(error: MongoError) -> MongoError:
     """Return an error without transaction labels, since the client started no transaction."""
+    if error.code == Code.PREPARED_TRANSACTION_IN_PROGRESS:
+        # An earlier attempt is prepared on the new owner, and the old one has forgotten it.
+        return converted_write_retried()
     plain = MongoError(error.code, error.message, extra=dict(error.extra))
     return plain if error.code == Code.DUPLICATE_KEY else plain.with_context(_CONVERTED)

@@ -20,6 +20,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.command import Request
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
+from psdb_server.sessions.transactions import converted_write_retried
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.transactions import reporting
@@ -235,10 +236,7 @@ class Transactions:
             # prepared under an earlier primary
             or self._storage.engine.state.prepared.get(lsid, number) is not None
         ):
-            raise MongoError(
-                Code.INCOMPLETE_TRANSACTION_HISTORY,
-                "Cannot retry a retryable write that has been converted into a transaction",
-            )
+            raise converted_write_retried()
         if known is not None:
             known.work.end()
 
