@@ -34,6 +34,18 @@ def point_write(name, key):
     )
 
 
+def batch_write(name, key):
+    """Write to the documents from a key upward."""
+    later, change = {"_id": {"$gte": key}}, {"$inc": ({"v": 10}, {"u": 100})}
+    documents = [{"_id": each, "u": each, "v": 1} for each in KEYS[key:]]
+    return Weighted(
+        (3, {"update": name, "updates": [{"q": later, "u": change, "multi": True}]}),
+        (2, {"delete": name, "deletes": [{"q": later, "limit": 0}]}),
+        (1, {"insert": name, "documents": documents}),
+        (1, {"insert": name, "documents": [{"_id": -1 - n, "u": -1 - n} for n in range(key + 1)]}),
+    )
+
+
 def read(name):
     join = {"$lookup": {"from": "f", "localField": "_id", "foreignField": "_id", "as": "j"}}
     total = {"$group": {"_id": None, "v": {"$sum": "$v"}, "n": {"$sum": 1}}}
@@ -90,12 +102,11 @@ class History:
     def statement(self, session):
         name, key = self.source.expand([("c", "c", "c", "f"), tuple(KEYS)])
         draw = self.source.random.random()
-        if draw < 0.55:
+        if draw < 0.45:
             self.in_transaction(session, point_write(name, key))
             self.written[session].add((name, key))
         elif draw < 0.62:
-            every = {"q": {"_id": {"$gte": key}}, "u": {"$inc": {"v": 10}}, "multi": True}
-            self.in_transaction(session, {"update": name, "updates": [every]})
+            self.in_transaction(session, batch_write(name, key))
             self.written[session] |= {(name, later) for later in KEYS[key:]}
         elif draw < 0.64:
             self.in_transaction(session, {"insert": f"new{session}", "documents": [{"_id": key}]})
