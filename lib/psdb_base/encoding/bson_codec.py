@@ -269,12 +269,17 @@ def documents_in(array: bytes) -> list[bytes]:
 def array_of(raws: list[bytes]) -> bytes:
     """Build a complete BSON array from encoded documents."""
     count = len(raws)
-    parts: list[Any] = [b"\0"] * (2 * count + 1)
+    parts: list[Any] = [b"\0"] * (2 * count + 2)
+    # An element has a type, a key and a NUL. A key has one more digit for each power of ten.
+    size, power = 5 + 3 * count + sum(map(len, raws)), 10
+    while power < count:
+        size, power = size + count - power, power * 10
+    parts[0], parts[2::2] = size.to_bytes(4, "little"), raws
     if count <= len(_ARRAY_ELEMENT_HEADERS):
-        parts[:-1:2], parts[1::2] = _ARRAY_ELEMENT_HEADERS[:count], raws
-        return with_size(b"".join(parts))
-    parts[:-1:2], parts[1::2] = range(count), raws
-    return with_size((b"\x03%d\0%b" * count + b"%b") % tuple(parts))
+        parts[1:-1:2] = _ARRAY_ELEMENT_HEADERS[:count]
+        return b"".join(parts)
+    parts[1:-1:2] = range(count)
+    return (b"%b" + b"\x03%d\0%b" * count + b"%b") % tuple(parts)
 
 
 def with_size(rest: bytes) -> bytes:

@@ -126,13 +126,13 @@ class CommandNode(NodeBase):
                 return None if message.flags & MORE_TO_COME else reply
             if type(reply) is StreamReply:
                 return self._stream(reply, request)
-            if type(reply) is RawReply:
-                elements = reply.elements + (b"" if reply.has_ok else replies.OK_ELEMENT)
-            else:
-                elements = replies.document_elements(reply) + replies.OK_ELEMENT
+            if type(reply) is not RawReply:
+                reply = RawReply(replies.document_elements(reply))
             if message.flags & MORE_TO_COME:
                 return None
-            raw = replies.close_body(elements + self.reply_times(op))
+            ok = b"" if reply.has_ok else replies.OK_ELEMENT
+            raw = replies.close_body(reply.elements, ok + self.reply_times(op))
+            del reply  # so that a large one is in memory only twice
         except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
             failure = error
             return self.error_message(labeled(error, body), message)

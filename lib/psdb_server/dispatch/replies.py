@@ -57,12 +57,9 @@ def cursor_elements(
         invalidated: A change stream has ended with an `invalidate` event.
     """
     name = ns.encode()
-    body = b"".join(
+    array = bson_codec.array_of(batch)
+    rest = b"".join(
         (
-            b"\x04",
-            batch_name,
-            b"\x00",
-            bson_codec.array_of(batch),
             b"\x08partialResultsReturned\x00\x01" if partial else b"",
             b"\x12id\x00",
             _INT64.pack(cursor_id),
@@ -75,7 +72,8 @@ def cursor_elements(
             b"\x08invalidated\x00\x01" if invalidated else b"",
         )
     )
-    return b"\x03cursor\x00" + _INT32.pack(len(body) + 5) + body + b"\x00"
+    size = _INT32.pack(len(batch_name) + len(array) + len(rest) + 7)
+    return b"".join((b"\x03cursor\x00", size, b"\x04", batch_name, b"\x00", array, rest, b"\x00"))
 
 
 def _token_element(token: str) -> bytes:
@@ -159,9 +157,9 @@ def success(
     )
 
 
-def close_body(elements: bytes) -> bytes:
-    """Wrap encoded elements in a BSON document."""
-    return _INT32.pack(len(elements) + 5) + elements + b"\x00"
+def close_body(elements: bytes, more: bytes = b"") -> bytes:
+    """Wrap encoded elements in a BSON document. They may take 16 MiB, and are copied once."""
+    return b"".join((_INT32.pack(len(elements) + len(more) + 5), elements, more, b"\x00"))
 
 
 @pausable

@@ -402,7 +402,7 @@ def test_batch_decoding_matches_single_decoding(documents: list[dict[str, Any]])
     assert caught.value.code == Code.INVALID_BSON
 
 
-@pytest.mark.parametrize("count", [0, 1, 1024, 1025, 3000])
+@pytest.mark.parametrize("count", [0, 1, 10, 11, 100, 101, 1024, 1025, 10_001])
 def test_an_array_of_documents_is_built_and_split(count):
     documents = [{"%b": n} for n in range(count)]
     raws = list(map(bson_codec.encode, documents))
