@@ -280,7 +280,7 @@ class Pager:
             await self._disk.submit(derived.THREAD, remove)
 
     def measure(self, collections: list[Collection]) -> None:
-        """Expire old timestamps, earlier if they take much memory, and update `fixed_bytes`."""
+        """Expire old timestamps, earlier if they take much memory, and update the budget."""
         versions = self._versions
         stamps = [c.records.timestamps for c in collections if type(c.records) is PagedRecords]
         size_bytes = sum(one.size_bytes for one in stamps)
@@ -293,6 +293,8 @@ class Pager:
             _table_bytes(c) if c.pages is None else sum(tree.outline_bytes for tree in _trees(c))
             for c in collections
         )
+        trees = [tree for c in collections if c.pages is not None for tree in _trees(c)]
+        self._cache.pages.reserve(sum(tree.unpacked_bytes for tree in trees))
 
 
 def _needs_root(c: Collection) -> bool:

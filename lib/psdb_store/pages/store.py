@@ -73,9 +73,17 @@ class PageCache:
 
     def __init__(self, bytes_max: int, on_growth: Callable[[], None] = lambda: None) -> None:
         self.bytes_max = bytes_max
-        self.size_bytes = self.reads = 0
+        self.size_bytes = self.reserved_bytes = self.reads = 0
         self.resident: OrderedDict[Page, PageStore] = OrderedDict()
         self._on_growth = on_growth
+
+    def reserve(self, size_bytes: int) -> None:
+        """Keep records out of the memory that pages may need later.
+
+        Pages cannot reuse the memory of evicted records, which Python's allocator keeps for small
+        objects. Without the reservation, the process would grow by the size of the pages.
+        """
+        self.reserved_bytes = min(size_bytes, self.bytes_max)
 
     def admit(self, page: Page, store: PageStore) -> None:
         """Account for a page whose content was just set. Other pages may be evicted."""

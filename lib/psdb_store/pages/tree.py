@@ -104,6 +104,12 @@ class PagedTree:
         return sum(map(len, self._pending))
 
     @property
+    def unpacked_bytes(self) -> int:
+        """The memory that all pages would take in the cache."""
+        overhead = self.count * ENTRY_OVERHEAD_BYTES + len(self._pages) * _PAGE_OVERHEAD_BYTES
+        return self.size_bytes + overhead
+
+    @property
     def outline_bytes(self) -> int:
         """The memory that cannot be evicted."""
         return len(self._pages) * _OUTLINE_BYTES_PER_PAGE + self.pending_bytes

@@ -85,7 +85,8 @@ class RecordCache:
 
     @property
     def used_bytes(self) -> int:
-        others = self.pages.size_bytes + self.lent_bytes + self.other_bytes()
+        pages_bytes = max(self.pages.size_bytes, self.pages.reserved_bytes)
+        others = pages_bytes + self.lent_bytes + self.other_bytes()
         others = min(others, self.bytes_max - self.bytes_max // _RECORDS_SHARE_MIN)
         return self.resident_bytes + self.resident_count * RECORD_BYTES + others
 

@@ -344,3 +344,20 @@ def test_small_changes_of_large_documents_trigger_a_checkpoint_and_throttle_the_
         assert (engine.checkpointer.count, peak < 45) == (before + 1, True)
 
     run(scenario, SimDisk())
+
+
+def test_records_leave_room_for_the_pages_that_have_not_been_read():
+    async def scenario(world):
+        engine = await open_engine(world, eager_documents=20)
+        c = await add(engine, "c")
+        await put(engine, c, *({"_id": n, "u": n, "text": "x" * 5000} for n in range(200)))
+        await engine.close()
+        engine = await open_engine(world, eager_documents=20, cache_bytes=600_000)
+        c, cache = engine.collection("db", "c"), engine.record_cache
+        for batch in c.batches(4):
+            assert all(record.raw for record in batch)
+        assert cache.pages.size_bytes < 50_000
+        assert 200_000 < cache.resident_bytes <= 400_000
+        await engine.close()
+
+    run(scenario, SimDisk())
