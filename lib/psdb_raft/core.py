@@ -366,17 +366,18 @@ class Raft(State):
         self.id, self.vote, self.votes = id_, None, None
         self.outbox.clear()
 
-    def campaign_now(self) -> None:
+    def campaign_now(self, *, has_rivals: bool = True) -> None:
         """Start a pre-vote soon, because there is no leader, or none that can be reached.
 
-        The member forgets its leader, so that it can also grant the other members' pre-votes.
+        The member forgets its leader, so that it can also grant the other members' pre-votes. It
+        waits a random moment only if they might campaign too.
         """
         if self.is_leader:
             return
         if self.role is Role.FOLLOWER:
             self.leader = None
-        if self.is_sole_voter and self.is_electable and not self.is_saving:
-            candidate.campaign(self)  # it has no rival to avoid
+        if (self.is_sole_voter or not has_rivals) and self.is_electable and not self.is_saving:
+            candidate.campaign(self)
         else:
             soon = self.elapsed + 1 + self.below(self.settings.campaign_jitter_ticks)
             self.timeout = min(self.timeout, soon)

@@ -316,7 +316,8 @@ class ReplicaSet(ReplicaSetState):
         driver.bootstrap(config.document(internal=True), log_format.read_by_all(self, config))
         self._take_config(config)
         await self._durable(position.index)
-        driver.core.campaign_now()
+        driver.core.campaign_now(has_rivals=False)  # no other member has the configuration yet
+        driver.schedule()
 
     async def reincarnate(self, config: ReplSetConfig, after_term: int) -> None:
         """Log a forced configuration as the seed of a new incarnation."""
