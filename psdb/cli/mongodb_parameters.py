@@ -6,6 +6,7 @@ can be set at startup.
 
 from __future__ import annotations
 
+import re
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -75,9 +76,15 @@ REFUSED: Final = {
 def reason_for(name: str, families: dict[str, str]) -> str:
     """Return the reason of the family that includes a parameter, or ""."""
     for reason, patterns in families.items():
-        if any(fnmatchcase(name, pattern) for pattern in patterns.split()):
+        if any(_matches(name, pattern) for pattern in patterns.split()):
             return reason
     return ""
+
+
+def _matches(name: str, pattern: str) -> bool:
+    # `fnmatchcase` compiles its pattern. For all of them, that would slow each start by 20 ms.
+    literals = re.split(r"[*?]|\[.*?\]", pattern)
+    return all(literal in name for literal in literals) and fnmatchcase(name, pattern)
 
 
 def remove_unimplemented(parameters: dict[str, str]) -> list[str]:
