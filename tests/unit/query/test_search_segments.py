@@ -257,7 +257,11 @@ def test_a_first_query_does_no_python_work_per_term_or_document(spec: Doc) -> No
 
 
 def test_a_rare_field_costs_no_arrays() -> None:
-    index = Index([{f"f{n}": "ant" if n % 2 else n for n in range(500)}])
+    def wide(prefix: str) -> Index:
+        return Index([{f"{prefix}{n}": "ant" if n % 2 else n for n in range(500)}])
+
+    wide("g").advance()  # loads what is needed on first use, unless an earlier test has
+    index = wide("f")
     assert calls_of(index.advance) < 100 * 500
     assert index.found(text("ant", "f499")) == index.found({"exists": {"path": "f2"}}) == [0]
 
