@@ -6,6 +6,8 @@ collation. Any other list uses order keys.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import chain
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -49,14 +51,23 @@ def comparison_keys(values: list[Any], collation: order.Collation | None = None)
 
     The result is the same list if the values are their own keys.
     """
-    if is_native(values, collation):
+    if len(values) <= _VALUES_MAX:
+        if is_native(values, collation):
+            return values
+    # The first value ties the parts together: numbers and strings are not native with each other.
+    elif all(is_native([values[0], *part], collation) for part in _parts(values)):
         return values
     keys: list[Any] = []
+    for part in _parts(values):
+        keys += order.keys(part, collation)
+    return keys
+
+
+def _parts(values: list[Any]) -> Iterator[list[Any]]:
     for start in range(0, len(values), CHUNK):
         part = values[start : start + CHUNK]
         pace(len(part), may_stop=len(values) > _VALUES_MAX)
-        keys += order.keys(part, collation)
-    return keys
+        yield part
 
 
 def sorted_by(
@@ -75,10 +86,7 @@ def position_of(value: Any, values: list[Any], collation: order.Collation | None
     if is_native(extended := [*values, value], collation):
         position = extended.index(value)
         return position if position < len(values) else -1
-    for start in range(0, len(values), CHUNK):
-        part = values[start : start + CHUNK]
-        pace(len(part), may_stop=len(values) > _VALUES_MAX)
-        for position, element in enumerate(part, start):
-            if order.equal(element, value, collation):
-                return position
+    for position, element in enumerate(chain.from_iterable(_parts(values))):
+        if order.equal(element, value, collation):
+            return position
     return -1

@@ -7,10 +7,12 @@ import random
 import pytest
 from bson import Decimal128, Int64
 
-from psdb_base.documents import order
-from psdb_base.documents.native_order import position_of, sorted_by
+from psdb_base.documents import native_order, order
+from psdb_base.documents.native_order import comparison_keys, position_of, sorted_by
 from psdb_base.encoding.bson_codec import encode
+from psdb_base.scheduling.pausing import CHUNK
 from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query.expressions.containers import sets
 from psdb_query.expressions.core import compile_expression
 from psdb_query.sorting import compile_sort
 from support.thresholds import shrunk
@@ -40,13 +42,33 @@ def _document(rng):
 
 
 @pytest.mark.parametrize("spec", EXPRESSIONS, ids=lambda spec: next(iter(spec)))
-def test_an_operator_does_not_depend_on_the_kind_of_key(spec):
+def test_an_operator_does_not_depend_on_the_kind_of_key(spec, monkeypatch):
     rng = random.Random(1)
     documents = [_document(rng) for _ in range(150)]
     evaluate = compile_expression(spec, DEFAULT_CONTEXT).evaluate
     native = [encode({"": evaluate(document, {})}) for document in documents]
-    with shrunk({"psdb_base.documents.native_order._VALUES_MAX": -1}):
+    with shrunk({f"{native_order.__name__}.{name}": 2 for name in ("_VALUES_MAX", "CHUNK")}):
         assert [encode({"": evaluate(document, {})}) for document in documents] == native
+    monkeypatch.setattr(native_order, "compare_natively", lambda *_: False)
+    assert [encode({"": evaluate(document, {})}) for document in documents] == native
+
+
+def test_a_long_list_has_native_keys_only_if_all_of_its_parts_agree():
+    numbers, strings = list(range(200 * CHUNK)), ["a"] * (200 * CHUNK)
+    assert comparison_keys(numbers) is numbers
+    assert comparison_keys(strings) is strings
+    for values in (numbers + strings, strings + numbers, [*numbers, float("nan")]):
+        assert comparison_keys(values) == order.keys(values, None)
+
+
+def test_a_union_of_many_long_arrays_computes_a_linear_number_of_keys(monkeypatch):
+    sizes = []
+    monkeypatch.setattr(sets, "LONG_ARRAY", 10)
+    monkeypatch.setattr(sets, "comparison_keys", lambda v, _: sizes.append(len(v)) or v)
+    document = {f"a{n}": list(range(20 * n, 20 * n + 20)) for n in range(200)}
+    union = compile_expression({"$setUnion": [f"${name}" for name in document]}, DEFAULT_CONTEXT)
+    assert union.evaluate(document, {}) == list(range(4000))
+    assert sum(sizes) <= 3 * 4000
 
 
 def test_sorts_and_searches_follow_the_order_keys():

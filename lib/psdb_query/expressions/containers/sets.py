@@ -39,8 +39,8 @@ def _keyed(arrays: list[list[Any]], collation: Collation | None) -> list[_Keyed]
     for array in arrays:
         result: _Keyed = {}
         if keys is elements:  # a dictionary keeps the first of equal keys
-            distinct = dict.fromkeys(array)
-            result = dict(zip(distinct, distinct, strict=True))
+            distinct = dict.fromkeys(paced(array))
+            result = dict(zip(distinct, paced(distinct), strict=True))
         else:
             for key, element in zip(keys[start : start + len(array)], paced(array), strict=True):
                 result.setdefault(key, element)
@@ -65,15 +65,19 @@ def _union(operands: list[Expr], ctx: CompileContext) -> Expr:
 
     def evaluate(doc: Any, env: Env) -> Any:
         elements: list[Any] = []
+        distinct = 0
         for read in (remaining := iter(evaluates)):
             array = read(doc, env)
             if is_nullish(array):
                 return None
             if type(array) is not list:
                 return null_or_raise(_not_array(17043, "$setUnion", array), remaining, doc, env)
-            elements += array
-            if len(elements) > LONG_ARRAY:  # many operands may repeat one long array
+            # Many operands may repeat one long array. Waiting until the list has doubled keeps the
+            # total work linear.
+            if len(elements) > 2 * max(distinct, len(array), LONG_ARRAY):
                 elements = list(_keyed([elements], collation)[0].values())
+                distinct = len(elements)
+            elements += array
         return _sorted_values(*_keyed([elements], collation))
 
     return derive(evaluate, operands)
