@@ -14,6 +14,7 @@ from psdb_base.encoding.extjson import document_line
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_store.indexes.index import indexed_fields
 from psdb_store.log import effects
 from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
 from psdb_store.records.collection import Collection
@@ -151,11 +152,16 @@ def key_fields(
 
     They are those of the document key, and of the indexes that depend on the `changed` fields.
     """
-    indexes = [index for index in c.secondary if index.depends_on(changed)]
-    if c.keeps_pre_images or writer.entry_format == 1 or not all(i.is_ordinary for i in indexes):
+    indexed = indexed_fields([index for index in c.secondary if index.depends_on(changed)])
+    if indexed is None or logs_old_documents(writer, c):
         return None
-    names = ["_id", *(path.partition(".")[0] for path in (shard_key.names if shard_key else ()))]
-    return names + [name for index in indexes for name in index.key_fields or ()]
+    sharded = [path.partition(".")[0] for path in (shard_key.names if shard_key else ())]
+    return ["_id", *sharded, *indexed]
+
+
+def logs_old_documents(writer: LogWriter, c: Collection) -> bool:
+    """Return whether the log effect of an update or a delete may need the whole old document."""
+    return c.keeps_pre_images or writer.entry_format == 1
 
 
 def _extent(c: Collection) -> tuple[int, int, int]:

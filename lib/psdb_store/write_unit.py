@@ -28,15 +28,15 @@ from psdb_store.indexes.maintenance import (
     reindex_batch,
 )
 from psdb_store.log import effects
-from psdb_store.log.effects import EXACT_PREFIX, key_line
+from psdb_store.log.effects import key_line
 from psdb_store.log.entry import SessionPart
 from psdb_store.records.bulk_writes import delete_batch, insert_batch, supports_batch_insert
 from psdb_store.records.change_set import Version
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, undo_effects
-from psdb_store.records.record import NOT_PLAIN, Record, peek_all
+from psdb_store.records.record import Record, peek_all
 from psdb_store.records.sessions import pack_statements
-from psdb_store.write_plan import WritePlan, key_fields
+from psdb_store.write_plan import WritePlan, key_fields, logs_old_documents
 
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import Acknowledge, LogWriter
@@ -105,9 +105,7 @@ class WriteUnit:
         id_key = c.key_of(doc, rid)
         planned = plan_write(c, rid, None, doc, id_key, self._by)
         line = line or document_line(raw, doc)
-        record = Record(rid, raw, self._at)
-        if line.startswith(EXACT_PREFIX):
-            record.doc = NOT_PLAIN
+        record = effects.whole_version(raw, doc, line).record(rid, self._at)
         c.put(record, id_key, line)
         if planned:
             change_keys(planned, rid)
@@ -246,8 +244,7 @@ class WriteUnit:
         return True
 
     def _takes_batches(self, c: Collection) -> bool:
-        is_special = c.building or c.is_timeseries or c.keeps_pre_images
-        return not is_special and self._writer.entry_format > 1
+        return not (c.building or c.is_timeseries or logs_old_documents(self._writer, c))
 
     def delete(self, c: Collection, record: Record, by: str = "") -> None:
         """Delete a record, given its latest version. `by` overrides the unit's origin."""

@@ -26,7 +26,7 @@ from psdb_base.scheduling.pausing import (
 )
 from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.indexes.btree import SortedRuns
-from psdb_store.indexes.index import Index, duplicate_key_error
+from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.records.collection import Collection
@@ -72,12 +72,12 @@ async def build(
     c.index_list_changed()
     runs, done = [_new_runs(c) for _ in indexes], 0
     quiet, last_write = 0, log_end()
-    are_ordinary = all(index.is_ordinary for index in indexes)
+    has_excerpts = indexed_fields(indexes) is not None
     step = max(1, slice_documents // _YIELDS_PER_BATCH)
     for rids in c.rid_slices(None, slice_documents):
         quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
         steps = (rids[start : start + step] for start in range(0, len(rids), step))
-        for batch in _pieces(c, rids) if quiet > _QUIET_BATCHES and are_ordinary else steps:
+        for batch in _pieces(c, rids) if quiet > _QUIET_BATCHES and has_excerpts else steps:
             done += await hosted_for_all(_collect(runs, indexes, c, batch))
             await end_step()
     for index, collected in zip(indexes, runs, strict=True):
@@ -165,7 +165,7 @@ async def _collect(
     `index.removed` notes the entries that go stale in a pause.
     """
     count = 0
-    for found, docs, is_long in _documents(c, rids, _key_fields(indexes)):
+    for found, docs, is_long in _documents(c, rids, indexed_fields(indexes)):
         count += len(found)
         for index, collected in zip(indexes, runs, strict=True):
             _extend(collected, _entries_of_all(index, docs, found, is_long=is_long))
@@ -176,13 +176,6 @@ async def _collect(
 def _extend(runs: SortedRuns, entries: list[bytes]) -> None:
     for chunk in chunks(entries):
         runs.extend(chunk)
-
-
-def _key_fields(indexes: list[Index]) -> list[str] | None:
-    """Return the top-level fields that some indexes need, or None for whole documents."""
-    if not all(index.is_ordinary for index in indexes):
-        return None
-    return [name for index in indexes for name in index.key_fields or ()]
 
 
 @pausable
@@ -255,7 +248,7 @@ def _computed(
 
     This updates the multikey paths. Only an index that is being built skips invalid documents.
     """
-    fields = _key_fields([index for index in indexes if index is not None])
+    fields = indexed_fields([index for index in indexes if index is not None])
     if fields is not None and None in indexes:
         fields.append("_id")
     computed: list[list[bytes]] = [[] for _ in indexes]

@@ -8,7 +8,7 @@ prefix that can be used as a scan bound.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, pairwise
 from operator import itemgetter
 from typing import Any, Final
@@ -494,6 +494,13 @@ class IdIndex(Index):
 
 
 @pausable
+def indexed_fields(indexes: Sequence[Index]) -> list[str] | None:
+    """Return the top-level fields that some indexes need, or None if they need whole documents."""
+    if not all(index.is_ordinary for index in indexes):
+        return None
+    return [name for index in indexes for name in index.key_fields or ()]
+
+
 def duplicate_key_error(
     ns: str, index: Index, doc: Document, key: bytes | None = None
 ) -> MongoError:

@@ -55,8 +55,8 @@ class Outline(Struct):
         return Outline([], array("I", [count]), 0, [b""], [Page()])
 
 
-def _charge(block: BTree) -> int:
-    return block.size_bytes + block.count * ENTRY_OVERHEAD_BYTES + _PAGE_OVERHEAD_BYTES
+def _charge(tree: BTree | PagedTree, pages: int = 1) -> int:
+    return tree.size_bytes + tree.count * ENTRY_OVERHEAD_BYTES + pages * _PAGE_OVERHEAD_BYTES
 
 
 def _unpack(data: bytes) -> tuple[BTree, int]:
@@ -106,8 +106,7 @@ class PagedTree:
     @property
     def unpacked_bytes(self) -> int:
         """The memory that all pages would take in the cache."""
-        overhead = self.count * ENTRY_OVERHEAD_BYTES + len(self._pages) * _PAGE_OVERHEAD_BYTES
-        return self.size_bytes + overhead
+        return _charge(self, len(self._pages))
 
     @property
     def outline_bytes(self) -> int:

@@ -16,7 +16,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, pausable, uninterrupted
-from psdb_store.indexes.index import Index
+from psdb_store.indexes.index import Index, indexed_fields
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
@@ -146,7 +146,8 @@ def _removed_entries(index: Index, new: Record | None, old: Record) -> list[byte
 @pausable
 def keyed_part(index: Index, record: Record) -> Document:
     """Return a version's document, with at least the fields on which an index depends."""
-    return record.excerpt(index.key_fields or ()) if index.is_ordinary else record.document()
+    fields = indexed_fields((index,))
+    return record.document() if fields is None else record.excerpt(fields)
 
 
 def version_keys(index: Index, record: Record) -> list[bytes]:

@@ -183,7 +183,7 @@ class StagedCollection(Snapshot):
         self.stage(old.rid, new)
 
     def delete(self, old: Record) -> None:
-        self._acquire_record_intent(old.rid)
+        self.claim(old.rid, old, None)
         self.stage(old.rid, None)
 
     @pausable

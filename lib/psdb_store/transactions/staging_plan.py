@@ -19,24 +19,28 @@ class StagingPlan:
     """One write that is checked and claimed with pause points, and staged by `Transaction.apply`.
 
     Its methods take the arguments of those of `WritePlan`, and raise like those of `Transaction`.
-    `key_fields` must be called first.
 
     Attributes:
-        collections: The collection that it writes to.
         write: The step, an insert's `_id` key, and the staged index entries after the step.
     """
 
     def __init__(self, transaction: Transaction) -> None:
-        self.collections: list[Collection] = []
         self.write: tuple[Step, bytes, dict[str, Any]] | None = None
         self._transaction = transaction
         self._steps = len(transaction.steps)
-        self._settings: object = None
+        self._settings: dict[Collection, object] = {}
 
     def key_fields(self, c: Collection) -> list[str] | None:
         """Return the collection's `key_fields`. The plan depends on its indexes from now on."""
-        self.collections, self._settings = [c], (c.secondary, c.options)
+        self._depend_on(c)
         return self._transaction.key_fields(c)
+
+    def _depend_on(self, c: Collection) -> None:
+        self._settings.setdefault(c, (c.secondary, c.options))
+
+    @property
+    def collections(self) -> list[Collection]:
+        return list(self._settings)
 
     @pausable
     def insert(
@@ -71,6 +75,7 @@ class StagingPlan:
     @pausable
     def _claim(self, step: Step, doc: Document | None, old_doc: Document | None = None) -> None:
         c, rid = step.collection, step.records[0].rid
+        self._depend_on(c)
         state = self._transaction.writable(c)
         new, old = next(iter(step.news), None), next(iter(step.olds), None)
         id_key = c.key_of(doc, rid) if old is None and doc is not None else b""
@@ -81,5 +86,5 @@ class StagingPlan:
     def is_current(self) -> bool:
         """Whether the indexes, the options and the transaction's staged writes are unchanged."""
         return self._steps == len(self._transaction.steps) and all(
-            (c.secondary, c.options) == self._settings for c in self.collections
+            (c.secondary, c.options) == known for c, known in self._settings.items()
         )

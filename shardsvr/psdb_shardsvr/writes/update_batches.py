@@ -18,6 +18,7 @@ from psdb_query.updates import Update
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
+from psdb_store.indexes.index import indexed_fields
 from psdb_store.log.effects import is_shorter
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 
@@ -42,9 +43,8 @@ def _try_excerpt(
     if names is None or "" in validated:
         return None
     affected = [index for index in target.collection.secondary if index.depends_on(names)]
-    if not all(index.is_ordinary for index in affected):
+    if (keys := indexed_fields(affected)) is None:
         return None
-    keys = [name for index in affected for name in index.key_fields or ()]
     whole = frozenset((*target.key_fields, *keys, *validated))
     if along is None or update.needs_position:
         whole |= names
