@@ -1,0 +1,130 @@
+"""A replica set of the previous release is upgraded member by member, as the upgrade guide says.
+
+The release is extracted from the Git history, and runs with the current dependencies.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from itertools import count
+from threading import Event
+
+import pytest
+from pymongo import MongoClient
+
+from psdb_base.version import PSDB_VERSION
+from psdb_store.options import StoreOptions
+from support.forking import PSDB
+from support.servers import Server
+from support.sources import ROOT
+from support.waiting import wait_until
+
+RELEASE, RELEASE_VERSION = "ad69c461", "0.2.0"
+SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
+DOCUMENTS = StoreOptions().eager_documents + 2000
+"""Enough for the new version to page the collection at its first start."""
+
+
+@pytest.fixture
+def release(tmp_path):
+    """Return a wrapper command under which the interpreter finds the release's packages first."""
+    try:
+        archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASE])
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip(f"commit {RELEASE} is not in this checkout's history")
+    (tree := tmp_path / "release").mkdir()
+    subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)
+    return "env", "PYTHONPATH=" + os.pathsep.join(str(tree / root) for root in SOURCE_ROOTS)
+
+
+def ask(member, command, db="admin", **arguments):
+    with MongoClient(member.uri, directConnection=True) as client:
+        return client[db].command(command, **arguments)
+
+
+def version_of(member):
+    return ask(member, "buildInfo")["psdb"]["version"]
+
+
+def is_primary(member):
+    return ask(member, "hello")["isWritablePrimary"]
+
+
+def upgrade(member):
+    assert member.stop() == 0
+    member.wrapper = ()
+    member.start()
+    wait_until(lambda: ask(member, "hello")["secondary"], "the state SECONDARY")
+    assert version_of(member) == PSDB_VERSION
+
+
+@contextmanager
+def writing(db):
+    """Write in the background, and yield the list of the rounds that were acknowledged."""
+    rounds, is_over = [], Event()
+
+    def transfer(session, n):
+        db.items.update_one({"_id": n % DOCUMENTS}, {"$inc": {"k": 1}}, session=session)
+        db.log.insert_many([{"round": n}, {"round": n}], session=session)
+
+    def write():
+        with db.client.start_session() as session:
+            for n in count():
+                if is_over.is_set():
+                    return
+                db.items.insert_one({"_id": DOCUMENTS + n, "u": -1 - n, "k": 0})
+                session.with_transaction(lambda one, n=n: transfer(one, n))
+                rounds.append(n)
+
+    def wait_for_more():
+        wanted = len(rounds) + 10
+        wait_until(lambda: writer.result() if writer.done() else len(rounds) >= wanted, "writes")
+
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            yield rounds, wait_for_more
+        finally:
+            is_over.set()
+        writer.result()
+
+
+@pytest.mark.workload
+def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
+    with ExitStack() as stack:
+        members = []
+        for path in (tmp_path / name for name in "abc"):
+            member = Server(["shardsvr", "--replSet", "rs0", "--dbpath", str(path)], path)
+            member.wrapper, member.program = release, ("-P", *PSDB)
+            members.append(stack.enter_context(member))
+        assert list(map(version_of, members)) == [RELEASE_VERSION] * 3
+        hosts = [f"127.0.0.1:{member.port}" for member in members]
+        rows = [{"_id": n, "host": host} for n, host in enumerate(hosts)]
+        ask(members[0], {"replSetInitiate": {"_id": "rs0", "members": rows}})
+        db = stack.enter_context(MongoClient(hosts, replicaSet="rs0", w="majority")).shop
+        db.items.create_index("u", unique=True)
+        db.items.create_index("k")
+        db.items.insert_many({"_id": n, "u": n, "k": 0} for n in range(DOCUMENTS))
+        db.create_collection("log", writeConcern={"w": 3})
+
+        with writing(db) as (rounds, wait_for_more):
+            *secondaries, primary = sorted(members, key=is_primary)
+            for member in secondaries:
+                upgrade(member)
+                wait_for_more()
+            ask(primary, {"replSetStepDown": 60, "secondaryCatchUpPeriodSecs": 30})
+            wait_for_more()  # the old member now follows a new one
+            upgrade(primary)
+            wait_for_more()
+
+        db.create_collection("last", writeConcern={"w": 3})
+        assert db.items.count_documents({}) == DOCUMENTS + len(rounds)
+        assert sum(item["k"] for item in db.items.find({"k": {"$gt": 0}})) == len(rounds)
+        assert sorted(entry["round"] for entry in db.log.find()) == sorted(2 * rounds)
+        assert len({ask(member, "dbHash", "shop")["md5"] for member in members}) == 1
+        for member in members:
+            assert ask(member, {"validate": "items", "full": True}, "shop")["valid"]
+            assert list(member.dbpath.glob("derived/*/*"))
