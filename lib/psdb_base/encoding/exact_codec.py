@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 from bson.binary import Binary
@@ -470,6 +471,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], tuple[int, bytes]]]] = {
     Binary: _encode_binary,
     bool: lambda value: (0x08, b"\1" if value else b"\0"),
     bytes: _encode_binary,
+    datetime: lambda value: (0x09, _int64.pack(int(DatetimeMS(value)))),
     DatetimeMS: lambda value: (0x09, _int64.pack(int(value))),
     DBPointer: lambda value: (_DB_POINTER, _string(value.namespace) + value.id.binary),
     Decimal128: lambda value: (0x13, value.bid),

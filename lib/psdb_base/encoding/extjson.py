@@ -380,6 +380,7 @@ _READERS: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
 }
 """Readers for Extended JSON type wrappers, by the name of the object's first field."""
 
+TYPE_TAGS: Final = frozenset(_READERS)
 _TWO_FIELDS: Final = frozenset(("$binary", "$code", "$scope"))
 _MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, InvalidId)
 _PLAIN: Final = frozenset((bool, float, str, type(None)))

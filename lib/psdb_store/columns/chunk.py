@@ -58,7 +58,8 @@ class PagedRows:
         return np.fromiter(records, object, len(records))
 
     def excerpts(self) -> Excerpts | None:
-        return self._pinned.excerpts(self._rids.tolist())
+        span = self._pinned.rids  # a range is cheaper to look up in the directory
+        return self._pinned.excerpts(span if len(span) == len(self._rids) else self._rids.tolist())
 
 
 class Chunk:

@@ -5,12 +5,11 @@ from __future__ import annotations
 import enum
 import sys
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
-from psdb_query.columnar.bson_reader import BsonValues
 from psdb_query.columnar.column import IN_DICTIONARY, IN_HEAP, INT, Column, Heap
 from psdb_query.columnar.segments import Array, Ints, offsets_of, ranges, segment_sums
 
@@ -24,6 +23,17 @@ class Into(enum.Enum):
 
 Path: TypeAlias = tuple[str | Into, ...]
 """The identity of a column. Unlike in a query, entering an array is explicit."""
+
+
+class Values(Protocol):
+    """Values that are still encoded, such as `BsonValues`."""
+
+    def field(self, name: str) -> Values: ...
+
+    def elements(self) -> tuple[Ints, Values]: ...
+
+    def scalars(self) -> Column: ...
+
 
 _OVERHEAD_BYTES: Final = 600
 _SMALL_DICTIONARY: Final = 1024
@@ -59,7 +69,7 @@ class Packed(Struct, frozen=True):
         )
 
     @staticmethod
-    def extract(documents: BsonValues | Column, path: Path) -> Packed:
+    def extract(documents: Values | Column, path: Path) -> Packed:
         """Read a column from encoded or decoded documents."""
         values, counts = documents, None
         for step in path:

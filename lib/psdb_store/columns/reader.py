@@ -20,8 +20,8 @@ from psdb_query.columnar.segments import Array, Ints, offsets_of
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.cache import ColumnCache, Segment
 from psdb_store.columns.chunk import Chunk, PagedRows
+from psdb_store.columns.excerpt_columns import ExcerptColumns
 from psdb_store.columns.packing import Into, Packed, Path
-from psdb_store.pages.excerpts import Excerpts
 from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE, NOT_PLAIN, Record, documents_of
@@ -52,11 +52,10 @@ class ColumnReader:
     def __init__(self, state: State) -> None:
         self._state = state
         self._collection = state.collection
-        self._opened: tuple[Chunk, BsonValues | Column | Excerpts] | None = None
+        self._opened: tuple[Chunk, BsonValues | Column | ExcerptColumns] | None = None
         self._last_changes: tuple[Chunk, Array, Ints, Chunk] | None = None
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
-        self._parsed: dict[tuple[str, ...], list[Any]] = {}
-        self._parsed_from: Excerpts | None = None
+        self._parsed_paths: list[Path] = []
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
         COLUMN_BUDGET.scans += 1
@@ -92,7 +91,7 @@ class ColumnReader:
         differing = [rid for rid in rids if visible(rid) is not latest(rid)]
         if not differing:
             return chunk
-        return chunk.revised(differing, Chunk.of(list(filter(None, map(visible, differing)))))
+        return chunk.revised(differing, Chunk.of(self._state.get_all(differing)))
 
     def batch_of(self, records: list[Record]) -> Column:
         """Return any records as a batch, whose columns are not cached."""
@@ -130,29 +129,22 @@ class ColumnReader:
     def _extract(self, chunk: Chunk, path: Path) -> Packed:
         """Read a column from the records. Their bytes are kept for the chunk's next column."""
         if self._opened is None or self._opened[0] is not chunk:
-            self._opened = chunk, self._open(chunk)
-        source = self._opened[1]
-        if isinstance(source, Excerpts):
-            return self._excerpted(source, path)
+            self._opened = chunk, self._excerpt_columns(chunk) or self._open(chunk)
+        if isinstance(source := self._opened[1], ExcerptColumns):
+            if (packed := attempt(source.extract, path)) is not None:
+                return packed
+            self._opened = chunk, (source := self._open(chunk))
         try:
             return Packed.extract(source, path)
         except UnsupportedError:
             self._opened = chunk, (source := batch_of(self.documents(chunk.records[:], None)))
             return Packed.extract(source, path)
 
-    def _excerpted(self, excerpts: Excerpts, path: Any) -> Packed:
-        """Parse a column, together with those that the scan has needed so far."""
-        if any(isinstance(step, Into) for step in path):
-            return Packed.extract(batch_of(excerpts.documents([path[0]])), path)
-        if self._parsed_from is not excerpts or path not in self._parsed:
-            paths = [*self._parsed, path] if path not in self._parsed else list(self._parsed)
-            self._parsed = dict(zip(paths, excerpts.values(paths), strict=True))
-            self._parsed_from = excerpts
-        return Packed.of(Column.of(self._parsed[path]), None)
+    def _excerpt_columns(self, chunk: Chunk) -> ExcerptColumns | None:
+        excerpts = chunk.records.excerpts() if type(chunk.records) is PagedRows else None
+        return None if excerpts is None else ExcerptColumns(excerpts, self._parsed_paths)
 
-    def _open(self, chunk: Chunk) -> BsonValues | Column | Excerpts:
-        if type(chunk.records) is PagedRows and (excerpts := chunk.records.excerpts()):
-            return excerpts
+    def _open(self, chunk: Chunk) -> BsonValues | Column:
         records = chunk.records[:]
         raws = self._raws(records.tolist())
         if len(raws) < _ENCODED_ROWS_MIN and sum(map(len, raws)) < _ENCODED_BYTES_MIN:

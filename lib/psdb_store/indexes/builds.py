@@ -143,9 +143,8 @@ def _documents(
     which has no pause points.
     """
     if type(c.records) is PagedRecords:
-        existing = c.records.existing(rids)
-        if (excerpts := c.records.excerpts(existing, {})) is not None:
-            yield existing, excerpts.documents(fields), False
+        if (excerpts := c.records.excerpts(c.records.existing(rids), {})) is not None:
+            yield *excerpts.documents(fields), False
             return
     records = c.get_all(rids)
     c.warm(records)

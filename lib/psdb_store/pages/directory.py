@@ -37,7 +37,7 @@ def _empty() -> tuple[array[int], int]:
 
 def _are_consecutive(rids: Sequence[int]) -> bool:
     span = range(rids[0], rids[-1] + 1)
-    return len(span) == len(rids) and list(span) == list(rids)
+    return len(span) == len(rids) and (rids == span or rids == list(span))
 
 
 class Directory:

@@ -6,21 +6,19 @@ BSON, only to decode a part of that again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable
 from functools import lru_cache
-from itertools import chain, repeat
-from operator import itemgetter
 from typing import Any, Final, TypedDict
 
 import msgspec
 from msgspec import Struct
 
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_store.files.data_file import Line, parse_lines
-from psdb_store.files.document_json import read_plain
+from psdb_store.files.document_json import read_plain_batch
 from psdb_store.records.record import Record, peek_all
 
-_EMPTY: Final[Document] = {}
+_encode_lines: Final = msgspec.json.Encoder().encode_lines
 
 
 @lru_cache(maxsize=64)
@@ -33,52 +31,25 @@ def _parser(names: frozenset[str]) -> Callable[[bytes], list[Line]]:
     return msgspec.json.Decoder(line).decode_lines
 
 
-def _field(documents: list[Document], name: str) -> Iterable[Any]:
-    return map(dict.get, documents, repeat(name), repeat(MISSING))
-
-
 class Excerpts(Struct, frozen=True):
-    """A sequence of documents.
+    """Some documents.
 
     Attributes:
         texts: Blocks of the verified lines of most of them, none of which is in the exact form.
         records: The others.
-        places: The position in the sequence of each line, and then of each record.
+        is_in_order: Whether the lines hold all of them, in the order that was asked for.
     """
 
     texts: list[bytes]
     records: list[Record]
-    places: Sequence[int]
+    is_in_order: bool
 
-    def _batches(self, names: list[str] | None) -> Iterator[list[Document]]:
+    def documents(self, names: list[str] | None) -> tuple[list[int], list[Document]]:
+        """Return the record ids and the documents, with at least the top-level fields `names`."""
         parse = parse_lines if names is None else _parser(frozenset(names))
-        for text in self.texts:
-            values = [line.o for line in parse(text)]
-            if b"$" in (excerpted := msgspec.json.encode(values)):
-                values = list(map(read_plain, values, repeat(len(excerpted))))
-            yield values
-        yield peek_all(self.records, names)
-
-    def _in_order(self, columns: list[list[Any]]) -> list[list[Any]]:
-        if type(self.places) is range or len(self.places) < 2:
-            return columns
-        ordered = itemgetter(*sorted(range(len(self.places)), key=self.places.__getitem__))
-        return [list(ordered(column)) for column in columns]
-
-    def documents(self, names: list[str] | None) -> list[Document]:
-        """Return the documents, or at least their top-level fields `names`."""
-        return self._in_order([list(chain.from_iterable(self._batches(names)))])[0]
-
-    def values(self, paths: list[tuple[str, ...]]) -> list[list[Any]]:
-        """Return the values at paths that pass through objects only. Objects come back empty.
-
-        The documents of one block are released before the next, so they stay in the CPU cache.
-        """
-        columns: list[list[Any]] = [[] for _ in paths]
-        for documents in self._batches([path[0] for path in paths]):
-            for path, column in zip(paths, columns, strict=True):
-                found = _field(documents, path[0])
-                for name in path[1:]:
-                    found = _field([v if type(v) is dict else _EMPTY for v in found], name)
-                column += [_EMPTY if type(v) is dict else v for v in found]
-        return self._in_order(columns)
+        rids, documents = [record.rid for record in self.records], peek_all(self.records, names)
+        for lines in map(parse, self.texts):
+            rids += [line.rid for line in lines]
+            values = [line.o for line in lines]
+            documents += read_plain_batch(values, _encode_lines(values))
+        return rids, documents

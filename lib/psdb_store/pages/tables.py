@@ -25,6 +25,7 @@ from psdb_store.records.record_cache import CachedFile
 SWEEP_RECORDS: Final = 4096
 """After this many new evicted records, twice as many of the oldest are forgotten if possible."""
 _RID_BYTES: Final = 8
+_SAMPLE_STEP: Final = 16
 
 
 def _reference_counts(objects: list[Any]) -> Iterator[int]:
@@ -83,7 +84,7 @@ class PagedRecords(MutableMapping[int, Record]):
         pairs = zip(rids, entries, strict=True)
         return [rid for rid, entry in pairs if (entry and rid not in gone) or rid in loaded]
 
-    def excerpts(self, rids: list[int], held: Mapping[int, Record]) -> Excerpts | None:
+    def excerpts(self, rids: Sequence[int], held: Mapping[int, Record]) -> Excerpts | None:
         """Return the documents of existing records, as far as possible from their lines.
 
         Return None if one is so long that it needs pause points.
@@ -98,18 +99,13 @@ class PagedRecords(MutableMapping[int, Record]):
         if reduce(or_, entries, 0) & IS_EXACT:
             exact = [rid for rid, entry in zip(rids, entries, strict=True) if entry & IS_EXACT]
             others = {record.rid: record for record in self.get_all(exact)} | others
-        places: Sequence[int] = range(len(rids))
-        records = (
-            {at: others[rid] for at, rid in enumerate(rids) if rid in others} if others else {}
-        )
-        if records or entries != sorted(entries):
-            places = sorted([at for at in places if at not in records], key=entries.__getitem__)
-            entries = list(map(entries.__getitem__, places))
-            places += records
-        texts = self._cached_file.texts(entries, LONG_SCAN_BYTES)
-        if texts is None or any(len(one.raw) >= LONG_SCAN_BYTES for one in records.values()):
+        records = [others[rid] for rid in rids if rid in others] if others else []
+        if records:
+            entries = [entry for rid, entry in zip(rids, entries, strict=True) if rid not in others]
+        texts = self._cached_file.texts(by_offset := sorted(entries), LONG_SCAN_BYTES)
+        if texts is None or any(len(record.raw) >= LONG_SCAN_BYTES for record in records):
             return None
-        return Excerpts(texts, list(records.values()), places)
+        return Excerpts(texts, records, not records and by_offset == entries)
 
     def _create(self, entries: dict[int, int]) -> list[Record]:
         rids = list(entries)
@@ -205,9 +201,10 @@ class PinnedRecords:
             return self._records.get_all(rids)
         return [self.superseded.get(rid) or self._records[rid] for rid in rids]
 
-    def excerpts(self, rids: list[int]) -> Excerpts | None:
+    def excerpts(self, rids: Sequence[int]) -> Excerpts | None:
         """Like `PagedRecords.excerpts`, but also None if most records are in memory."""
-        if 2 * list(map(type, map(self._records.loaded.get, rids))).count(Record) > len(rids):
+        sample = list(map(type, map(self._records.loaded.get, rids[::_SAMPLE_STEP])))
+        if 2 * sample.count(Record) > len(sample):
             return None
         return self._records.excerpts(rids, self.superseded)
 

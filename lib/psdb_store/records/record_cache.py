@@ -16,15 +16,15 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, repeat
+from operator import contains
 from typing import Final
 
-from psdb_base.encoding.bson_codec import encode_plain
 from psdb_base.encoding.extjson import EXACT
 from psdb_base.errors import Code, MongoError
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.data_file import parse_lines
-from psdb_store.files.document_json import read_document, read_plain
+from psdb_store.files.document_json import raws_of_plain, read_document
 from psdb_store.files.line_reader import LineReader
 from psdb_store.pages.directory import Directory
 from psdb_store.pages.store import PageCache
@@ -333,12 +333,10 @@ def _raws(lines: list[bytes]) -> list[bytes]:
     """Convert the lines of records to BSON."""
     text = b"".join(lines)
     values = [line.o for line in parse_lines(text)]
-    if b"$" not in text:
-        return encode_plain(values)
-    counts = [line.count(b'{"$') for line in lines]
-    if any(EXACT in value for value in values):
+    if any(map(contains, values, repeat(EXACT))):
+        counts = [line.count(b'{"$') for line in lines]
         return [read_document(*pair)[0] for pair in zip(values, counts, strict=True)]
-    return encode_plain(list(map(read_plain, values, counts)))
+    return raws_of_plain(values, text)
 
 
 def _resident_bytes(cached_file: CachedFile) -> int:

@@ -14,6 +14,7 @@ concerns or transactions. There are four kinds:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TypeAlias
 
 from psdb_store.indexes.index import Index
@@ -85,6 +86,9 @@ class Committed(Snapshot):
         if not self._versions.tail:
             return self.collection.get(rid)
         return super().get(rid)
+
+    def get_all(self, rids: Sequence[int]) -> list[Record]:
+        return super().get_all(rids) if self._versions.tail else self.collection.get_all(rids)
 
     def warm(self, records: list[Record]) -> None:
         self.collection.warm(records)

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -68,6 +68,9 @@ class Snapshot:
 
     def get(self, rid: int) -> Record | None:
         return self.view.record_at(self.collection, rid)
+
+    def get_all(self, rids: Sequence[int]) -> list[Record]:
+        return list(filter(None, map(self.get, rids)))
 
     def warm(self, records: list[Record]) -> None:
         self.collection.warm([record for record in records if record.cached_file is not None])

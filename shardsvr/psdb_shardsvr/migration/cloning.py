@@ -48,7 +48,7 @@ async def records_in(
         if not rids:
             return
         while True:
-            records = list(filter(None, map(collection.records.get, rids)))
+            records = collection.get_all(rids)
             collection.warm(records)
             records, rest, weight = _first_slice(records)
             yield records

@@ -5,10 +5,12 @@ from __future__ import annotations
 import random
 from weakref import WeakSet
 
+import numpy as np
 import pytest
+from bson import DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Timestamp
 
 from psdb_base.encoding.bson_codec import encode
-from psdb_query.columnar.column import batch_of
+from psdb_query.columnar.column import IN_HEAP, batch_of
 from psdb_store.columns import cache, reader
 from psdb_store.columns.budget import COLUMN_BUDGET, Budget
 from psdb_store.columns.reader import ColumnReader, records_of
@@ -98,6 +100,73 @@ def test_columns_follow_writes_their_undoing_and_snapshots(options):
                 engine.record_cache.make_room(10**9)
             check(rng.choice([c, Snapshot(c, view)]))
             view.close()
+
+    run(scenario, SimDisk(1))
+
+
+TYPED = [
+    *(DatetimeMS(ms) for ms in (0, 1_700_000_000_123, 253_402_300_799_999, -1, 2**62)),
+    *(ObjectId(bytes(12)), Int64(3), Decimal128("1.50"), b"x", Timestamp(1, 2), MinKey()),
+    *(1, -0.0, 1e300, True, None, "$", '{"$date":', {}, []),
+]
+
+
+def typed_value(rng, pool, names, depth):
+    choice = rng.random() if depth else 1
+    if choice < 0.5:
+        return {n: typed_value(rng, pool, names, depth - 1) for n in names if rng.random() < 0.9}
+    if choice < 0.7:
+        return [typed_value(rng, pool, names, depth - 1) for _ in range(rng.randrange(3))]
+    return rng.choice(pool)
+
+
+def columns_below(column, names, depth):
+    """Return the types and scalars of all columns down to some depth."""
+    nested = column.has(IN_HEAP)
+    found = [column.tags.tolist(), comparable(column.take(np.flatnonzero(~nested)).values())]
+    if depth:
+        lengths, elements = column.elements()
+        inner = [elements, *map(column.field, names)]
+        found += [lengths.tolist(), *(columns_below(one, names, depth - 1) for one in inner)]
+    return found
+
+
+def rewrite(engine, c, documents):
+    with engine.unit() as unit:
+        for document in documents:
+            unit.put(c, {"_id": document["_id"]})
+            unit.put(c, document)
+        unit.commit()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(len(TYPED) + 4))
+def test_columns_of_evicted_records_equal_those_of_their_documents(seed):
+    rng = random.Random(seed)
+    pool = TYPED[seed : seed + 1] or TYPED
+    names = ["a", rng.choice(["b", "b", "é 名", "rid", "", 'q"', "t\t", "$date"])]
+    stored = [name for name in names if name != "$date"]
+    documents = [
+        {"_id": n, "flat": rng.choice(pool), "a": typed_value(rng, pool, stored, seed % 3)}
+        for n in range(700)
+    ]
+
+    async def scenario(world):
+        engine = await open_engine(world, eager_documents=0, unpaged_ratio=0)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *documents)
+        await engine.checkpoint()
+        rewrite(engine, c, documents[::7])
+        await engine.checkpoint()  # these lines are now out of order
+        rewrite(engine, c, documents[5 : 5 + seed % 2])  # this version is not in the file
+        engine.record_cache.make_room(10**9)
+        for name in ("flat", "a"):
+            for batch in batches_of(c):  # the second one parses all paths at once
+                found = columns_below(batch.field(name), names, 2)
+                wanted = batch_of([documents[record.rid - 1] for record in records_of(batch)])
+                assert found == columns_below(wanted.field(name), names, 2)
+            engine.record_cache.make_room(10**9)
+        assert [record.raw for record in c.scan(None, 700)] == list(map(encode, documents))
 
     run(scenario, SimDisk(1))
 

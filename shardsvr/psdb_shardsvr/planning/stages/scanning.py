@@ -25,7 +25,6 @@ from psdb_query.bounds.ranges import PREFIX_END, KeyRanges, Range, is_point
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
@@ -476,8 +475,7 @@ class Fetch(Stage):
         found = self._child.pull(want)
         self.done = self._child.done
         state = self._state
-        get = state.records.get if type(state) is Collection else state.get
-        records = list(filter(None, map(get, map(rid_of_entry, found))))
+        records = state.get_all(list(map(rid_of_entry, found)))
         state.warm(records)
         self.works += len(found)
         self.docs_examined += len(records)
