@@ -54,22 +54,27 @@ class Glibc:
         if self._mallinfo2 is not None:
             self._mallinfo2.restype = _Mallinfo2
         self._overhead: int | None = None
+        self._used_max = 0
 
     def trim(self) -> int:
         """Trim the heaps if enough memory is free; return the decrease in resident size.
 
         glibc still counts trimmed memory as free, so its free count is no guide. Instead, this
         tracks how much the resident size minus the allocated bytes has grown since the last trim.
+        Python's own allocator can hide that growth by releasing as much, so a decrease of the
+        allocated bytes counts too.
         """
         before, _virtual = system.process_memory_bytes()
-        overhead = before - self._used()
+        used = self._used()
+        self._used_max = max(self._used_max, used)
         if self._overhead is not None:
-            self._overhead = min(self._overhead, overhead)
-            if overhead - self._overhead < TRIM_BYTES_MIN:
+            self._overhead = min(self._overhead, before - used)
+            if max(before - used - self._overhead, self._used_max - used) < TRIM_BYTES_MIN:
                 return 0
         self._trim(0)
         after, _virtual = system.process_memory_bytes()
-        self._overhead = after - self._used()
+        self._used_max = self._used()
+        self._overhead = after - self._used_max
         return max(0, before - after)
 
     def _used(self) -> int:

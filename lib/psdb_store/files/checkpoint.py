@@ -95,7 +95,7 @@ class _Capture(Struct):
     collections: list[_CapturedCollection]
     sessions: dict[SessionId, SessionRecord]
     changed_sessions: list[SessionId]
-    discarded: list[DataFile]
+    discarded: list[str]
     membership: tuple[int, Document] | None
     entries: int
     undone: int
@@ -207,7 +207,7 @@ class Checkpointer:
         await self._member.record(self.position.index)
         for captured in capture.collections:
             await self._make_evictable(captured.c, captured.unsaved)
-        await self._remove([file.path for file in capture.discarded] + replaced)
+        await self._remove(capture.discarded + replaced)
         await pager.remove_unused(catalog.all(), {one.uuid for one in capture.collections})
         await self._log_reader.trim(self.position.index)
 
@@ -340,7 +340,7 @@ class Checkpointer:
         await writer.finish()
         if captured.c.data is None and captured.c.dropped:
             data.cached_file.drop()
-            self._state.catalog.discarded.append(data)
+            self._state.catalog.discarded.append(data.path)
         captured.c.data = data
 
     async def _resume_digest(self, data: DataFile) -> None:
@@ -388,11 +388,10 @@ class Checkpointer:
             directory = None
         await writer.finish()
         writer.data.cached_file.drop()
-        if directory is None:
+        if directory is None or captured.c.dropped:  # a drop has discarded the old file
             return writer.data.path
         old, data.is_damaged = data.path, False
         data.cached_file.move(writer.data.path, directory)
-        # Update the object in place, so that a concurrent drop discards the new file.
         data.path, data.size = writer.data.path, writer.data.size
         data.lines, data.digest = writer.data.lines, writer.data.digest
         return old

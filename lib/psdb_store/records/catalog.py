@@ -29,7 +29,6 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.session_id import SessionId
-from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
@@ -48,7 +47,7 @@ class Catalog:
     Attributes:
         by_name: Collections by database name, then by collection name.
         by_uuid: Collections by the 16 bytes of their UUID.
-        discarded: Data files of dropped collections, to be removed after the next checkpoint.
+        discarded: The paths of dropped collections' files, which the next checkpoint removes.
         history: The collections that namespaces used to refer to.
         on_search_change: Called with a collection that has search indexes when their definitions
             change or it is dropped.
@@ -58,7 +57,7 @@ class Catalog:
         self._sessions = sessions
         self.by_name: dict[str, dict[str, Collection]] = {}
         self.by_uuid: dict[bytes, Collection] = {}
-        self.discarded: list[DataFile] = []
+        self.discarded: list[str] = []
         self.history = history
         self.on_search_change: Callable[[Collection], None] = lambda _: None
 
@@ -117,7 +116,7 @@ class Catalog:
         DOCUMENT_CACHE.forget(c.records.loaded if type(c.records) is PagedRecords else c.records)
         if c.data is not None:
             c.data.cached_file.drop()
-            self.discarded.append(c.data)
+            self.discarded.append(c.data.path)
 
     def _rename(self, _ns: str, uuid: bytes, change: Document, _wall_ms: int) -> None:
         c = self.by_uuid[uuid]

@@ -154,6 +154,10 @@ def test_memory_does_not_grow_with_repeated_work(fresh_server: Server) -> None:
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other libraries cannot be told to")
 def test_dropping_a_collection_releases_its_memory(fresh_server):
     with MongoClient(fresh_server.uri) as client:
+        # Code that is imported among the records would keep their arenas in use.
+        client.t.first.insert_many({"_id": n} for n in range(3000))
+        client.admin.command("fsync")
+        client.t.first.drop()
         empty = fresh_server.resident_bytes()
         client.t.c.insert_many({"_id": n, "k": n, "name": f"user {n}"} for n in range(300_000))
         client.admin.command("fsync")

@@ -59,7 +59,9 @@ def test_a_large_or_evicted_collection_is_not_kept(size: int, evicted: int) -> N
     catalog, versions = _catalog_at_time_2()
     c: Any = catalog.by_uuid[UUID]
     c.data_size_bytes = size
-    c.data = SimpleNamespace(cached_file=SimpleNamespace(evicted_count=evicted, drop=lambda: None))
+    c.data = SimpleNamespace(
+        path="", cached_file=SimpleNamespace(evicted_count=evicted, drop=lambda: None)
+    )
     with versions.open_view(2):
         versions.committed_at = 3
         catalog.apply("db.a", UUID, {"drop": "a"}, 0)

@@ -12,6 +12,7 @@ from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code
 from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.errors import StorageDamagedError
+from psdb_store.files import compaction
 from psdb_store.indexes import key_version
 from psdb_store.maintenance import compact, verify_files
 from psdb_store.pages import page_files, roots
@@ -307,6 +308,31 @@ def test_the_files_of_dropped_collections_and_old_pages_are_removed():
         assert len(paths(world.disk, "/derived/")) == 2
         assert min(sizes[4:]) < 2 * sizes[0]
         check_consistent(engine)
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("options", [{}, PAGED])
+def test_a_drop_during_a_compaction_leaves_no_data_file(options, monkeypatch):
+    async def scenario(world):
+        engine = await open_engine(world, **options)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, {"_id": 1})
+        await engine.checkpoint()
+        copy_live = compaction.copy_live
+
+        async def copy_and_drop(*arguments):
+            directory = await copy_live(*arguments)
+            await engine.drop_collection(c)
+            return directory
+
+        monkeypatch.setattr(compaction, "copy_live", copy_and_drop)
+        c.rewrite = True
+        await put(engine, c, {"_id": 2})
+        await engine.checkpoint()
+        assert c.dropped
+        await engine.checkpoint()
+        assert paths(world.disk, "/db/c/") == []
 
     run(scenario, SimDisk())
 
