@@ -47,7 +47,6 @@ def account_lookup(counters: Counters, plan: LookupPlan) -> None:
 
 def account_plan(counters: Counters, plan: Node) -> None:
     """Count the stages that monitoring tools watch for missing indexes."""
-    from psdb_shardsvr.planning.summary import has_stage
-
-    counters.sorts += has_stage(plan, "SORT")
-    counters.collection_scans += has_stage(plan, "COLLSCAN")
+    stages = plan.stages()
+    counters.sorts += "SORT" in stages
+    counters.collection_scans += "COLLSCAN" in stages

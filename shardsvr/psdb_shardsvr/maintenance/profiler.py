@@ -259,13 +259,13 @@ def summary_field(op: Operation) -> Document:
 
 def execution_fields(op: Operation) -> Document:
     """Return the summary and the stage statistics of the operation's last plan."""
-    from psdb_shardsvr.planning import explain, summary
+    from psdb_shardsvr.planning import explain
 
     execution = op.execution
     if execution is None:
         return summary_field(op)
     return {
-        **({"hasSortStage": True} if summary.has_stage(execution.node, "SORT") else {}),
+        **({"hasSortStage": True} if "SORT" in execution.node.stages() else {}),
         **explain.shape_hashes(execution.query),
         **summary_field(op),
         "execStats": explain.stage_statistics(execution.node, execution.root),

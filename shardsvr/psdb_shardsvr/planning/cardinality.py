@@ -77,4 +77,4 @@ def max_docs_examined(query: Query, node: Node) -> int | None:
 
 def has_sort(node: Node) -> bool:
     """Return whether a plan has a blocking sort."""
-    return isinstance(node, nodes.Sort) or any(map(has_sort, node.children))
+    return nodes.Sort.stage in node.stages()

@@ -43,6 +43,13 @@ class Node:
         """Return this node's own `explain` fields."""
         return {}
 
+    def stages(self) -> set[str]:
+        """Return the names of the stages of this node and its descendants."""
+        nodes: list[Node] = [self]
+        for node in nodes:
+            nodes += node.children
+        return {node.stage for node in nodes}
+
     def open(self, query: Query) -> Stage:
         """Create the execution stages for this node and its descendants."""
         raise NotImplementedError

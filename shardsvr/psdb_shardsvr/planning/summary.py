@@ -21,8 +21,3 @@ def _leaves(node: Node) -> list[str]:
     if index is None:
         return [node.stage]
     return [f"{node.stage} {text_of(dict(index.key_pattern))}"]
-
-
-def has_stage(node: Node, stage: str) -> bool:
-    """Return whether a plan contains a stage, such as `SORT`."""
-    return node.stage == stage or any(has_stage(child, stage) for child in node.children)

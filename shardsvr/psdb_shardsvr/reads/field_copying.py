@@ -34,6 +34,7 @@ class FieldCopier:
     def __init__(self, query: Query, projection: Projection, record_bytes: int) -> None:
         self._query = query
         self._projection = projection
+        self._has_copied = False
         self.step = max(1, min(_RECORDS_MAX, YIELD_BYTES // record_bytes))
 
     @staticmethod
@@ -48,9 +49,12 @@ class FieldCopier:
 
     def copy(self, records: list[Record]) -> list[bytes] | None:
         """Return the projected documents, or None if the records must be decoded."""
-        if not _is_worthwhile(self._projection, records):
+        # The short last step of a dotted projection would cost more than all others, if decoded.
+        is_rest = self._has_copied and _is_dotted(self._projection) and records
+        if not (is_rest or _is_worthwhile(self._projection, records)):
             return None
-        copied = copy_fields(self._projection, records)
+        copied = _copied(self._projection, records)
+        self._has_copied = copied is not None
         if copied is None and self._projection.added and len(records) >= _RECORDS_MIN:
             copied = columnar.fallback.attempt(self._compute, records)
         if copied is None:
@@ -67,7 +71,11 @@ class FieldCopier:
 
 def copy_fields(projection: Projection, records: list[Record]) -> list[bytes] | None:
     """Apply a projection that only keeps or drops fields, if the records repay vectorizing."""
-    if projection.added or not _is_worthwhile(projection, records):
+    return _copied(projection, records) if _is_worthwhile(projection, records) else None
+
+
+def _copied(projection: Projection, records: list[Record]) -> list[bytes] | None:
+    if projection.added:
         return None
     selection = columnar.bson_projection.selection_of(projection)
     raws = [record.raw for record in records if record.doc is not NOT_PLAIN]
