@@ -100,10 +100,11 @@ async def store(
             size += sum(map(len, batch.raws))
             if batch.is_large or size >= units.BYTES_MAX or Pause.is_overdue:
                 break
+            del batch  # the next one reuses its memory, which is still in the CPU cache
             following = _quickly_checked(target, batches)
             if following is None or following.is_large or not _is_current(writer, c, following):
                 break
-            batch = following
+            batch, following = following, None
         if note is not None and outcome.done:
             note(unit, outcome)
         writer.commit(unit)

@@ -244,6 +244,7 @@ class UpdateExecutor(Struct):
         for piece in pieces_of(records) if in_batches else (records,):
             if in_batches and (batch := try_update_batch(target, piece, update)) is not None:
                 yield batch
+                del batch  # see `store`
                 continue
             for record in piece:
                 if outcomes.is_scripted:
