@@ -438,22 +438,29 @@ def _abandoned() -> MongoError:
 async def _append_slice(
     writer: FileWriter, rows: list[tuple[int, Record | bytes | None]], saved_rid: int
 ) -> None:
-    """Write the lines of some dirty records. Small inserts are written as one batch."""
-    # Overwriting old entries is safe: the versions they point to were superseded, so they are in
-    # memory.
+    """Write the lines of some dirty records, in pieces of bounded size."""
     texts = [text for _, text in rows if type(text) is bytes]
     if len(texts) == len(rows) and sum(map(len, texts)) <= PIECE_BYTES:
         rids = [rid for rid, _ in rows]
-        lines = record_lines(rids, texts)
-        writer.data.cached_file.note_lines(rids, entries_of(lines, writer.position))
-        await writer.add(b"".join(lines), len(lines))
+        await _append_lines(writer, rids, record_lines(rids, texts))
         return
+    rids, lines, size = [], [], 0
     for rid, unsaved in rows:
-        line = _line(rid, unsaved, saved_rid)
-        if line:
-            entries = [0] if unsaved is None else entries_of([line], writer.position)
-            writer.data.cached_file.note_lines([rid], entries)
-            await writer.add(line, 1)
+        if line := _line(rid, unsaved, saved_rid):
+            rids.append(rid)
+            lines.append(line)
+            if (size := size + len(line)) > PIECE_BYTES:
+                await _append_lines(writer, rids, lines)
+                rids, lines, size = [], [], 0
+    if lines:
+        await _append_lines(writer, rids, lines)
+
+
+async def _append_lines(writer: FileWriter, rids: list[int], lines: list[bytes]) -> None:
+    # Overwriting old entries is safe: the versions they point to were superseded, so they are in
+    # memory.
+    writer.data.cached_file.note_lines(rids, entries_of(lines, writer.position))
+    await writer.add(b"".join(lines), len(lines))
 
 
 @pausable

@@ -100,14 +100,13 @@ def deletion_line(rid: int) -> bytes:
 def line_entries(block: bytes, offset: int) -> tuple[list[int], list[int]]:
     """Return the record ids and the directory entries of a block of intact lines.
 
-    The entry of a deletion is 0. The header, at offset 0, is skipped.
+    The header, at offset 0, is skipped.
     """
     if not offset:
         offset = block.index(b"\n") + 1
         block = block[offset:]
-    parsed, entries = _parse_ids(block), entries_of(BytesIO(block).readlines(), offset)
-    rids = [line.rid or line.gone for line in parsed]
-    return rids, [line.rid and entry for line, entry in zip(parsed, entries, strict=True)]
+    rids = [line.rid or line.gone for line in _parse_ids(block)]
+    return rids, entries_of(BytesIO(block).readlines(), offset)
 
 
 def verified_blocks(disk: Disk, path: str, data: DataFile) -> Iterator[tuple[int, bytes]]:

@@ -22,6 +22,8 @@ IS_EXACT: Final = 1 << 23
 _OFFSET_SHIFT: Final = 24
 _TAG_MASK: Final = IS_EXACT - 1
 _TAG: Final = slice(8, 14)
+_DELETION_INITIAL: Final = ord("g")
+"""After its checksum, a line has the field `gone` or `rid`."""
 _EXACT_MARK: Final = b',"o":{"%b"' % EXACT.encode()
 _HEAD_BYTES: Final = PREFIX_BYTES + len('"rid":') + 20 + len(_EXACT_MARK)
 _GAP_BYTES: Final = 16 * 1024
@@ -31,11 +33,13 @@ _PIECE_BYTES: Final = 120 * 1024
 
 
 def entries_of(lines: list[bytes], offset: int) -> list[int]:
-    """Return the entries of consecutive lines."""
+    """Return the entries of consecutive lines. The entry of a deletion is 0."""
     offsets = accumulate(map(len, lines), initial=offset)
     return [
-        at << _OFFSET_SHIFT
-        | IS_EXACT * (_EXACT_MARK in line[:_HEAD_BYTES])
+        0
+        if line[PREFIX_BYTES + 1] == _DELETION_INITIAL
+        else at << _OFFSET_SHIFT
+        | IS_EXACT * (line.find(_EXACT_MARK, PREFIX_BYTES, _HEAD_BYTES) > 0)
         | int(line[_TAG], 16) & _TAG_MASK
         for at, line in zip(offsets, lines, strict=False)
     ]
