@@ -17,6 +17,8 @@ _SELECTED_FIELDS_MAX: Final = 32
 _COPIED_FIELDS_MAX: Final = 6
 """For more fields than this, decoding and encoding a small document is faster."""
 _BATCH_RECORDS_MIN: Final = 8
+_COPY_SPEEDUP: Final = 3
+"""Copying fields is this many times as fast as selecting, decoding and encoding them."""
 
 
 class Projector:
@@ -65,7 +67,10 @@ class Projector:
         sizes = [len(record.raw) for record in records if record.doc is not NOT_PLAIN]
         if len(sizes) < len(records) or (size := sum(sizes)) > YIELD_BYTES:
             return None
-        if self._selector is not None and size > len(records) * self._selector.worthwhile_bytes:
-            return None
+        if self._selector is not None:
+            limit = len(records) * self._selector.worthwhile_bytes
+            undecoded = sum([len(record.raw) for record in records if record.doc is None])
+            if size > limit or (not self._selected_bytes and undecoded * _COPY_SPEEDUP > limit):
+                return None
         apply, env = self.projection.apply, self._env
         return bson_codec.encode_plain([apply(document, env) for document in documents_of(records)])
