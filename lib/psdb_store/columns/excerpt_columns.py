@@ -89,7 +89,7 @@ class _Leaves:
 
     def __init__(self) -> None:
         self.values: list[Any] = []
-        self._has_tags = False
+        self._may_have_tags = False
 
     def extend(self, values: list[Any]) -> None:
         kinds = set(map(type, values))
@@ -102,12 +102,12 @@ class _Leaves:
                 _NO_FIELDS if type(value) is dict and TYPE_TAGS.isdisjoint(value) else value
                 for value in values
             ]
-            self._has_tags = True
+            self._may_have_tags = True
         self.values += values
 
     def column(self) -> Column:
         values = self.values
-        if self._has_tags:
+        if self._may_have_tags:
             with suppress(KeyError, TypeError):  # NumPy parses dates, but not their suffix "Z"
                 dates = np.array([value["$date"][:-1] for value in values], "datetime64[ms]")
                 return Column.uniform(DATE, dates.view(np.int64))

@@ -493,7 +493,6 @@ class IdIndex(Index):
         return super()._ordered()
 
 
-@pausable
 def indexed_fields(indexes: Sequence[Index]) -> list[str] | None:
     """Return the top-level fields that some indexes need, or None if they need whole documents."""
     if not all(index.is_ordinary for index in indexes):
@@ -501,6 +500,7 @@ def indexed_fields(indexes: Sequence[Index]) -> list[str] | None:
     return [name for index in indexes for name in index.key_fields or ()]
 
 
+@pausable
 def duplicate_key_error(
     ns: str, index: Index, doc: Document, key: bytes | None = None
 ) -> MongoError:

@@ -32,7 +32,7 @@ def _parser(names: frozenset[str]) -> Callable[[bytes], list[Line]]:
 
 
 class Excerpts(Struct, frozen=True):
-    """Some documents.
+    """The documents of some records, mostly as unparsed lines.
 
     Attributes:
         texts: Blocks of the verified lines of most of them, none of which is in the exact form.

@@ -144,7 +144,7 @@ def rewrite(engine, c, documents):
 def test_columns_of_evicted_records_equal_those_of_their_documents(seed):
     rng = random.Random(seed)
     pool = TYPED[seed : seed + 1] or TYPED
-    names = ["a", rng.choice(["b", "b", "é 名", "rid", "", 'q"', "t\t", "$date"])]
+    names = ["a", ["b", "é 名", "rid", "", 'q"', "t\t", "$date", "b"][seed % 8]]
     stored = [name for name in names if name != "$date"]
     documents = [
         {"_id": n, "flat": rng.choice(pool), "a": typed_value(rng, pool, stored, seed % 3)}
