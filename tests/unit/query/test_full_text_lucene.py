@@ -44,6 +44,14 @@ def test_french_nouns_are_not_stop_words():
     assert [index.found(text(word)) for word in ("été", "avions", "son")] == [[0], [1], [2]]
 
 
+def test_a_fuzzy_query_for_an_empty_stem_matches_only_that_stem():
+    index = Index(
+        ["s", "a", "b c", "ab", "s s a", "abc x"], lucene.definition_of("snowball.porter")
+    )
+    scores = index.scores({"text": {"path": "t", "query": "s", "fuzzy": {"maxEdits": 1}}})
+    assert scores == pytest.approx({0: 0.55957574, 4: 0.525316}, rel=1e-5)
+
+
 @pytest.mark.external
 @pytest.mark.timeout(600)
 def test_against_a_running_lucene(subtests):

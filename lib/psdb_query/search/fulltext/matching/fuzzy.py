@@ -153,16 +153,17 @@ def similar_terms(
     Args:
         prefix_lengths: If given, every prefix of such a length counts as a term.
     """
+    max_edits = fuzzy.max_edits if term else 0  # as in Lucene, an empty stem matches only itself
     prefix, rest = term[: fuzzy.prefix_length], term[fuzzy.prefix_length :]
     low, high = column.dictionary.with_prefix(prefix.encode())
     found: list[tuple[float, bytes, int, int]] = []
     if low == high:
         return found
-    trie, distances = _Trie(column, low, high, prefix.encode()), _Distances(rest, fuzzy.max_edits)
+    trie, distances = _Trie(column, low, high, prefix.encode()), _Distances(rest, max_edits)
     for length in count(len(prefix)):
         edits = distances.edits()
         if edits is not None and (prefix_lengths is None or length in prefix_lengths):
-            close = edits <= fuzzy.max_edits
+            close = edits <= max_edits
             nodes = (close & trie.are_terms() if prefix_lengths is None else close).nonzero()[0]
             ranks = [-similarity(number, min(length, len(term))) for number in range(_FAR)]
             described = trie.describe(nodes, whole=prefix_lengths is None)
@@ -170,7 +171,7 @@ def similar_terms(
                 (ranks[number], *node)
                 for number, node in zip(edits[nodes].tolist(), described, strict=True)
             ]
-        if length == len(term) + fuzzy.max_edits:
+        if length == len(term) + max_edits:
             break
         parents, characters = trie.descend()
         trie.retain(distances.advance(parents, characters))
