@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
@@ -70,6 +71,7 @@ class DocumentMover:
         self._routing = routing
         self._clock = clock
         self._transactions = transactions
+        self._converting: set[tuple[SessionId, int]] = set()
 
     async def insert_moved(
         self, passthrough: Passthrough, db: str, name: str, reply: Document
@@ -132,6 +134,21 @@ class DocumentMover:
 
         Returns the result of `work` and the reply to the commit.
         """
+        client = passthrough.body
+        write = SessionId.read(client["lsid"]), int(client["txnNumber"])
+        if write in self._converting:
+            # A retry has overtaken its first attempt. The shards would take the statements of both
+            # for one transaction, and apply the update twice.
+            raise converted_write_retried()
+        self._converting.add(write)
+        try:
+            return await self._attempts(passthrough, work)
+        finally:
+            self._converting.remove(write)
+
+    async def _attempts(
+        self, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
+    ) -> tuple[T, Document]:
         client, op = passthrough.body, passthrough.op
         concern = {name: client[name] for name in ("writeConcern",) if name in client}
         for attempt in range(1, ATTEMPTS_MAX + 1):

@@ -27,7 +27,7 @@ FAULTS = {
         "if self.slice >= 0 else new[self.slice :]",
         "if self.slice >= 0 else new[: -self.slice]",
     ),
-    "pipelines": ("psdb_query.stages.streaming.unwind", "else Int64(at))", "else at)"),
+    "pipelines": ("psdb_query.stages.streaming.unwind", "index: Int64(at)}", "index: at}"),
     "transactions": (
         "psdb_store.transactions.staged",
         "        self.view.latest_for_write(self.collection, rid)\n",
