@@ -94,7 +94,7 @@ class Router(Node):
             routing,
             self.contexts,
             KeylessWriter(routing, self.contexts, world.random, clock),
-            DocumentMover(routing, clock, self.transactions),
+            DocumentMover(routing, clock, world.random, self.transactions),
         )
         self.sampler = QuerySampler(world, config)
         self.heartbeat = Heartbeat(world, config, self.sampler, lambda: self.host)

@@ -71,6 +71,8 @@ class RoutedTransaction:
         reads_confirmed: Whether the read-only participants have confirmed that their reads cannot
             be rolled back.
         abort_cause: The error for which the router aborted the transaction, if it did.
+        execution: For a converted retryable write, identifies this execution of it. A retry may
+            run at the same time with the same `txnNumber`, and must not join this transaction.
     """
 
     def __init__(
@@ -96,6 +98,7 @@ class RoutedTransaction:
         self._native_databases: set[str] = set()
         self.ended = self.committed = self.reads_confirmed = False
         self.abort_cause: MongoError | None = None
+        self.execution: bytes | None = None
         if self.chooses_time:
             self.choose_time()
 
@@ -210,6 +213,8 @@ class RoutedTransaction:
         }
         if participant is not None and not participant.begun:
             fields["startTransaction"] = True
+            if self.execution is not None:
+                fields["$execution"] = self.execution
             if self._read_concern:
                 fields["readConcern"] = self._read_concern
         # The shard may not have seen the time at which the transaction reads or has written
@@ -240,7 +245,10 @@ class RoutedTransaction:
 _WRITING: Final = frozenset(
     {"bulkWrite", "create", "createIndexes", "delete", "findAndModify", "insert", "update"}
 )
-_NOT_BEGUN: Final = STALE_CODES | {int(Code.SNAPSHOT_TOO_OLD)}
+_NOT_BEGUN: Final = STALE_CODES | {
+    int(Code.INCOMPLETE_TRANSACTION_HISTORY),
+    int(Code.SNAPSHOT_TOO_OLD),
+}
 """Errors with which a shard rejects a command before it starts the transaction."""
 
 

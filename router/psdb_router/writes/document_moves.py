@@ -12,10 +12,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+from bson.binary import UUID_SUBTYPE, Binary
+
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
@@ -32,6 +33,7 @@ from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
 from psdb_server.sessions.transactions import converted_write_retried
 from psdb_wire.channel import error_of
 from psdb_world.hybrid_clock import HybridClock
+from psdb_world.ports import Random
 
 T = TypeVar("T")
 MOVED_FIELD: Final = "leaving"
@@ -66,12 +68,16 @@ class DocumentMover:
     """Moves documents to the shard that owns their new shard key."""
 
     def __init__(
-        self, routing: RoutingTable, clock: HybridClock, transactions: RoutedTransactions
+        self,
+        routing: RoutingTable,
+        clock: HybridClock,
+        random: Random,
+        transactions: RoutedTransactions,
     ) -> None:
+        self._random = random
         self._routing = routing
         self._clock = clock
         self._transactions = transactions
-        self._converting: set[tuple[SessionId, int]] = set()
 
     async def insert_moved(
         self, passthrough: Passthrough, db: str, name: str, reply: Document
@@ -134,26 +140,12 @@ class DocumentMover:
 
         Returns the result of `work` and the reply to the commit.
         """
-        client = passthrough.body
-        write = SessionId.read(client["lsid"]), int(client["txnNumber"])
-        if write in self._converting:
-            # A retry has overtaken its first attempt. The shards would take the statements of both
-            # for one transaction, and apply the update twice.
-            raise converted_write_retried()
-        self._converting.add(write)
-        try:
-            return await self._attempts(passthrough, work)
-        finally:
-            self._converting.remove(write)
-
-    async def _attempts(
-        self, passthrough: Passthrough, work: Callable[[], Awaitable[T]]
-    ) -> tuple[T, Document]:
         client, op = passthrough.body, passthrough.op
         concern = {name: client[name] for name in ("writeConcern",) if name in client}
+        execution = Binary(self._random.uuid(), UUID_SUBTYPE)
         for attempt in range(1, ATTEMPTS_MAX + 1):
             transaction = self._transactions.create(client["lsid"], int(client["txnNumber"]), {})
-            op.transaction = transaction
+            op.transaction, transaction.execution = transaction, execution
             try:
                 return await work(), await commit_internal(transaction, concern)
             except MongoError as error:

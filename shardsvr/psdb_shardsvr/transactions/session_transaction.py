@@ -23,6 +23,7 @@ class SessionTransaction:
         lifetime_seconds: Its time limit.
         running: One of its commands is running.
         is_routed: Its commands come from a router.
+        execution: The `$execution` of its first command, if any.
         timer: Aborts the transaction at its time limit.
     """
 
@@ -41,6 +42,7 @@ class SessionTransaction:
         self.active_seconds = 0.0
         self.lifetime_seconds = 0
         self.running = self.is_routed = False
+        self.execution: bytes | None = None
         self.timer: asyncio.TimerHandle | None = None
 
     @property

@@ -93,9 +93,14 @@ class Transactions:
                     "Only servers in a sharded cluster can start a new transaction at the active "
                     "transaction number",
                 )
-            if known is not None and known.is_open:
-                return known
-            return self.begin(lsid, number, request.generic.read_concern)
+            execution = request.body.get("$execution")
+            if known is None or not known.is_open:
+                known = self.begin(lsid, number, request.generic.read_concern)
+                known.execution = execution
+            elif execution != known.execution:
+                # Two executions of one retryable write would commit each other's statements.
+                raise converted_write_retried()
+            return known
         if known is None:
             raise self._unknown(lsid, number)
         if known.is_committed:

@@ -10,10 +10,11 @@ from pymongo import MongoClient
 
 from psdb.testing import ShardedCluster
 from support.servers import RawClient
+from support.waiting import wait_until
 
 
 def test_two_attempts_to_move_a_document_update_it_once():
-    with ShardedCluster() as cluster:
+    with ShardedCluster(routers=2) as cluster:
         client = cluster.client()
         shards = list(client.config.shards.find())
         client.admin.command("enableSharding", "t", primaryShard=shards[0]["_id"])
@@ -37,9 +38,10 @@ def test_two_attempts_to_move_a_document_update_it_once():
             "txnNumber": Int64(1),
             "$db": "t",
         }
-        (address,) = client.nodes
+        wait_until(lambda: len(client.nodes) == 2, "both routers are known")
+        routers = [RawClient(address, 60) for address in client.nodes]
         with ThreadPoolExecutor(2) as pool:
-            replies = list(pool.map(lambda _: RawClient(address, 60).command(command), range(2)))
+            replies = list(pool.map(lambda router: router.command(command), routers))
         assert list(client.t.c.find()) == [{"_id": 1, "k": 99, "n": 1}]
         codes = [reply.get("writeErrors", [reply])[0].get("code", 0) for reply in replies]
         assert sorted(codes) == [0, 217]
