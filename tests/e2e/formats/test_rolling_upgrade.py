@@ -57,7 +57,7 @@ def upgrade(member):
     assert member.stop() == 0
     member.wrapper = ()
     member.start()
-    wait_until(lambda: ask(member, "hello")["secondary"], "the state SECONDARY")
+    wait_until(lambda: ask(member, "hello")["secondary"], "the member is a secondary")
     assert version_of(member) == PSDB_VERSION
 
 
@@ -81,7 +81,7 @@ def writing(db):
 
     def wait_for_more():
         wanted = len(rounds) + 10
-        wait_until(lambda: writer.result() if writer.done() else len(rounds) >= wanted, "writes")
+        wait_until(lambda: writer.result() if writer.done() else len(rounds) >= wanted, "it writes")
 
     with ThreadPoolExecutor(1) as pool:
         writer = pool.submit(write)
@@ -108,7 +108,7 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
         db.items.create_index("u", unique=True)
         db.items.create_index("k")
         db.items.insert_many({"_id": n, "u": n, "k": 0} for n in range(DOCUMENTS))
-        db.create_collection("log", writeConcern={"w": 3})
+        db.create_collection("log")
 
         with writing(db) as (rounds, wait_for_more):
             *secondaries, primary = sorted(members, key=is_primary)
@@ -120,11 +120,13 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
             upgrade(primary)
             wait_for_more()
 
-        db.create_collection("last", writeConcern={"w": 3})
         assert db.items.count_documents({}) == DOCUMENTS + len(rounds)
         assert sum(item["k"] for item in db.items.find({"k": {"$gt": 0}})) == len(rounds)
         assert sorted(entry["round"] for entry in db.log.find()) == sorted(2 * rounds)
-        assert len({ask(member, "dbHash", "shop")["md5"] for member in members}) == 1
+        wait_until(
+            lambda: len({ask(member, "dbHash", "shop")["md5"] for member in members}) == 1,
+            "the secondaries have caught up",
+        )
         for member in members:
             assert ask(member, {"validate": "items", "full": True}, "shop")["valid"]
             assert list(member.dbpath.glob("derived/*/*"))
