@@ -81,6 +81,9 @@ class Transactions:
         self._check_prepared(lsid, number)
         known = self._current(lsid, number)
         if request.generic.start_transaction:
+            execution = request.body.get("$execution")
+            if execution is not None and known is not None and known.is_committed:
+                raise converted_write_retried()
             if self.active(lsid) == number and not _may_repeat_start(request, known):
                 if known is None and (request.message.routed or request.generic.routed):
                     raise MongoError(
@@ -93,7 +96,6 @@ class Transactions:
                     "Only servers in a sharded cluster can start a new transaction at the active "
                     "transaction number",
                 )
-            execution = request.body.get("$execution")
             if known is None or not known.is_open:
                 known = self.begin(lsid, number, request.generic.read_concern)
                 known.execution = execution
