@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Generic, Protocol, TypeVar
 
 from psdb_base.documents.values import Document
+from psdb_world.hybrid_clock import HybridClock
 
 
 class Peer(Protocol):
@@ -18,6 +19,10 @@ class Peer(Protocol):
 
     async def command(self, db: str, command: Document) -> Document:
         """Run a command. Raises MongoError for an error reply."""
+        ...
+
+    def gossip(self, clock: HybridClock) -> None:
+        """Send a clock's time with every request, and advance it to that of every reply."""
         ...
 
     def reaches_host(self, host: str) -> bool:
@@ -56,10 +61,12 @@ class Connectors(Generic[PeerT]):
 
     Args:
         connect: Creates the client for a host string.
+        clock: This server's cluster clock, which the clients gossip.
     """
 
-    def __init__(self, connect: Callable[[str], PeerT]) -> None:
+    def __init__(self, connect: Callable[[str], PeerT], clock: HybridClock) -> None:
         self._connect = connect
+        self._clock = clock
         self._known: dict[str, list[PeerT]] = {}
 
     def to(self, host: str) -> PeerT:
@@ -69,6 +76,7 @@ class Connectors(Generic[PeerT]):
             if client.reaches_host(host):
                 return client
         client = self._connect(host)
+        client.gossip(self._clock)
         found.append(client)
         return client
 

@@ -11,7 +11,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.cursors import CursorOwners
-from psdb_router.servers.messages import observe_cluster_time, without_times
+from psdb_router.servers.messages import without_times
 from psdb_router.servers.shards import Shard
 from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.dispatch.command import Request
@@ -40,8 +40,6 @@ class Forwarder:
         transaction: RoutedTransaction | None = request.op.transaction
         if transaction is None:
             reply = await channel.forward(request.connection, message)
-            if reply is not None:  # the next snapshot must include a write or a commit
-                observe_cluster_time(request.node.clock, reply)
         else:
             reply = await transaction.forward(request.connection, channel, message)
         if reply is not None and opens_cursor:

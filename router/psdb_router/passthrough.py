@@ -9,7 +9,6 @@ collections. These must carry the client's session, time limit, read concern and
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -20,7 +19,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import CHECK
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_router.servers.messages import decoded, observe_cluster_time
+from psdb_router.servers.messages import decoded
 from psdb_router.servers.shards import Shard
 from psdb_router.snapshot_reads import pin_snapshot_time
 from psdb_router.transactions.sessions import RoutedTransaction
@@ -69,21 +68,18 @@ class Passthrough:
         connection: The client's connection; a shard in this process runs requests on its behalf.
         body: The client's command.
         op: The operation that owns the subrequests; for a cursor, the latest getMore.
-        note_reply: Called with each raw reply, to advance the router's cluster time.
         moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
     """
 
-    __slots__ = ("body", "connection", "moment", "note_reply", "op")
+    __slots__ = ("body", "connection", "moment", "op")
 
     def __init__(
         self,
         connection: Connection,
         body: Document,
         op: Operation,
-        note_reply: Callable[[bytes], None] = lambda _: None,
         moment: Callable[[Operation], tuple[DatetimeMS, Timestamp]] | None = None,
     ) -> None:
-        self.note_reply = note_reply
         self.moment = moment
         self.connection = connection
         self.body = body
@@ -96,9 +92,7 @@ class Passthrough:
         CHECK.set(request.op.on_steps)
         clock, moment = request.node.clock, request.node.moment
         body = pin_snapshot_time(request, clock)
-        return cls(
-            request.connection, body, request.op, partial(observe_cluster_time, clock), moment
-        )
+        return cls(request.connection, body, request.op, moment)
 
     def attach(self, op: Operation) -> None:
         """Continue under another operation: the getMore that now reads from the cursor."""
@@ -189,7 +183,6 @@ class Passthrough:
         else:
             reply = await transaction.forward(self.connection, channel, message)
         assert reply is not None, "the command expects a reply"
-        self.note_reply(reply)
         self.note_write(reply)
         return reply[BODY_AT:]
 

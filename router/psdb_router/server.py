@@ -83,7 +83,7 @@ class Router(Node):
         self.clock = clock = clock or self.clock
         self.operations.cancels_on_kill = True
         self._foreign_writes: dict[bytes, int] = {}
-        self.routing = routing = self.routing_table(config, connect, self._foreign_database)
+        self.routing = routing = self.routing_table(config, connect, self._foreign_database, clock)
         self.accounts = RoutedAccounts(config, world.clock, self.parameters)
         self.contexts = QueryContexts(world.random, self.scripts, self.moment, self.optimizations)
         self.owners = CursorOwners(world.clock)
@@ -106,7 +106,6 @@ class Router(Node):
             self.sessions,
             self.operations,
             self.sampler,
-            clock,
             error_message=self.error_message,
             handle=self.handle,
         )
@@ -194,10 +193,7 @@ class Router(Node):
 
     async def run_ddl(self, command: Document) -> Document:
         """Run a catalog change on the config server, so that `operationTime` follows its events."""
-        reply = await self.routing.config.command("admin", command)
-        if "$clusterTime" in reply:
-            self.clock.observe(reply["$clusterTime"]["clusterTime"])
-        return reply
+        return await self.routing.config.command("admin", command)
 
     def check_database(self, name: str) -> None:
         """Reject `local` as well, because every member has its own."""

@@ -48,10 +48,7 @@ async def command_on(cluster: ClusterContext, shard: str, command: Document) -> 
     The cluster time is gossiped in both directions. Everything that a shard does after it learns of
     a change is therefore ordered after all that other shards did before their critical sections.
     """
-    reply = await cluster.peers.hand_over(shard_row(cluster.store, shard)["host"], command)
-    if "$clusterTime" in reply:
-        cluster.store.clock.observe(reply["$clusterTime"]["clusterTime"])
-    return reply
+    return await cluster.peers.hand_over(shard_row(cluster.store, shard)["host"], command)
 
 
 async def run_on_all(change: Coordinator[ClusterContext], command: Document) -> None:

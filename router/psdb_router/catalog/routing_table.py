@@ -19,6 +19,7 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.servers.shards import Shard
 from psdb_wire.connectors import Connectors
 from psdb_wire.pool import ConnectionPool
+from psdb_world.hybrid_clock import HybridClock
 
 CONFIG_DATABASES = frozenset({"admin", "config", "local"})
 STALE_CODES: Final = frozenset({int(Code.STALE_CONFIG), int(Code.STALE_DB_VERSION)})
@@ -82,6 +83,7 @@ class RoutingTable:
         connect: Opens a channel to a shard, given its `host` string.
         foreign: Creates the channel to a database on another engine, given its document in
             `config.databases`, the engine's description and the channel to the engine.
+        clock: The router's cluster clock, which the channels gossip.
 
     Attributes:
         engines: The description and channel of each shard that runs another engine, by name.
@@ -100,7 +102,9 @@ class RoutingTable:
         config: Shard,
         connect: Callable[[str], Shard],
         foreign: Callable[[Document, Document, Shard], Shard],
+        clock: HybridClock,
     ) -> None:
+        config.gossip(clock)
         self._foreign = foreign
         self.engines: dict[str, tuple[Document, Shard]] = {}
         self.foreign_databases: dict[str, str] = {}
@@ -108,7 +112,7 @@ class RoutingTable:
         self.engine_switches: dict[str, Document] = {}
         self.latest_moves: dict[str, str] = {}
         self.config = config
-        self._channels = Connectors(connect)
+        self._channels = Connectors(connect, clock)
         self._config_target = Target("config", config, None)
         self._shards: dict[str, tuple[str, Shard]] = {}
         self._databases: dict[str, Target] = {}

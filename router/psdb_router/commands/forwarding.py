@@ -23,7 +23,7 @@ from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed import views
 from psdb_router.commands.routed.writes import retry_rejected_statements
 from psdb_router.server import Router
-from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS, observe_cluster_time
+from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.channel import error_of
@@ -47,10 +47,7 @@ async def forward(request: Request[Router]) -> Any:
         router.operations.counters.attempted(route.name, count)
     if router.sampler.analyzers:
         router.sampler.sample(request)
-    reply = await _answer(request, route)
-    if type(reply) is bytes:
-        observe_cluster_time(router.clock, reply)
-    return reply
+    return await _answer(request, route)
 
 
 class Route(Command, frozen=True):

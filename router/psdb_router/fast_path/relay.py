@@ -16,7 +16,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable, Target
 from psdb_router.query_sampler import QuerySampler
-from psdb_router.servers.messages import NOT_OK, observe_cluster_time
+from psdb_router.servers.messages import NOT_OK
 from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import REROUTE_WRITE_CODES
 from psdb_server.dispatch.error_labels import labeled
@@ -25,7 +25,6 @@ from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, parse
-from psdb_world.hybrid_clock import HybridClock
 
 _WRITES: Final = ("insert", "update")
 
@@ -55,7 +54,6 @@ class Relay:
         sessions: LogicalSessions,
         operations: Operations,
         sampler: QuerySampler,
-        clock: HybridClock,
         *,
         error_message: Callable[[BaseException, Message], bytes | None],
         handle: Callable[[Connection, Message], Awaitable[object]],
@@ -64,7 +62,6 @@ class Relay:
         self._sessions = sessions
         self._operations = operations
         self._sampler = sampler
-        self._clock = clock
         self._error_message = error_message
         self._handle = handle
 
@@ -119,7 +116,6 @@ class Relay:
             return cast("bytes", await self._handle(connection, parse(template.raw)))
         if template.name in _WRITES:
             operations.counters.attempted(template.name)
-        observe_cluster_time(self._clock, reply)
         return reply
 
 

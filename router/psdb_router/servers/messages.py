@@ -7,10 +7,8 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_server.dispatch.replies import read_times
 from psdb_wire.channel import check_reply, error_of
 from psdb_wire.frames import Message, append_fields
-from psdb_world.hybrid_clock import HybridClock
 
 NOT_OK: Final = b"\x01ok\x00\0\0\0\0\0\0\0\0"
 STATEMENT_FIELDS: Final = {"delete": "deletes", "insert": "documents", "update": "updates"}
@@ -26,13 +24,6 @@ def as_forwarded(message: Message) -> bytes:
     if message.grants is not None:
         extra += bson_codec.encode(message.grants.audit_field())[4:-1]
     return append_fields(message.raw, extra) if extra else message.raw
-
-
-def observe_cluster_time(clock: HybridClock, reply: bytes) -> None:
-    """Advance the clock to a reply's cluster time, so that no later reply reports less."""
-    time = read_times(reply)[0]
-    if time > clock.number:
-        clock.observe_number(time)
 
 
 def is_error(body: bytes) -> bool:

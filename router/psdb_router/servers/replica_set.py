@@ -20,6 +20,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_router.servers import topology
+from psdb_router.servers.gossip import Gossip
 from psdb_router.servers.messages import NOT_OK, as_forwarded
 from psdb_router.servers.pools import IDLE_SECONDS_MAX
 from psdb_router.servers.priorities import RequestPriorities
@@ -40,6 +41,7 @@ from psdb_wire.frames import BODY_AT, Message, build_op_msg
 from psdb_wire.handshake import Handshake, member_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.futures import retrieve_error, shield
+from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 SELECTION_SECONDS: Final = 15.0
@@ -114,7 +116,9 @@ class ReplicaSetShard:
         *,
         selection_seconds: float = SELECTION_SECONDS,
         greeting: Handshake | None = None,
+        gossip: Gossip | None = None,
     ) -> None:
+        self._gossip = gossip or Gossip()
         self._greeting = greeting or member_handshake(world)
         self.view = ReplicaSet.seeded(name, seeds)
         self._world = world
@@ -142,6 +146,9 @@ class ReplicaSetShard:
         retry = may_retry(command) or is_idempotent(command)
         reply = await self._request(message, command, retry=retry, internal=True)
         return check_reply(bson_codec.decode(reply[BODY_AT:]))
+
+    def gossip(self, clock: HybridClock) -> None:
+        self._gossip.use(clock)
 
     def pools(self) -> list[ConnectionPool]:
         return [member.pool for _address, member in sorted(self._members.items())]
@@ -186,7 +193,7 @@ class ReplicaSetShard:
         self, raw: bytes, body: Document, *, retry: bool, internal: bool = False
     ) -> bytes:
         """Send a message to a suitable member, retrying after a failover where allowed."""
-        preference = preference_of(body)
+        raw, preference = self._gossip.stamp(raw, body), preference_of(body)
         attempts = ATTEMPTS_MAX
         while True:
             attempts -= 1
@@ -200,6 +207,7 @@ class ReplicaSetShard:
                 if retry and attempts and error.code in _UNREACHABLE and not _is_bound(body):
                     continue
                 raise
+            self._gossip.observe(reply)
             code = _failure(reply)
             if code:
                 self._on_state_error(address, code)

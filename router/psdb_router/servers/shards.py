@@ -10,6 +10,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
+from psdb_router.servers.gossip import Gossip
 from psdb_router.servers.messages import as_forwarded
 from psdb_router.servers.pools import IDLE_SECONDS_MAX
 from psdb_router.servers.priorities import RequestPriorities
@@ -21,6 +22,7 @@ from psdb_wire.connection import Connection
 from psdb_wire.frames import Message
 from psdb_wire.handshake import member_handshake
 from psdb_wire.pool import ConnectionPool
+from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 PROBE_AFTER_SECONDS: Final = 2.0
@@ -40,6 +42,10 @@ class Shard(Protocol):
 
     async def command(self, db: str, command: Document) -> Document:
         """Run a command on the router's own behalf; raise the error of a failed reply."""
+        ...
+
+    def gossip(self, clock: HybridClock) -> None:
+        """Send a clock's time with every request, and advance it to that of every reply."""
         ...
 
     def pools(self) -> list[ConnectionPool]: ...
@@ -74,6 +80,9 @@ class StandaloneServer:
         """Return False, because the server is not monitored."""
         return False
 
+    def gossip(self, clock: HybridClock) -> None:
+        """Do nothing, which suits a server in this process and another engine."""
+
 
 class RemoteShard(StandaloneServer):
     """A standalone server in another process.
@@ -86,7 +95,8 @@ class RemoteShard(StandaloneServer):
         make: Creates a connection pool for the server.
     """
 
-    def __init__(self, make: Callable[[], ConnectionPool]) -> None:
+    def __init__(self, make: Callable[[], ConnectionPool], gossip: Gossip | None = None) -> None:
+        self._gossip = gossip or Gossip()
         self._make = make
         self._pool = make()
         self._waiting: dict[int, None] = {}
@@ -108,7 +118,11 @@ class RemoteShard(StandaloneServer):
             command,
         )
 
+    def gossip(self, clock: HybridClock) -> None:
+        self._gossip.use(clock)
+
     async def _request(self, raw: bytes, body: Document) -> bytes:
+        raw = self._gossip.stamp(raw, body)
         self._last_request += 1
         number = self._last_request
         self._waiting[number] = None
@@ -117,6 +131,7 @@ class RemoteShard(StandaloneServer):
         try:
             reply = await self._pool.request(raw, priority=self._priorities.of(body))
             self._priorities.note(body, reply)
+            self._gossip.observe(reply)
             return reply
         finally:
             del self._waiting[number]
@@ -186,12 +201,15 @@ class LocalShard(StandaloneServer):
 
 def connect_over_network(world: World, host: str) -> Shard:
     """Open a channel to `host:port`, or to a replica set `name/host:port[,host:port...]`."""
-    greeting = member_handshake(world)
+    greeting, gossip = member_handshake(world), Gossip()
     if host.startswith(client_login.PREFIX) and "@" in host:
         host, greeting = client_login.parse(host, world.secrets)
+        gossip = Gossip(is_foreign=True)
     set_name, _, addresses = host.rpartition("/")
     if set_name:
-        return ReplicaSetShard(world, set_name, addresses.split(","), greeting=greeting)
+        return ReplicaSetShard(
+            world, set_name, addresses.split(","), greeting=greeting, gossip=gossip
+        )
     return RemoteShard(
         lambda: ConnectionPool(
             world.network,
@@ -199,5 +217,6 @@ def connect_over_network(world: World, host: str) -> Shard:
             greeting,
             size_max=world.connections_max,
             idle_seconds_max=IDLE_SECONDS_MAX,
-        )
+        ),
+        gossip,
     )

@@ -22,7 +22,7 @@ from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
 from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
-from psdb_router.servers.messages import is_error, observe_cluster_time
+from psdb_router.servers.messages import is_error
 from psdb_router.servers.shards import Shard
 from psdb_router.transactions.history import ShardHistory
 from psdb_server.dispatch.command import RawReply, Request
@@ -126,8 +126,6 @@ class RoutedTransaction:
                 reply = await channel.forward(connection, message)
             finally:
                 started.set()
-        if reply is not None:
-            observe_cluster_time(self._clock, reply)
         if not participant.begun:
             participant.begun = code_of(reply) not in _NOT_BEGUN
             if self.foreign and not participant.begun:  # the database has moved back
@@ -217,9 +215,6 @@ class RoutedTransaction:
                 fields["$execution"] = self.execution
             if self._read_concern:
                 fields["readConcern"] = self._read_concern
-        # The shard may not have seen the time at which the transaction reads or has written
-        # elsewhere. Gossiping it orders the shard's next write after those in change streams.
-        fields["$clusterTime"] = {"clusterTime": self._clock.now}
         return fields
 
     def commit_participants(self) -> list[Document]:

@@ -120,8 +120,6 @@ class DocumentMover:
                 "bypassDocumentValidation": True,
                 "bypassEmptyTsReplacement": True,
                 **passthrough.for_write(),
-                # Order the insert after the delete, as change streams must show them.
-                "$clusterTime": {"clusterTime": self._clock.now},
             }
             body = decoded(
                 await passthrough.send(channel, db, command, routed, [("documents", [raw])])

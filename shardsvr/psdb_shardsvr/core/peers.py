@@ -20,24 +20,21 @@ class ClusterPeers:
     """
 
     def __init__(self, clock: HybridClock, identity: ShardIdentity) -> None:
-        self._clock = clock
         self._identity = identity
         self.connect: Callable[[str], Peer] | None = None
-        self._peers = Connectors(self._connect)
+        self._peers = Connectors(self._connect, clock)
 
     def peer(self, host: str) -> Peer:
         """Return the client for a shard or the config servers."""
         return self._peers.to(host)
 
     async def hand_over(self, host: str, command: Document) -> Document:
-        """Run a command on another shard, passing it this member's cluster time.
+        """Run a command on another shard.
 
-        The receiver's writes are then newer than every snapshot read here, so it cannot serve such
-        a snapshot as if no data had moved.
+        Like every request, it carries this member's cluster time. The receiver's writes are then
+        newer than every snapshot read here, so it cannot serve one as if no data had moved.
         """
-        time: Document = {"clusterTime": self._clock.now}
-        reply: Document = await self.peer(host).command("admin", {**command, "$clusterTime": time})
-        return reply
+        return await self.peer(host).command("admin", command)
 
     async def close(self) -> None:
         for peer in self._peers.all():

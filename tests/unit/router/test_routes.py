@@ -12,6 +12,7 @@ from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.catalog.stale_retry import ATTEMPTS_MAX, retry_on_stale
 from psdb_router.commands.routes import ROUTES
 from psdb_router.commands.table import ROUTER_COMMANDS
+from psdb_router.servers.shards import StandaloneServer
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
 
@@ -40,7 +41,7 @@ class Work:
 
 
 def table() -> RoutingTable:
-    routing: Any = RoutingTable(None, None, None)  # type: ignore[arg-type]
+    routing: Any = RoutingTable(StandaloneServer(), None, None, None)  # type: ignore[arg-type]
     routing._known = {"db.c": "old", "db.d": "known"}
     return routing  # type: ignore[no-any-return]
 

@@ -107,9 +107,7 @@ async def append_oplog_note(request: Request[Router]) -> Reply:
     router, body = request.node, request.body
     names = ("data", "maxClusterTime", "writeConcern")
     given: Document = {key: body[key] for key in names if key in body}
-    replies = await router.routing.broadcast(
-        "admin", {"appendOplogNote": 1, **given, "$clusterTime": {"clusterTime": router.clock.now}}
-    )
+    replies = await router.routing.broadcast("admin", {"appendOplogNote": 1, **given})
     failed = {
         key: reply[key] for _, reply in replies for key in ("writeConcernError",) if key in reply
     }

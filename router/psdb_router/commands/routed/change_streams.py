@@ -25,7 +25,7 @@ from psdb_server.dispatch.error_labels import with_stream_label
 from psdb_server.dispatch.replies import close_body, cursor_elements, document_elements
 from psdb_server.sessions.cursors import Cursor, batch_size_of
 from psdb_wire.frames import build_op_msg, parse
-from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
+from psdb_world.hybrid_clock import timestamp_to_int
 
 _AWAIT_MS_DEFAULT: Final = 1000
 _STARTS: Final = ("resumeAfter", "startAfter", "startAtOperationTime")
@@ -72,7 +72,7 @@ async def open_stream(request: Request[Router]) -> Any:
         source.resumed = start["token"]
         again = resume_tokens.fragment_token(start["token"], 0)  # makes a shard resend the event
         start["stage"] = {"startAfter": resume_tokens.document(again)}
-    command = _shard_command(ports.passthrough, start["stage"], pipeline, router.clock)
+    command = _shard_command(ports.passthrough, start["stage"], pipeline)
     try:
         await _open_on_all(ports.passthrough, source, request.db, command, shards)
         return await _first_batch(request, source, ns, size)
@@ -140,9 +140,7 @@ def _start(router: Router, pipeline: EventPipeline) -> Document:
     return {"token": resume_tokens.high_water_mark(time), "stage": {"startAtOperationTime": moment}}
 
 
-def _shard_command(
-    passthrough: Passthrough, start: Document, pipeline: EventPipeline, clock: HybridClock
-) -> Document:
+def _shard_command(passthrough: Passthrough, start: Document, pipeline: EventPipeline) -> Document:
     """Return the command that opens a shard's part of a stream."""
     body = passthrough.body
     spec = {name: value for name, value in body["pipeline"][0][NAME].items() if name not in _STARTS}
@@ -155,8 +153,6 @@ def _shard_command(
         "cursor": {},
         "fromRouter": True,
         **passthrough.for_read(),
-        # Ensure that every later write has a later time, even on an idle shard.
-        "$clusterTime": {"clusterTime": clock.now},
     }
     if pipeline.prefilter.is_useful:  # the shard can then omit events that the stages reject
         command["routerStages"] = body["pipeline"][1:]
