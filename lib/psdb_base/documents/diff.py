@@ -101,6 +101,34 @@ def apply(old: Document, delta: Document) -> Document:
     return result
 
 
+def reapply(old: Document, delta: Document) -> Document:
+    """Like `apply`, for a document that may already have this diff and later ones.
+
+    The parts that no longer fit are skipped. Only a later diff can have removed or replaced their
+    fields, and it does so again. Reapplying a document's diffs in order, from any point up to its
+    version, therefore gives its last version exactly.
+    """
+    removed = set(delta.get("d", ())).union(delta.get("i", ()))
+    result = {name: value for name, value in old.items() if name not in removed}
+    result.update({name: value for name, value in delta.get("u", {}).items() if name in result})
+    for name, inner in delta.get("s", {}).items():
+        if name in result:
+            result[name] = _reapply_value(result[name], inner)
+    result.update(delta.get("i", {}))
+    return result
+
+
+def _reapply_value(old: Any, delta: Document) -> Any:
+    if "a" not in delta:
+        return reapply(old, delta) if type(old) is dict else old
+    if type(old) is not list:
+        return old
+    result = _apply_value(old, delta | {"s": {}})
+    for position, inner in delta.get("s", {}).items():
+        result[int(position)] = _reapply_value(result[int(position)], inner)
+    return result
+
+
 def oplog_form(delta: Document) -> Document:
     """Return a diff in the form of MongoDB's delta oplog entries."""
     if "a" in delta:

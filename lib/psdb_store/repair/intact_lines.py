@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
+from itertools import islice, pairwise
 from typing import Any, Final
 
-from psdb_store.files.data_file import BLOCK_BYTES
+from psdb_store.files.data_file import BLOCK_BYTES, new_digest
 from psdb_store.log.lines import has_valid_checksum
 from psdb_world.ports import Disk
 
-_LINE_START: Final = re.compile(rb'\{"c":"[0-9a-f]{8}","(?:rid|gone|index|lsid|local)":')
+_LINE_START: Final = re.compile(rb'\{"c":"[0-9a-f]{8}","(?:rid|gone|index|lsid|local|psdb)":')
 _ROW_START: Final = re.compile(r'\{"ns":"(?:[^"\\]|\\.)*","uuid":"([0-9a-f]{32})","options":')
 
 
@@ -25,27 +27,47 @@ def legible_rows(manifest: bytes) -> dict[bytes, dict[str, Any]]:
     return rows
 
 
-def intact_lines(disk: Disk, path: str, report: Callable[[str], None]) -> Iterator[bytes]:
-    """Yield the lines with a valid checksum, without newlines, and report the others."""
-    for number, line in enumerate(_lines(disk, path), 1):
+def intact_lines(
+    disk: Disk, path: str, report: Callable[[int, bytes], None], size: float = math.inf
+) -> Iterator[bytes]:
+    """Yield the lines with a valid checksum in the first `size` bytes, without newlines.
+
+    `report` receives the number and the text of each other line.
+    """
+    for number, line in enumerate(_lines(disk, path, size), 1):
         if has_valid_checksum(line):
             yield line
         elif line.strip(b" "):  # a journal may end in padding
-            report(f"{path}:{number}: the line is damaged")
-            # Damage to a newline joins the next line to this one.
-            starts = [found.start() for found in _LINE_START.finditer(line)]
-            if starts and starts[-1] and has_valid_checksum(line[starts[-1] :]):
-                yield line[starts[-1] :]
+            report(number, line)
+            # Damage to a newline joins two lines, and an editor may add a carriage return.
+            starts = {0, *(found.start() for found in _LINE_START.finditer(line))}
+            for start, end in pairwise([*sorted(starts), len(line)]):
+                parts = line[start:end], line[start : end - 1]
+                yield from islice(filter(has_valid_checksum, parts), 1)
 
 
-def _lines(disk: Disk, path: str) -> Iterator[bytes]:
-    file = disk.open(path)
-    try:
-        offset, rest = 0, b""
-        while block := file.read_at(offset, max(BLOCK_BYTES, len(rest))):
+def has_digest(disk: Disk, path: str, entry: dict[str, Any]) -> bool:
+    """Return whether a file starts with the bytes that its manifest entry describes."""
+    digest = new_digest()
+    for block in _blocks(disk, path, entry["bytes"]):
+        digest.update(block)
+    return bool(digest.hexdigest() == entry["digest"])
+
+
+def _lines(disk: Disk, path: str, size: float) -> Iterator[bytes]:
+    rest: list[bytes] = []
+    for block in _blocks(disk, path, size):
+        *lines, last = block.split(b"\n")
+        if lines:
+            lines[0], rest = b"".join([*rest, lines[0]]), []
+        yield from lines
+        rest.append(last)
+    yield b"".join(rest)
+
+
+def _blocks(disk: Disk, path: str, size: float) -> Iterator[bytes]:
+    with closing(disk.open(path)) as file:
+        offset = 0
+        while block := file.read_at(offset, int(min(BLOCK_BYTES, size - offset))):
             offset += len(block)
-            *lines, rest = (rest + block).split(b"\n")
-            yield from lines
-        yield rest
-    finally:
-        file.close()
+            yield block

@@ -1,15 +1,21 @@
 """The state that the intact lines of a damaged data directory describe. Nothing here writes.
 
-The data files are read first, and the whole retained journal is applied on top. Replaying entries
-that a file already contains is harmless as long as no gap follows them, and it restores the
-documents of damaged lines.
+The data files are read first, and the journal is applied on top:
+
+- A file that has the manifest's digest is taken as it is, and gets only the later entries.
+- Any other file also gets the retained entries that it should contain already, which restore the
+  documents of its damaged lines. `diff.reapply` makes that safe for its intact documents, provided
+  that no entry is missing afterward, so the entries before a gap are skipped for them.
+
+A document that may differ from its last version is reported by its `_id` (see `doubts`), or else
+by the damaged line.
 """
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -31,7 +37,9 @@ from psdb_store.log.segments import entry_index
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection
-from psdb_store.repair.intact_lines import intact_lines, legible_rows
+from psdb_store.repair.conflicts import remove_conflicts
+from psdb_store.repair.doubts import Doubts
+from psdb_store.repair.intact_lines import has_digest, intact_lines, legible_rows
 from psdb_store.repair.scratch import Scratch, ScratchRecords
 from psdb_store.state_machine import StateMachine
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
@@ -78,6 +86,13 @@ class Salvage:
         self.membership = (manifests.membership_of(manifest) or (0, None))[1]
         self._guessed: dict[bytes, str] = {}
         self._expected = {bytes.fromhex(row["uuid"]): row for row in manifest["collections"]}
+        self._doubts = defaultdict[bytes, Doubts](Doubts)
+        self._damaged: set[bytes] = set()  # the collections whose file is not the manifest's
+        self._unexplained: dict[bytes, str] = {}  # those with lost lines of unknown records
+        self._first_lost = math.inf  # the first missing entry after the checkpoint
+        self._gap = self._last_gap()
+        # Whether the entries after the checkpoint are certain to be complete.
+        self._has_whole_log = bool(self._saved) and not self.findings
         self._read_files(manifest)
         for uuid, row in self._hints.items():  # views and empty collections have no file
             self._ensure(row["ns"], uuid)
@@ -85,7 +100,7 @@ class Salvage:
         for c in self.catalog.all():
             if bytes(c.uuid) in self._guessed:
                 self._lose(f"{c.ns}: {self._guessed[bytes(c.uuid)]}")
-            self._remove_conflicts(c)
+            self._report_doubts(c)
 
     @classmethod
     def of_lost_member(cls, world: World, dbpath: str) -> Salvage:
@@ -108,14 +123,44 @@ class Salvage:
         self.findings += [
             f"{self.dbpath}/{path}: the file is missing" for path in owners if path not in paths
         ]
+        listed = {file["path"]: file for file in manifests.files_of(manifest)}
+        for path in owners.keys() - paths:
+            self._damaged.add(owners[path])
+            self._unexplained[owners[path]] = path
         for path in sorted(paths, key=file_number):
-            # An unlisted file with a number that the manifest has allocated is obsolete.
-            if path in owners or file_number(path) >= manifest["nextFile"]:
-                self._read_file(path, owners.get(path))
+            if path in owners:
+                self._read_listed(path, owners[path], listed[path])
+            # An unlisted file with a number that the manifest has allocated is obsolete. A later
+            # one is from an interrupted checkpoint, and has nothing that a whole log lacks.
+            elif file_number(path) >= manifest["nextFile"] and not self._has_whole_log:
+                self._read_file(path, None)
 
-    def _read_file(self, path: str, uuid: bytes | None) -> None:
-        for line in intact_lines(self._disk, f"{self.dbpath}/{path}", self.findings.append):
-            row = _parse(line)
+    def _read_listed(self, path: str, uuid: bytes, entry: dict[str, Any]) -> None:
+        if has_digest(self._disk, f"{self.dbpath}/{path}", entry):
+            self._read_file(path, uuid, entry["bytes"] if self._has_whole_log else math.inf)
+            return
+        self._damaged.add(uuid)
+        known = len(self.findings)
+        lines = self._read_file(path, uuid)
+        if lines <= entry["lines"] or len(self.findings) == known:
+            counts = f"{lines} of its {entry['lines'] + 1} lines are left"
+            self.findings.append(f"{self.dbpath}/{path}: the file has been changed; {counts}")
+            self._unexplained[uuid] = path
+
+    def _read_file(self, path: str, uuid: bytes | None, size: float = math.inf) -> int:
+        """Read the records of a file, and return the number of its lines, damaged or not."""
+        count = 0
+
+        def report(number: int, line: bytes) -> None:
+            nonlocal count
+            count += 1
+            self.findings.append(f"{self.dbpath}/{path}:{number}: the line is damaged")
+            if uuid is not None and not self._doubts[uuid].add_line(f"{path}:{number}", line):
+                if number > 1:
+                    self._unexplained[uuid] = path
+
+        for line in intact_lines(self._disk, f"{self.dbpath}/{path}", report, size):
+            row, count = _parse(line), count + 1
             if row.get("psdb") == "data":
                 named = bytes.fromhex(row["uuid"])
                 uuid = named if uuid is None or named in self._expected else uuid
@@ -123,12 +168,18 @@ class Salvage:
             elif uuid is not None and ("rid" in row or "gone" in row):
                 rid = row.get("rid") or row["gone"]
                 self._highest[uuid] = max(self._highest[uuid], rid)
-                if "rid" in row:
-                    self.records[uuid][rid] = read_document(row["o"])[0]
-                else:
-                    self.records[uuid].pop(rid, None)
+                self._store(uuid, rid, read_document(row["o"])[0] if "rid" in row else None)
         if uuid is None:
-            self.findings.append(f"{self.dbpath}/{path}:1: without a header, it has no collection")
+            self._lose(f"{self.dbpath}/{path}:1: without a header, it has no collection")
+        return count
+
+    def _store(self, uuid: bytes, rid: int, raw: bytes | None) -> None:
+        """Store a whole version of a record, or with None its deletion."""
+        self._doubts[uuid].settle(rid)
+        if raw is None:
+            self.records[uuid].pop(rid, None)
+        else:
+            self.records[uuid][rid] = raw
 
     def _add_row(self, ns: str, uuid: bytes, row: dict[str, Any]) -> Collection:
         specs = [read_document(spec)[1] for spec in row["indexes"]]
@@ -161,9 +212,13 @@ class Salvage:
             self.catalog.apply(ns, bytes(c.uuid), {"renameCollection": ns, "to": to}, 0)
 
     def _entries(self, findings: list[str]) -> Iterator[bytes]:
+        def report(number: int, _line: bytes) -> None:
+            findings.append(f"{path}:{number}: the line is damaged")
+
         last = 0
         for name in history.segment_names(self._disk, self.dbpath):
-            for line in intact_lines(self._disk, f"{self.dbpath}/journal/{name}", findings.append):
+            path = f"{self.dbpath}/journal/{name}"
+            for line in intact_lines(self._disk, path, report):
                 if entry_index(line) > last:
                     last = entry_index(line)
                     yield line
@@ -177,11 +232,11 @@ class Salvage:
             if (first := max(last, self._saved) + 1) < index:
                 lost = f"entries {first} to {index - 1} are missing"
                 self._lose(f"{self.dbpath}/journal: {lost}")
+                self._first_lost = min(self._first_lost, first if self._saved else math.inf)
             last = max(last, index)
         return gap
 
     def _replay(self, manifest: dict[str, Any]) -> None:
-        gap = self._last_gap()
         decided = [row["effects"] for row in manifest["prepared"] if "commitTime" in row]
         for line in self._entries([]):
             entry = _parse(line)
@@ -193,44 +248,48 @@ class Salvage:
             if index > self._saved:
                 self._finish_checkpoint(decided)
             for effect in entry["effects"] if entry["kind"] not in ("config", "prepare") else ():
-                self._apply(effect, index, is_stale=index < gap)
+                self._apply(effect, index)
         self._finish_checkpoint(decided)
 
     def _finish_checkpoint(self, decided: list[Any]) -> None:
         """Compare with the manifest's counts, and apply its committed transactions, once."""
         for uuid, row in self._expected.items():
+            self._doubts[uuid].settle_by_checksum(self.records[uuid])
             if (missing := row["count"] - len(self.records[uuid])) > 0:
                 self._lose(f"{row['ns']}: {missing} of {row['count']} documents are lost")
         self._expected = {}
         while decided:
             for effect in decided.pop(0):
-                self._apply(effect, self._saved + 1, is_stale=False)
+                self._apply(effect, max(self._saved, self._gap) + 1)
 
-    def _apply(self, effect: dict[str, Any], index: int, *, is_stale: bool) -> None:
-        """Apply an effect. If `is_stale`, the data files may have changes that the log lacks."""
+    def _apply(self, effect: dict[str, Any], index: int) -> None:
         uuid, is_saved = bytes.fromhex(effect["ui"]), index <= self._saved
         try:
             if effect["op"] == "c":
+                if "create" in effect["o"] and index > self._gap:
+                    self._unexplained.pop(uuid, None)  # the journal has its whole history
                 if not is_saved:
                     self._change_catalog(effect["ns"], uuid, from_json(effect["o"]))
-            elif is_stale and effect["rid"] <= self._highest[uuid]:
-                return
-            elif not is_saved or uuid in self.catalog.by_uuid:
+            elif index < self._gap and effect["rid"] <= self._highest[uuid]:
+                return  # the file may have a change that the log lacks
+            elif not is_saved or uuid in self._damaged:
                 self._ensure(effect["ns"], uuid)
-                self._change_record(self.records[uuid], effect)
-        except _INAPPLICABLE:
-            if not is_saved and self._saved:
-                lost = f"a change of {effect['ns']} in entry {index} cannot be applied"
-                self._lose(f"{self.dbpath}/journal: {lost}")
+                self._change_record(uuid, effect, index)
+        except _INAPPLICABLE as error:
+            lost = f"a change of {effect['ns']} in entry {index} cannot be applied ({error!r})"
+            self._lose(f"{self.dbpath}/journal: {lost}")
 
-    def _change_record(self, records: ScratchRecords, effect: dict[str, Any]) -> None:
-        rid = effect["rid"]
-        if effect["op"] == "d":
-            records.pop(rid, None)
-        elif "diff" in effect:
-            records[rid] = encode(diff.apply(decode(records[rid]), from_json(effect["diff"])))
+    def _change_record(self, uuid: bytes, effect: dict[str, Any], index: int) -> None:
+        rid, records = effect["rid"], self.records[uuid]
+        if "diff" not in effect:
+            self._store(uuid, rid, None if effect["op"] == "d" else read_document(effect["o"])[0])
+        elif (raw := records.get(rid)) is None:
+            self._doubts[uuid].add_change(effect, index)
         else:
-            records[rid] = read_document(effect["o"])[0]
+            old, delta = decode(raw), from_json(effect["diff"])
+            records[rid] = encode(diff.reapply(old, delta))
+            if index > self._first_lost and not _fits(old, delta):
+                self._doubts[uuid].add_change(effect, index)
 
     def _change_catalog(self, ns: str, uuid: bytes, change: Any) -> None:
         new = bytes(change.get("uuid", uuid))
@@ -239,27 +298,28 @@ class Salvage:
             self.catalog.apply(ns, new, {"drop": ""}, 0)
         if "create" in change or "to" in change:
             self._vacate(change.get("to", ns))
-        with suppress(KeyError):  # the collection or index has been lost already
+        try:
             self.catalog.apply(ns, uuid, change, 0)
+        except KeyError:
+            if "drop" not in change and "dropIndexes" not in change:  # else it is gone already
+                raise
         if new != uuid:
             self.records[new].update(self.records.pop(uuid, {}))
+            self._doubts[new] = self._doubts.pop(uuid, Doubts())
+            self._damaged.update([new] if uuid in self._damaged else ())
+            if uuid in self._unexplained:
+                self._unexplained[new] = self._unexplained.pop(uuid)
 
-    def _remove_conflicts(self, c: Collection) -> None:
-        """Remove outdated versions, whose update or deletion was lost, that violate an index."""
-        records = self.records[bytes(c.uuid)]
-        seen = self._scratch.new_set()
-        for rid in records.rids(reverse=True):
-            doc = decode(records[rid])
-            with suppress(MongoError):
-                keys = [bytes(1) + c.key_of(doc, rid)]
-                for number, index in enumerate(c.secondary, 1):
-                    own = index.keys_of(doc)
-                    keys += [bytes([number]) + key for key in own if index.unique]
-                if not any(key in seen for key in keys):
-                    seen.add_new(keys)
-                    continue
-            del records[rid]
-            self.findings.append(f"{c.ns}: record {rid} violates an index and is left out")
+    def _report_doubts(self, c: Collection) -> None:
+        uuid = bytes(c.uuid)
+        records, doubts = self.records[uuid], self._doubts[uuid]
+        if uuid in self._damaged or not self._has_whole_log:
+            for finding in remove_conflicts(c, records, doubts, self._scratch):
+                self._lose(f"{c.ns}: {finding}")
+        for finding in doubts.findings(records):
+            self._lose(f"{c.ns}: {finding}")
+        if (path := self._unexplained.get(uuid)) and records:
+            self._lose(f"{c.ns}: the documents of the lost lines of {path} may be outdated")
 
     # -- editing -----------------------------------------------------------------------------------
 
@@ -306,3 +366,11 @@ class Salvage:
         db, _, name = ns.partition(".")
         c = self.catalog.by_name.get(db, {}).get(name)
         return ScratchRecords(self._scratch) if c is None else self.records[bytes(c.uuid)]
+
+
+def _fits(old: Document, delta: Document) -> bool:
+    """Return whether a document has the fields for which a diff was made."""
+    try:
+        return encode(diff.apply(old, delta)) == encode(diff.reapply(old, delta))
+    except _INAPPLICABLE:
+        return False

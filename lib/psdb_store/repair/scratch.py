@@ -87,6 +87,10 @@ class ScratchRecords(MutableMapping[int, bytes]):
             yield from rids
             after = rids[-1]
 
+    def recency(self, rid: int) -> int:
+        """Return a number that is greater for a record that was stored later."""
+        return self._directory.get(rid)
+
     @property
     def last_rid(self) -> int:
         return next(iter(self.rids(reverse=True)), 0)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import random
+from functools import reduce
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -139,3 +142,27 @@ def test_removing_a_field_looks_up_no_other_by_name() -> None:
     old = {f"f{number}": number for number in range(100)}
     new = {name: value for name, value in old.items() if name != "f1"}
     assert diff.diff(WithoutLookups(old), WithoutLookups(new)) == {"d": ["f1"]}
+
+
+def _mutated(rng: random.Random, value: Any, depth: int = 0) -> Any:
+    """Return a slightly different value, whose parts are long enough to be diffed."""
+    if depth and (depth > 3 or rng.random() < 0.2 or type(value) not in (dict, list)):
+        return rng.choice([1, 2, None, BIG, {"a": BIG, "b": 1}, [BIG, {"a": BIG}, 1]])
+    if type(value) is list:
+        kept = value[: rng.choice([1, 2, 9, 9])] + [None, 1][: rng.choice([0, 0, 2])]
+        return [_mutated(rng, one, depth + 1) if rng.random() < 0.4 else one for one in kept]
+    result, name = dict(value), rng.choice("abc")
+    old = result.pop(name, None) if rng.random() < 0.3 else result.get(name)
+    return result if rng.random() < 0.2 else result | {name: _mutated(rng, old, depth + 1)}
+
+
+def test_reapplying_diffs_to_any_version_gives_the_last_one() -> None:
+    rng = random.Random(1)
+    for _ in range(size(100, 3000)):
+        versions = [{"a": {"a": BIG, "b": [BIG, 1]}, "b": [BIG, {"a": BIG}]}]
+        for _ in range(8):
+            versions.append(_mutated(rng, versions[-1]))
+        deltas = [diff.diff(old, new) for old, new in pairwise(versions)]
+        for version in versions:
+            replayed = reduce(diff.reapply, deltas, version)
+            assert bson_codec.encode(replayed) == bson_codec.encode(versions[-1])

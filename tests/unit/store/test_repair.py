@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import encode
 from psdb_store.errors import StorageDamagedError
 from psdb_store.repair.rebuild import rebuild
@@ -160,3 +161,72 @@ def test_a_missing_newest_segment_is_refused():
     del files[max(path for path in files if "/journal/" in path)]
     with pytest.raises(StorageDamagedError, match="the newest segment is missing"):
         run(opened, disk_with(files))
+
+
+def update(engine, c, id_, document):
+    """Log a change as a diff, like an update with operators."""
+    record = c.by_id(key(id_))
+    with engine.unit() as unit:
+        unit.update(c, record, encode(document), kind="operators")
+        unit.commit()
+
+
+def orders(*, saved_between=False):
+    """Return files whose journal has two dependent diffs of each order, but not its insert."""
+
+    async def scenario(world):
+        engine = await open_engine(world, segment_bytes=300, oplog_bytes=0)
+        c = await engine.create_collection("d", "c", {})
+        await put(engine, c, *({"_id": n, "status": "new", "lock": "w"} for n in range(3)))
+        await put(engine, await engine.create_collection("d", "logs", {}), {"_id": "log"})
+        await engine.close()
+        engine = await open_engine(world, compact_garbage_bytes=10**6)
+        c = engine.collection("d", "c")
+        for fields in ({"status": "paid", "lock": "w"}, {"status": "shipped"}):
+            for n in range(3):
+                update(engine, c, n, {"_id": n, **fields})
+            if saved_between:
+                await engine.checkpoint()
+        state = state_of(engine)
+        await engine.close()
+        return world.disk.files(), state
+
+    return run(scenario, SimDisk())
+
+
+def damaged(files, old, new):
+    (path,) = (path for path in files if "/data/" in path and old in files[path])
+    return disk_with(files | {path: files[path].replace(old, new)})
+
+
+def test_saved_diffs_do_not_revert_the_documents_of_an_intact_file():
+    files, state = orders()
+    disk = damaged(files, b'"log"', b'"l#g"')
+    assert not [finding for finding in run(repaired, disk) if "d.c" in finding]
+    assert run(opened, disk)["d.c"] == state["d.c"]
+
+
+@pytest.mark.parametrize("saved_between", [False, True])
+def test_saved_diffs_restore_a_damaged_line_and_leave_its_neighbors(saved_between):
+    files, state = orders(saved_between=saved_between)
+    disk = damaged(files, b'1,"status":"shipped"', b'1,"status":"shi#ped"')
+    assert run(repaired, disk) == [f"{DATA}:{9 if saved_between else 6}: the line is damaged"]
+    assert run(opened, disk) == state
+
+
+def test_the_data_files_and_their_diffs_need_no_manifest():
+    files, state = orders()
+    del files[f"{DBPATH}/manifest.json"]
+    disk = disk_with(files)
+    run(repaired, disk)
+    assert run(opened, disk)["d.c"]["records"] == state["d.c"]["records"]
+
+
+def test_a_document_that_is_outdated_or_lost_is_named():
+    files, _ = orders()
+    without_log = {path: data for path, data in files.items() if "/journal/" not in path}
+    disk = damaged(without_log, b'1,"status":"shipped"', b'1,"status":"shi#ped"')
+    outdated = 'd.c: the document {"_id":1} may be outdated: its later line data/d/c/00000001'
+    assert run(repaired, disk)[-1] == f"{outdated}.jsonl:6 is damaged"
+    disk = damaged(files, b'"_id":2,', b'"_id":#,')
+    assert 'd.c: the document {"_id":2} is lost' in run(repaired, disk)[-1]
