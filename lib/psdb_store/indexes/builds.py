@@ -283,6 +283,9 @@ def refill(
     It yields the part of the work that is done. `with_ids` also fills the empty, paged `_id` table.
     """
     targets: list[Index | None] = [*indexes, None] if with_ids else [*indexes]
+    for merging in indexes:  # a rebuild of a new tree's page would take the change as unmerged
+        while merging.merge_slice():
+            yield 0
     runs, done = [_new_runs(c) for _ in targets], 0
     for rids in c.rid_slices(None, slice_documents):
         for piece in _pieces(c, rids):
@@ -297,7 +300,7 @@ def refill(
             merged = number + min(1, tree.count / max(c.count, 1))
             yield _SCAN_SHARE + (1 - _SCAN_SHARE) * merged / len(targets)
         if index is not None:
-            index.replace(tree)
+            c.replace_tree(index, tree)
 
 
 async def refill_in_slices(c: Collection, index: Index, slice_documents: int) -> None:

@@ -382,6 +382,10 @@ class Index:
             self._tree = self._tree.merge_slice()
         return self.is_merging
 
+    def merged_entries(self, visible: Iterable[list[bytes]]) -> Iterable[list[bytes]]:
+        """Return what its pages hold, given its entries: that excludes a change being merged."""
+        return self._tree.base_entries(visible) if isinstance(self._tree, MergingTree) else visible
+
     def discard(self, keys: Iterable[bytes], rid: int) -> None:
         """Remove a record's distinct entries. Only an index being built may lack them."""
         suffix = rid.to_bytes(_RID_BYTES, "big")

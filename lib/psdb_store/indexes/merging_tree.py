@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import filterfalse, islice
+from itertools import chain, filterfalse, islice
 from typing import Final, TypeAlias
 
 from psdb_store.indexes.btree import BTree
@@ -40,6 +40,12 @@ class MergingTree:
         else:
             self._base.merge(self._added.pop_last(MERGE_ENTRIES))
         return self if self._removed.count or self._added.count else self._base
+
+    def base_entries(self, visible: Iterable[list[bytes]]) -> Iterable[list[bytes]]:
+        """Return the entries of the innermost base, given those of the whole set, in batches."""
+        kept = (list(filterfalse(self._added.__contains__, batch)) for batch in visible)
+        entries = chain(kept, [list(self._removed)])
+        return self._base.base_entries(entries) if isinstance(self._base, MergingTree) else entries
 
     @property
     def count(self) -> int:

@@ -7,7 +7,7 @@ file. A large one is *paged*: they are in a derived file, and come into the cach
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any, Final
 from weakref import proxy
@@ -174,10 +174,13 @@ class Pager:
 
     def _entries(
         self, c: Collection, index: Index | None, error: DerivedFileError
-    ) -> Iterator[list[bytes]]:
+    ) -> Iterable[list[bytes]]:
         self._begin_rebuild(c, error)
-        for rids in c.rid_slices(None, YIELD_DOCUMENTS):
-            yield uninterrupted(partial(computed_entries, c, index, rids))
+        batches = (
+            uninterrupted(partial(computed_entries, c, index, rids))
+            for rids in c.rid_slices(None, YIELD_DOCUMENTS)
+        )
+        return batches if index is None else index.merged_entries(batches)
 
     def _lines(
         self, c: Collection, error: DerivedFileError

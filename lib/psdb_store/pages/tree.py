@@ -16,8 +16,9 @@ from __future__ import annotations
 import struct
 from array import array
 from bisect import bisect_left, bisect_right
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
+from itertools import chain, repeat
 from typing import Final, TypeAlias
 
 from msgspec import Struct
@@ -33,6 +34,8 @@ _PAGE_BYTES_MAX: Final = 128 * 1024
 _PENDING_BYTES_MAX: Final = 2048
 _PAGE_OVERHEAD_BYTES: Final = 6 * 1024
 _OUTLINE_BYTES_PER_PAGE: Final = 250
+_CHANGES_AHEAD_MAX: Final = 2
+"""A write removes entries and adds entries, once each, before it changes their records."""
 _LENGTH: Final = struct.Struct("<h")
 """Precedes the entry of a pending change. It is negative for a removal."""
 
@@ -91,11 +94,13 @@ class PagedTree:
         self._pending, self._pages = content.pending, content.pages
         self.count, self.size_bytes = sum(content.counts), content.size_bytes
         self._rebuilt_in = -1  # the epoch of the last rebuild
+        self._latest: deque[tuple[list[bytes], int]] = deque(maxlen=_CHANGES_AHEAD_MAX)
         self._lost: set[bytes] = set()  # an entry of each page that has missed a change
 
     def outline(self) -> Outline:
         """Return the current state. `PageStore.begin_snapshot` keeps its pages from changing."""
         self._recover()
+        self._latest.clear()
         fences, counts, pending = self._fences[:], self._counts[:], self._pending[:]
         return Outline(fences, counts, self.size_bytes, pending, self._pages[:])
 
@@ -133,15 +138,16 @@ class PagedTree:
     def _rebuild(self, error: DerivedFileError, needed: int) -> BTree:
         """Recompute all damaged pages in one scan, and return the content of page `needed`.
 
-        A write may be in progress. Whether or not it has changed its record yet, its remaining
-        changes of entries lead to the right result, because `_change` ignores those already made.
+        A write may be in progress. If it changes the tree first, the records lack its changes, so
+        the latest ones are applied again. If it changes the records first, the pages get its
+        remaining changes early, so `_change` checks each entry until the next checkpoint.
         """
         numbers = [n for n, page in enumerate(self._pages) if n != needed and page.is_damaged]
         blocks = {number: BTree.for_page() for number in (*numbers, needed)}
-        for entries in self._source(error):
+        for entries, sign in chain(zip(self._source(error), repeat(1)), self._latest):
             for entry in entries:
                 if (block := blocks.get(bisect_right(self._fences, entry))) is not None:
-                    block.update((entry,))
+                    (block.update if sign > 0 else block.difference_update)((entry,))
         self._rebuilt_in = self._store.epoch
         for number, block in blocks.items():
             self._store.discard(self._pages[number])
@@ -215,20 +221,23 @@ class PagedTree:
 
     def add_new(self, entries: Iterable[bytes]) -> None:
         """Add distinct entries that are known to be absent. This may not need their pages."""
-        self._change(sorted(entries), 1, is_certain=self._rebuilt_in != self._store.epoch)
+        self._change(sorted(entries), 1, is_certain=True)
 
     def remove_present(self, entries: Iterable[bytes]) -> None:
         """Remove distinct entries that are known to be present. This may not need their pages."""
-        self._change(sorted(entries), -1, is_certain=self._rebuilt_in != self._store.epoch)
+        self._change(sorted(entries), -1, is_certain=True)
 
     def _change(self, ordered: list[bytes], sign: int, *, is_certain: bool) -> None:
         fences, pending, at = self._fences, self._pending, 0
+        if ordered:
+            self._latest.append((ordered, sign))
         while at < len(ordered):
             number = bisect_right(fences, ordered[at])
             end = bisect_left(ordered, fences[number], at) if number < len(fences) else len(ordered)
             part, at = ordered[at:end], end
             size = sum(map(len, part))
             count = self._counts[number] + sign * len(part)  # an empty page must be removed
+            is_certain = is_certain and self._rebuilt_in != self._store.epoch
             if is_certain and count > 0 and len(pending[number]) + size <= _PENDING_BYTES_MAX:
                 pending[number] += b"".join([_LENGTH.pack(sign * len(e)) + e for e in part])
                 self._counts[number] = count
@@ -242,7 +251,9 @@ class PagedTree:
         try:
             self._block(number)
         except MongoError:  # the data file is damaged as well; reads of this page will report that
-            self._lost.update(ordered[:1])
+            if ordered:
+                self._lost.add(ordered[0])
+                self._pages[number] = Page()  # the stored one is outdated, should it reappear
             return
         page = self._pages[number] = self._store.writable(self._pages[number])
         block: BTree = page.content

@@ -549,6 +549,12 @@ class Collection:
         """Return an empty tree that is suitable for one of its indexes."""
         return BTree([]) if self._paged_tree is None else self._paged_tree(index, BTree([]))
 
+    def replace_tree(self, index: Index, tree: BTree | PagedTree) -> None:
+        """Give an index a tree from `new_tree`. The collection may have been paged since."""
+        index.replace(tree)
+        if self._paged_tree is not None:
+            index.page_out(self._paged_tree)
+
     def _page_indexes(self) -> None:
         if self._paged_tree is not None:
             for index in self.secondary:
