@@ -125,6 +125,10 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
         return tools.initiate.initiate(
             options.configdb, options.shards, options.router, options.timeout
         )
+    if options.command == "scale":
+        from psdb.launch.scaling import scale
+
+        return scale(Path(options.dbpath), options.shards)
     if options.command == "link":
         from psdb.mongod.link import link
 

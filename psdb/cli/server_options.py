@@ -287,7 +287,8 @@ def _add_storage(parser: argparse.ArgumentParser, dbpath: str) -> None:
         "--cacheSizeMB",
         type=types.megabytes,
         metavar="MB",
-        help="memory for documents and indexes (default: half of RAM above 1 GB, at least 256)",
+        help="each server's memory for documents and indexes (default: half of RAM above 1 GB, at "
+        "least 256, which the servers of one psdb up share)",
     )
     cache.add_argument(
         "--wiredTigerCacheSizeGB",

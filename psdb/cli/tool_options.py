@@ -17,6 +17,7 @@ DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 def add_tools(commands: Any) -> None:
     """Add the tool subcommands to the result of `add_subparsers`."""
     _add_initiate(commands)
+    _add_scale(commands)
     _add_test_server(commands)
     link = _add_tool(commands, "link", "write mongod and mongos launchers that start PSDB")
     link.add_argument("directory", metavar="DIR", help="where to write them; created if necessary")
@@ -57,6 +58,19 @@ def _add_seeds(parser: argparse.ArgumentParser, target: str) -> None:
         help=f"address of {target}; multiple addresses are tried in order (default: %(default)s)",
     )
     add_tool_flags(parser)
+
+
+def _add_scale(commands: Any) -> None:
+    parser = _add_tool(commands, "scale", "add shards to a cluster that psdb up is running")
+    parser.add_argument(
+        "--shards", type=int, required=True, metavar="N", help="new total number of shards"
+    )
+    parser.add_argument(
+        "--dbpath",
+        default="psdb-data",
+        metavar="DIR",
+        help="the cluster's data directory (default: %(default)s)",
+    )
 
 
 def _add_initiate(commands: Any) -> None:

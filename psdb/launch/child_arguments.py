@@ -7,7 +7,7 @@ from typing import Final
 
 from psdb.cli import tls_options
 from psdb.cli.server_options import STORAGE_FLAGS
-from psdb.launch import data_directory
+from psdb.launch import cache_size, data_directory
 from psdb.launch.layout import Layout, Process
 
 _LOCALHOST_EXCEPTION: Final = "enableLocalhostAuthBypass"
@@ -30,6 +30,9 @@ def command_line(options: argparse.Namespace, layout: Layout, process: Process) 
         arguments += value_flags(options, "sharedPort")
         return [*arguments, "--configdb", layout.set_address("config")]
     arguments += value_flags(options, *STORAGE_FLAGS)
+    if options.cacheSizeMB is None and options.wiredTigerCacheSizeGB is None:
+        roles = [server.role for server in layout.processes]
+        arguments += ["--cacheSizeMB", str(cache_size.of_member(process.role, roles))]
     return [
         *arguments,
         "--replSet",

@@ -184,6 +184,13 @@ class ClusterBootstrap:
         for name in shards:
             await self._steps.add_shard(routers[0].address, name, self._layout.set_address(name))
 
+    async def add_shards(self, names: Sequence[str]) -> None:
+        """Form replica sets of the layout, and add them to the running cluster."""
+        sets, router = self._layout.replica_sets(), self._layout.of_role("router")[0]
+        for name in names:
+            await self._form_set(name, sets[name])
+            await self._steps.add_shard(router.address, name, self._layout.set_address(name))
+
     async def _form_set(self, name: str, members: list[Process]) -> None:
         hosts = [member.address for member in members]
         existing = await self._steps.initiate(name, hosts, configsvr=members[0].role == "configsvr")

@@ -1,7 +1,8 @@
 """The layout of a multi-process cluster: names, roles, ports and directories of its servers.
 
 The layout is stored in `cluster.json` in the data directory, so that every member keeps its port
-across restarts. A restart may add shards, routers or members, but cannot remove any.
+across restarts. A restart may add shards, routers or members, and `psdb scale` adds shards while
+the cluster runs. Neither can remove any.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from psdb.launch.shape import Shape
 from psdb_store.files.durable import make_durable_dirs
 from psdb_world.real import RealDisk
 
-__all__ = ["HOST", "Layout", "Process"]
+__all__ = ["HOST", "Layout", "Process", "next_port"]
 
 
 class Layout(Struct, frozen=True):
@@ -49,11 +50,39 @@ class Layout(Struct, frozen=True):
         for name, role, replica_set in wanted:
             process = known.get(name)
             if process is None:
-                chosen = _next_port(port, taken) if port else free_port()
+                chosen = next_port(port, taken) if port else free_port()
                 taken.append(chosen)
                 process = Process(name, role, replica_set, chosen)
             processes.append(process)
         return cls(dbpath, tuple(processes))
+
+    def with_shards(self, count: int, choose_port: Callable[[list[int]], int]) -> Layout:
+        """Return the layout with further shards, each with as many members as the first.
+
+        The new processes come last, because a process's position determines its metrics port.
+        `choose_port` is given the ports that are taken. Raises ValueError for an invalid count.
+        """
+        if not self.of_role("router"):
+            raise ValueError(f"{self.dbpath} contains a replica set, which has no shards")
+        sets = self.replica_sets()
+        shape = Shape(shards=count, replicas=len(sets["shard0"]))
+        shape.check()
+        if count < len(sets) - 1:
+            raise ValueError(
+                f"the cluster has {len(sets) - 1} shards, and their number cannot be lowered; "
+                "removeShard moves the data off a shard"
+            )
+        processes = list(self.processes)
+        for name, role, replica_set in shape.processes():
+            if role == "shardsvr" and replica_set not in sets:
+                port = choose_port([process.port for process in processes])
+                processes.append(Process(name, role, replica_set, port))
+        return Layout(self.dbpath, tuple(processes))
+
+    @property
+    def flags(self) -> str:
+        """The topology flags with which `psdb up` starts this cluster."""
+        return _flags({process.name: process for process in self.processes})
 
     @property
     def key_file(self) -> Path:
@@ -132,7 +161,7 @@ def _flags(known: dict[str, Process]) -> str:
     )
 
 
-def _next_port(port: int, taken: list[int]) -> int:
+def next_port(port: int, taken: list[int]) -> int:
     while port in taken:
         port += 1
     return port

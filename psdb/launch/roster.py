@@ -20,6 +20,7 @@ from msgspec import Struct
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.durable import metadata_line, read_metadata_file, replace_file
 from psdb_store.log.hard_state import LOG_END, read_member
+from psdb_world.files.file_lock import is_locked
 from psdb_world.ports import Disk
 from psdb_world.real import RealDisk, real_world
 
@@ -86,11 +87,17 @@ def record(disk: Disk, dbpath: Path, names: list[str], *, accepts_losses: bool =
         replace_file(disk, str(dbpath / name / FILE), line)
 
 
+def is_kept(dbpath: Path) -> bool:
+    """Return whether a `psdb up` has finished its startup on a directory, and still runs."""
+    return is_locked(str(dbpath / _LOCK))
+
+
 @contextmanager
 def keeping(dbpath: Path, names: list[str]) -> Iterator[None]:
     """Record the members when they have started, and again when they have stopped.
 
-    Nothing is recorded on a full disk, or in a directory that has replaced this one.
+    The caller may extend `names` meanwhile. Nothing is recorded on a full disk, or in a directory
+    that has replaced this one.
     """
     disk, unlock = RealDisk(durable=False), None
     with suppress(OSError):

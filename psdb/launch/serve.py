@@ -19,13 +19,20 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNO
 from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, activity, data_directory, first_user, metrics, roster
+from psdb.launch import (
+    access_warning,
+    activity,
+    cache_size,
+    data_directory,
+    first_user,
+    metrics,
+    roster,
+)
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import LargeDocuments, Pause
-from psdb_server.diagnostics.process_info import memory_total_bytes
 from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node
 from psdb_store.errors import StorageDamagedError
@@ -48,7 +55,6 @@ from psdb_world.supervision.stalls import RealStallMonitor
 from psdb_world.testing.application_clock import ApplicationClock
 from psdb_world.testing.faults import with_faults
 
-_CACHE_BYTES_MIN: Final = 256 * 2**20
 _TRIM_SECONDS: Final = 2.0
 _TRIMS_PER_COLLECTION: Final = 10
 _SERVICES: Final = {"router": "R", "shardsvr": "S", "configsvr": "S"}
@@ -402,7 +408,7 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
     elif options.cacheSizeMB is not None:
         cache_bytes = options.cacheSizeMB * 2**20
     else:
-        cache_bytes = max((memory_total_bytes() - 2**30) // 2, _CACHE_BYTES_MIN)
+        cache_bytes = cache_size.of_machine() * 2**20
     settings = StoreOptions(
         gc_freeze=True, cache_bytes=cache_bytes, on_loading=recovery_bar.of_this_process()
     )

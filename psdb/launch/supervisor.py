@@ -22,13 +22,13 @@ from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNO
 from psdb.cli.messages import print_error, print_line
 from psdb.cli.server_options import DEFAULT_PORTS
 from psdb.dashboard import child as dashboard
-from psdb.launch import access_warning, data_directory, first_user, orphans, roster
+from psdb.launch import access_warning, data_directory, first_user, orphans, roster, scaling
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
 from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
-from psdb.launch.layout import HOST, Layout, Process
+from psdb.launch.layout import HOST, Layout, Process, next_port
 from psdb.launch.ports import Ports
 from psdb.launch.shape import Shape
 from psdb_base.errors import MongoError
@@ -66,7 +66,7 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     except OSError as error:
         message, code = f"cannot write to {dbpath}: {error}", EXIT_FAILED
     else:
-        return asyncio.run(_Supervisor(options, layout, fork_server).run())
+        return asyncio.run(_Supervisor(options, layout, fork_server, ports).run())
     fork_server.discard()
     print_error(message)
     return code
@@ -92,10 +92,15 @@ def _prepare(options: argparse.Namespace, shape: Shape, dbpath: Path, ports: Por
         raise ValueError("this cluster has no key: create a key file and pass it with --keyFile")
     if options.tls is not None:
         Tls(options.tls)
+    _create_logs(layout)
+    scaling.discard_requests(dbpath)
+    return layout
+
+
+def _create_logs(layout: Layout) -> None:
     for process in layout.processes:
         if not layout.log(process).exists():
             RealDisk().open(str(layout.log(process))).close()  # with the directory's owner
-    return layout
 
 
 def _shared_port(options: argparse.Namespace, layout: Layout, ports: Ports) -> int | None:
@@ -116,11 +121,14 @@ def _shared_port(options: argparse.Namespace, layout: Layout, ports: Ports) -> i
 
 class _Supervisor:
     def __init__(
-        self, options: argparse.Namespace, layout: Layout, fork_server: ForkServer
+        self, options: argparse.Namespace, layout: Layout, fork_server: ForkServer, ports: Ports
     ) -> None:
         self._options = options
         self._layout = layout
         self._fork_server = fork_server
+        self._ports = ports
+        self._member_names = layout.member_names
+        self._joining: list[str] = []
         self._running: dict[str, Child] = {}
         self._monitors: dict[str, asyncio.Task[None]] = {}
         self._stopping = asyncio.Event()
@@ -180,9 +188,10 @@ class _Supervisor:
         )
 
     def _start(self, *roles: str) -> None:
-        """Start and monitor the servers that have one of the roles."""
+        """Start and monitor the servers that have one of the roles and have not been started."""
         for process in self._layout.processes:
-            if process.role in roles and not self._stopping.is_set():
+            is_new = process.name not in self._monitors
+            if process.role in roles and is_new and not self._stopping.is_set():
                 self._monitors[process.name] = asyncio.create_task(self._monitor(process))
 
     async def _listen(self) -> None:
@@ -204,7 +213,7 @@ class _Supervisor:
             self._code = EXIT_FAILED
             return
         self._ready = True
-        keeping = roster.keeping(self._layout.dbpath, self._layout.member_names)
+        keeping = roster.keeping(self._layout.dbpath, self._member_names)
         self._until_stopped.enter_context(keeping)
         tls = self._options.tls
         secure = tls is not None and tls.mode == "requireTLS"
@@ -219,7 +228,38 @@ class _Supervisor:
         if self._options.sharedPort:
             shared = f"mongodb://{HOST}:{self._options.sharedPort}/?loadBalanced=true"
             print_line(f"All routers behind one port: {shared}{'&tls=true' * secure}")
+        answering = asyncio.create_task(scaling.answer_requests(self._layout.dbpath, self._grow))
         await dashboard.serve_until(self._stopping, self._options, self._layout.uri)
+        answering.cancel()
+
+    async def _grow(self, shards: int) -> list[str]:
+        """Add shards until there are `shards`, and return the report of `psdb scale`.
+
+        The layout is stored first. After a crash, the next start then completes the work, and
+        after a failure the next request does.
+        """
+        layout = self._layout.with_shards(shards, self._reserve_port)
+        layout.write(real_world().secrets)
+        known = self._layout.replica_sets()
+        self._joining += [name for name in layout.replica_sets() if name not in known]
+        self._layout = layout
+        _create_logs(layout)
+        self._start("shardsvr")
+        await self._bootstrap().add_shards(self._joining)
+        added, self._joining = self._joining, []
+        self._member_names[:] = layout.member_names
+        roster.record(RealDisk(durable=False), layout.dbpath, self._member_names)
+        return [
+            *(f"Added the shard {layout.set_address(name)}" for name in added),
+            f"The cluster has {shards} shards. Its next start needs: psdb up {layout.flags}",
+        ]
+
+    def _reserve_port(self, taken: list[int]) -> int:
+        """Reserve the next port after `--port`, or any port if another program uses that one."""
+        with suppress(OSError):
+            if self._options.port:
+                return self._ports.reserve(next_port(self._options.port, taken))
+        return self._ports.reserve()
 
     def _on_signal(self) -> None:
         """Begin a clean shutdown. A second signal kills the servers."""
