@@ -3,6 +3,8 @@ PYTHON ?= python3.11
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+SERVER_STAMP := $(VENV)/.server-installed
+PIP_INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # More workers than a two-core machine has, because tests of servers spend much time waiting.
 WORKERS ?= 4
 SEED ?= 0
@@ -13,11 +15,12 @@ SHORT_TESTS = --external omit -m "not soak and not workload"
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run quick test test-external test-slice test-all test-image test-windows coverage replay soak compat \
+.PHONY: help install run demo quick test test-external test-slice test-all test-image test-windows coverage replay soak compat \
   parity tools lint format docs bench bench-scale lock clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
+	@echo "make demo         tour a sharded cluster: elections, a new shard and a restart"
 	@echo "make quick        run ruff and the fast unit tests"
 	@echo "make test         run the tests, with a sample of the long repetitions"
 	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
@@ -42,20 +45,43 @@ help:
 
 install: $(STAMP)
 
-# Fall back to python3 on machines that have no python3.11.
+# Fall back to python3 on machines that have no python3.11. Debian and Ubuntu package the part of
+# venv that installs pip separately, and without it venv leaves an unusable directory behind.
+define CREATE_VENV
+@$(BIN)/python -c 'import pip' 2>/dev/null || { \
+  PY=$$(command -v $(PYTHON) || command -v python3) \
+    && $$PY -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
+    || { echo "PSDB needs Python 3.11 or later. Name one with PYTHON=/path/to/python"; exit 1; }; \
+  $$PY -c 'import ensurepip, venv' 2>/dev/null \
+    || { echo "$$PY lacks venv. On Debian or Ubuntu, run: sudo apt install python3-venv"; exit 1; }; \
+  $$PY -m venv $(VENV); }
+@# Older checkouts installed the distribution as "psdb", whose import paths would conflict.
+@$(BIN)/python -m pip uninstall -qq --disable-pip-version-check --yes psdb 2>/dev/null || true
+endef
+
 $(STAMP): pyproject.toml requirements.lock
-	@PY=$$(command -v $(PYTHON) || command -v python3); \
-	$$PY -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
-	  || { echo "PSDB needs Python 3.11 or newer"; exit 1; }; \
-	test -x $(BIN)/python || $$PY -m venv $(VENV)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
-	@# Older checkouts installed the distribution as "psdb", whose import paths would conflict.
-	@$(BIN)/python -m pip uninstall -qq --disable-pip-version-check --yes psdb 2>/dev/null || true
-	$(BIN)/python -m pip install -qq --disable-pip-version-check --no-deps --no-build-isolation -e .
+	$(CREATE_VENV)
+	@echo "Installing PSDB and its development tools into $(VENV) ..."
+	@$(PIP_INSTALL) --require-hashes -r requirements.lock
+	@$(PIP_INSTALL) --no-deps --no-build-isolation -e .
 	@touch $(STAMP)
 
-run: install
-	$(BIN)/psdb up --dashboard
+$(SERVER_STAMP): pyproject.toml requirements-image.lock
+	$(CREATE_VENV)
+	@echo "Installing PSDB into $(VENV) ..."
+	@$(PIP_INSTALL) --require-hashes -r requirements-image.lock
+	@$(PIP_INSTALL) --no-deps -e .
+	@touch $(SERVER_STAMP)
+
+# A development environment already has the server's packages, in versions that must stay.
+SERVER := $(if $(wildcard $(STAMP)),$(STAMP),$(SERVER_STAMP))
+
+run: $(SERVER)
+	$(BIN)/psdb up --dashboard $(ARGS)
+
+demo: $(SERVER)
+	@sed -n '/^zipcodes==/,/# via/p' requirements.lock | $(PIP_INSTALL) -r /dev/stdin
+	@$(BIN)/python examples/tour.py $(ARGS)
 
 quick: WORKERS = 2
 quick: install
