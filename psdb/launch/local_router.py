@@ -1,7 +1,8 @@
 """The router of a single-process cluster, which stands in for a `mongod`.
 
 Drivers must see a mongos, or they would not use transactions. But clients cannot reach the shard,
-so the router also answers the requests that applications send only to a `mongod`.
+so the router also answers the requests that applications send only to a `mongod`, and reports its
+own address as that of the shard and of the config server.
 """
 
 from __future__ import annotations
@@ -9,17 +10,24 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import LOCAL
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.commands import routed
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
+from psdb_router.servers.shards import CONFIG_IN_PROCESS
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
+
+_IN_PROCESS: Final = CONFIG_IN_PROCESS.partition("/")[2]
+_OPLOG: Final = "oplog.rs"
 
 
 class _Routing(RoutingTable):
@@ -31,7 +39,18 @@ class _Routing(RoutingTable):
         return Target(self.own_shard, self._shards[self.own_shard][1], None)
 
     def known(self, db: str, name: str) -> Target | ChunkMap | None:
-        return self.own_target() if db == LOCAL else super().known(db, name)
+        if db != LOCAL:
+            return super().known(db, name)
+        return None if name == _OPLOG else self.own_target()
+
+    async def find(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
+        if (db, name) == (LOCAL, _OPLOG):  # an empty result would keep a tailing client waiting
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                "Can't read local.oplog.rs through a router. Use a change stream, or start a "
+                "replica set with `psdb up --replset NAME`",
+            )
+        return await super().find(db, name, create=create)
 
     async def primary_target(self, db: str, *, create: bool) -> Target:
         if db == LOCAL:
@@ -76,6 +95,36 @@ async def _profile(request: Request[Any]) -> Any:
     return reply
 
 
+def _reachable(host: str, request: Request[Any]) -> str:
+    """Replace the stored `host` of a server in this process by the address that the client used.
+
+    The result names no replica set, because a driver would then reject the router's `hello`.
+    """
+    if not host.endswith(_IN_PROCESS):
+        return host
+    name, _, port = request.node.host.rpartition(":")
+    name = request.connection.own_address or name
+    return f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
+
+
+async def _list_shards(request: Request[Any]) -> Any:
+    rows = await request.node.routing.shard_rows()
+    return {"shards": [row | {"host": _reachable(row["host"], request)} for row in rows]}
+
+
+async def _shard_map(request: Request[Any]) -> Any:
+    from psdb_router.commands.admin.sharding import shard_map
+
+    reply: Any = await shard_map(request)
+    return {
+        "map": {name: _reachable(host, request) for name, host in reply["map"].items()},
+        **{
+            field: {_reachable(host, request): name for host, name in reply[field].items()}
+            for field in ("hosts", "connStrings")
+        },
+    }
+
+
 def _mongod_commands() -> Iterable[Command]:
     from psdb_router.commands.forwarding import Route
 
@@ -91,9 +140,15 @@ def _mongod_commands() -> Iterable[Command]:
     for name, properties in routing.items():
         row = MEMBER_COMMANDS[name]
         yield Route(name, **{field: getattr(row, field) for field in shared}, **properties)
+    yield replace(ROUTER_COMMANDS["getShardMap"], run=_shard_map)
+
+
+def _first_commands() -> Iterable[Command]:
+    for row in ROUTER_COMMANDS.parts[0]():
+        yield replace(row, run=_list_shards) if row.name == "listShards" else row
 
 
 # After the commands that every application uses, so that those do not load this part.
 LOCAL_ROUTER_COMMANDS: Final = CommandTable(
-    *ROUTER_COMMANDS.parts[:2], _mongod_commands, *ROUTER_COMMANDS.parts[2:]
+    _first_commands, ROUTER_COMMANDS.parts[1], _mongod_commands, *ROUTER_COMMANDS.parts[2:]
 )

@@ -45,6 +45,9 @@ def config_servers(client: MongoClient[Document]) -> ServerGroup | None:
         host = client.admin.command("getShardMap")["map"].get("config")
     except OperationFailure:
         return None
+    # A single-process cluster reports the router's address, which is no server of its own.
+    if any(shard.addresses[0].startswith(IN_PROCESS) for shard in shards(client)):
+        host = f"config/{IN_PROCESS}0"
     return None if host is None else _group("config", host)
 
 

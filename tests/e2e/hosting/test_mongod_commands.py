@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from pymongo import MongoClient
+from pymongo import CursorType, MongoClient
+from pymongo.errors import OperationFailure
 
 from support.errors import code_of
 from support.servers import Server
@@ -29,6 +30,41 @@ def test_the_storage_engine_and_the_catalog_are_reported(client):
     assert status["storageEngine"]["persistent"] is True
     assert status["catalogStats"]["collections"] >= 1
     assert client.admin.command("top")["totals"]["status.c"]["insert"]["count"] == 1
+
+
+def test_the_shard_has_an_address_that_accepts_connections(client, server):
+    address = f"127.0.0.1:{server.port}"
+    (shard,) = client.admin.command("listShards")["shards"]
+    assert (shard["_id"], shard["host"]) == ("shard0", address)
+    reply = client.admin.command("getShardMap")
+    assert reply["map"] == {"config": address, "shard0": address}
+    assert reply["hosts"] == reply["connStrings"] == {address: "shard0"}
+    with MongoClient(shard["host"], directConnection=True) as direct:
+        assert direct.admin.command("ping")["ok"] == 1
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda oplog: oplog.find_one(),
+        lambda oplog: oplog.find_one({"_id": 1}),
+        lambda oplog: oplog.find(cursor_type=CursorType.TAILABLE_AWAIT).next(),
+        lambda oplog: oplog.find().explain(),
+        lambda oplog: oplog.estimated_document_count(),
+        lambda oplog: oplog.count_documents({}),
+        lambda oplog: oplog.distinct("ns"),
+        lambda oplog: oplog.database.command("collStats", oplog.name),
+        lambda oplog: oplog.database.client.a.b.aggregate(
+            [{"$lookup": {"from": {"db": "local", "coll": "oplog.rs"}, "pipeline": [], "as": "e"}}]
+        ),
+    ],
+)
+def test_reading_the_oplog_fails_and_names_the_remedy(client, read):
+    client.a.b.insert_one({})
+    for _ in range(20):  # a repeated request takes the fast path
+        with pytest.raises(OperationFailure, match="--replset") as raised:
+            read(client.local["oplog.rs"])
+        assert raised.value.code == 20
 
 
 @pytest.mark.parametrize("sharded", [False, True])
