@@ -24,6 +24,7 @@ COPY psdb/container/health.py /usr/local/bin/psdb-healthcheck
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
     pip install --no-cache-dir --no-index --find-links /wheels psdb-server \
  && ln -s mongosh /usr/local/bin/mongo && ln -s mongod /usr/local/bin/mongos \
+ && ln -s /usr/local/bin/mongod /usr/local/bin/mongos /usr/local/bin/mongosh /usr/bin/ \
  && python -m compileall -q -x "/(test|site-packages)/" /usr/local/lib/python3.13 \
  && printf 'mongosh:\n  forceDisableTelemetry: true\n' > /etc/mongosh.conf \
  && useradd --system --uid 10001 --user-group --home-dir /data --no-create-home psdb \

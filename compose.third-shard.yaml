@@ -4,10 +4,11 @@
 
 x-shard-c: &shard-c
   image: psdb:latest
-  build: .
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
-  command: ["psdb", "shardsvr", "--replSet", "c", "--bind_ip_all", "--dbpath", "/data/db"]
+  command: ["psdb", "shardsvr", "--replSet", "c", "--bind_ip_all", "--dbpath", "/data/db",
+            "--cacheSizeMB", "256"]
   healthcheck:
     test: ["CMD", "psdb-healthcheck", "127.0.0.1:27018"]
     interval: 5s
@@ -21,6 +22,7 @@ services:
 
   init-c:
     image: psdb:latest
+    pull_policy: never
     restart: "no"
     healthcheck: {disable: true}
     command: ["psdb", "initiate",

@@ -6,10 +6,12 @@
 # The `init` service initiates the replica sets and adds the shards. It is idempotent. router2 depends
 # on its successful completion, so that `--wait` does not treat its exit as a failure.
 # compose.third-shard.yaml adds a third shard to a running cluster.
+#
+# Each member has an explicit cache size, because the default is half of the machine's memory.
 
 x-psdb: &psdb
   image: psdb:latest
-  build: .
+  pull_policy: never  # the image is not published
   restart: unless-stopped
   stop_grace_period: 30s
 
@@ -20,7 +22,8 @@ x-health: &health
 
 x-config: &config
   <<: *psdb
-  command: ["psdb", "configsvr", "--replSet", "config", "--bind_ip_all", "--dbpath", "/data/db"]
+  command: ["psdb", "configsvr", "--replSet", "config", "--bind_ip_all", "--dbpath", "/data/db",
+            "--cacheSizeMB", "64"]
   healthcheck:
     <<: *health
     test: ["CMD", "psdb-healthcheck", "127.0.0.1:27019"]
@@ -33,11 +36,13 @@ x-shard: &shard
 
 x-shard-a: &shard-a
   <<: *shard
-  command: ["psdb", "shardsvr", "--replSet", "a", "--bind_ip_all", "--dbpath", "/data/db"]
+  command: ["psdb", "shardsvr", "--replSet", "a", "--bind_ip_all", "--dbpath", "/data/db",
+            "--cacheSizeMB", "256"]
 
 x-shard-b: &shard-b
   <<: *shard
-  command: ["psdb", "shardsvr", "--replSet", "b", "--bind_ip_all", "--dbpath", "/data/db"]
+  command: ["psdb", "shardsvr", "--replSet", "b", "--bind_ip_all", "--dbpath", "/data/db",
+            "--cacheSizeMB", "256"]
 
 x-router: &router
   <<: *psdb
@@ -49,7 +54,8 @@ x-router: &router
     test: ["CMD", "psdb", "ping", "--ready", "127.0.0.1:27017"]
 
 services:
-  config1: {<<: *config, hostname: config1, volumes: ["config1:/data/db"]}
+  # Only one service builds the image: parallel builds of one tag can fail with "already exists".
+  config1: {<<: *config, hostname: config1, volumes: ["config1:/data/db"], build: .}
   config2: {<<: *config, hostname: config2, volumes: ["config2:/data/db"]}
   config3: {<<: *config, hostname: config3, volumes: ["config3:/data/db"]}
 

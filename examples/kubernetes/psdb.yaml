@@ -11,6 +11,9 @@
 #
 # The headless services publish members that are not ready, because members must reach each other
 # to form a replica set before they can become ready.
+#
+# A set's members prefer different nodes, and its disruption budget lets a drain evict one at a time,
+# so that the set keeps its majority. The preference is not a rule, so one node can run the example.
 
 apiVersion: v1
 kind: Service
@@ -69,11 +72,20 @@ spec:
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
       terminationGracePeriodSeconds: 30
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app: psdb, part: config}}
       containers:
         - name: psdb
           image: psdb:latest
           imagePullPolicy: IfNotPresent
-          command: ["psdb", "configsvr", "--replSet", "config", "--bind_ip_all", "--dbpath", "/data/db"]
+          command: ["psdb", "configsvr", "--replSet", "config", "--bind_ip_all", "--dbpath", "/data/db",
+                    "--cacheSizeMB", "64"]
+          resources: {requests: {memory: 192Mi}, limits: {memory: 512Mi}}
           ports: [{containerPort: 27019}]
           readinessProbe:
             exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27019"]}
@@ -95,6 +107,13 @@ spec:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: psdb-config, labels: {app: psdb}}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: psdb, part: config}}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: psdb-a, labels: {app: psdb}}
@@ -108,11 +127,20 @@ spec:
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
       terminationGracePeriodSeconds: 30
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app: psdb, part: a}}
       containers:
         - name: psdb
           image: psdb:latest
           imagePullPolicy: IfNotPresent
-          command: ["psdb", "shardsvr", "--replSet", "a", "--bind_ip_all", "--dbpath", "/data/db"]
+          command: ["psdb", "shardsvr", "--replSet", "a", "--bind_ip_all", "--dbpath", "/data/db",
+                    "--cacheSizeMB", "256"]
+          resources: {requests: {memory: 512Mi}, limits: {memory: 1Gi}}
           ports: [{containerPort: 27018}]
           readinessProbe:
             exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27018"]}
@@ -133,6 +161,13 @@ spec:
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: psdb-a, labels: {app: psdb}}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: psdb, part: a}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -147,11 +182,20 @@ spec:
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
       terminationGracePeriodSeconds: 30
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app: psdb, part: b}}
       containers:
         - name: psdb
           image: psdb:latest
           imagePullPolicy: IfNotPresent
-          command: ["psdb", "shardsvr", "--replSet", "b", "--bind_ip_all", "--dbpath", "/data/db"]
+          command: ["psdb", "shardsvr", "--replSet", "b", "--bind_ip_all", "--dbpath", "/data/db",
+                    "--cacheSizeMB", "256"]
+          resources: {requests: {memory: 512Mi}, limits: {memory: 1Gi}}
           ports: [{containerPort: 27018}]
           readinessProbe:
             exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27018"]}
@@ -173,6 +217,13 @@ spec:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: psdb-b, labels: {app: psdb}}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: psdb, part: b}}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: psdb-router, labels: {app: psdb}}
@@ -183,6 +234,13 @@ spec:
     metadata: {labels: {app: psdb, part: router}}
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app: psdb, part: router}}
       containers:
         - name: psdb
           image: psdb:latest
@@ -198,6 +256,13 @@ spec:
             exec: {command: ["psdb", "ping", "--ready", "127.0.0.1:27017"]}
             periodSeconds: 5
             timeoutSeconds: 5
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: psdb-router, labels: {app: psdb}}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: psdb, part: router}}
 ---
 apiVersion: batch/v1
 kind: Job

@@ -17,7 +17,7 @@ from support.sources import ROOT
 def project_of(tmp_path_factory):
     """A function that returns the project of a Compose file, as a context manager."""
     if has_docker():
-        subprocess.run(["docker", "build", "--tag", "psdb:latest", ROOT], check=True)
+        subprocess.run(["docker", "compose", "build"], cwd=ROOT, check=True)
         return DockerProject
     missing = [program for program in stand_in.PROGRAMS if shutil.which(program) is None]
     if problem := why_not() or ", ".join(missing):

@@ -23,7 +23,7 @@ class DockerProject(ExitStack):
 
     def up(self):
         """Start the services that are not running, and wait until all are healthy."""
-        subprocess.run([*self._compose, "up", "--detach", "--no-build", "--wait"], check=True)
+        subprocess.run([*self._compose, "up", "--detach", "--wait"], check=True)
 
     def stop(self):
         subprocess.run([*self._compose, "stop"], check=True)

@@ -95,6 +95,16 @@ def test_a_replica_set_with_a_health_check_in_the_shell(single):
             assert re.search(r"> 1$", output(command, input="db.stats().ok\n"), re.MULTILINE)
 
 
+def test_a_script_that_wraps_the_entry_point_of_mongodbs_image(single):
+    wrapper = "exec /usr/local/bin/docker-entrypoint.sh mongod --replSet rs0"
+    with single(command=["sh", "-c", wrapper]) as project:
+        project.up()
+        script = "rs.initiate({_id: 'rs0', members: [{_id: 0, host: 'db'}]}).ok"
+        assert output(project.inside("db", "/usr/bin/mongosh", "--quiet", "--eval", script)) == "1"
+        assert output(project.inside("db", "/usr/bin/mongos", "--version")).startswith("mongos")
+        assert output(project.inside("db", "stat", "-c", "%U", "/data/db/journal")) == "psdb"
+
+
 def test_the_contents_of_the_image(single):
     with single() as project:
         project.up()

@@ -51,6 +51,14 @@ def test_every_service_has_a_valid_command() -> None:
     ]  # fmt: skip
 
 
+def test_one_service_builds_the_image_and_the_caches_fit_one_machine() -> None:
+    services = read_compose(COMPOSE, THIRD)
+    assert [name for name, service in services.items() if "build" in service] == ["config1"]
+    assert {service["pull_policy"] for service in services.values()} == {"never"}
+    members = [service["command"][1:] for service in services.values() if "volumes" in service]
+    assert sum(options.parse(command).cacheSizeMB for command in members) == 3 * 64 + 9 * 256
+
+
 def test_the_image_has_every_package_and_can_drop_root() -> None:
     text = (ROOT / "Dockerfile").read_text()
     directories = {path.relative_to(ROOT).parts[0] for path in PACKAGES.values()}

@@ -24,7 +24,7 @@ def pods() -> dict[str, dict[str, Any]]:
     """Return the pods as Compose services, keyed by host name."""
     found = {}
     for one in manifests():
-        if one["kind"] == "Service":
+        if "template" not in one["spec"]:
             continue
         name, spec = one["metadata"]["name"], one["spec"]
         (container,) = spec["template"]["spec"]["containers"]
@@ -47,7 +47,7 @@ def test_the_manifests_are_consistent() -> None:
     services = {one["metadata"]["name"]: one["spec"] for one in found if one["kind"] == "Service"}
     labels = []
     for one in found:
-        if one["kind"] == "Service":
+        if "template" not in one["spec"]:
             continue
         spec = one["spec"]
         labels.append(spec["template"]["metadata"]["labels"])
@@ -61,6 +61,20 @@ def test_the_manifests_are_consistent() -> None:
         assert service["command"][0] == "psdb"
         options.parse(service["command"][1:])
     assert "--uid 10001" in (ROOT / "Dockerfile").read_text()
+
+
+def test_a_drained_node_takes_no_majority_and_caches_fit_the_memory_limits() -> None:
+    budgets = [one["spec"] for one in manifests() if one["kind"] == "PodDisruptionBudget"]
+    sets = [one["spec"] for one in manifests() if one["kind"] == "StatefulSet"]
+    assert len(sets) == 3
+    for spec in sets:
+        assert {"maxUnavailable": 1, "selector": spec["selector"]} in budgets
+        pod = spec["template"]["spec"]
+        ((rule,),) = pod["affinity"]["podAntiAffinity"].values()
+        assert rule["podAffinityTerm"]["labelSelector"] == spec["selector"]
+        (container,) = pod["containers"]
+        requested = int(container["resources"]["requests"]["memory"].removesuffix("Mi"))
+        assert 2 * options.parse(container["command"][1:]).cacheSizeMB <= requested
 
 
 @pytest.fixture
