@@ -5,7 +5,7 @@
     .venv/bin/python tests/soak.py --minutes 30
 
 The remaining work is saved in `.cache/soak.json`, so an interrupted run resumes where it stopped.
-Cumulative totals are kept in `tests/soak-totals.md`, and each chunk starts after them, so
+Cumulative totals are kept in `.cache/soak-totals.md`, and each chunk starts after them, so
 no chunk repeats an earlier one.
 """
 
@@ -26,8 +26,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 STATE = ROOT / ".cache" / "soak.json"
-REPORT = ROOT / "tests" / "soak-totals.md"
-BEGIN, END = "<!-- soak: begin -->", "<!-- soak: end -->"
+REPORT = ROOT / ".cache" / "soak-totals.md"
 _TOTALS = re.compile(r"<!-- soak-totals (.*?) -->", re.DOTALL)
 POINTS_PER_RUN = 25
 
@@ -271,9 +270,9 @@ PARTS: dict[str, Part] = {
 # -- totals and report --------------------------------------------------------------------------
 
 
-def read_totals(text: str) -> dict[str, dict[str, int]]:
-    """Return the totals stored in a report, by part and counter."""
-    found = _TOTALS.search(text)
+def read_totals() -> dict[str, dict[str, int]]:
+    """Return the totals stored in the report, by part and counter."""
+    found = _TOTALS.search(REPORT.read_text(encoding="utf-8")) if REPORT.exists() else None
     return {} if found is None else json.loads(found[1])
 
 
@@ -294,13 +293,6 @@ def table(totals: dict[str, dict[str, int]]) -> str:
         lines.append(f"| {name} | {done:,} {part.unit} | {', '.join(more)} |")
     lines.append(f"\n<!-- soak-totals {json.dumps(totals, sort_keys=True)} -->")
     return "\n".join(lines)
-
-
-def with_table(text: str, totals: dict[str, dict[str, int]]) -> str:
-    """Replace the table between the markers of a report."""
-    head, _, rest = text.partition(BEGIN)
-    _, _, tail = rest.partition(END)
-    return f"{head}{BEGIN}\n{table(totals)}\n{END}{tail}"
 
 
 # -- running ------------------------------------------------------------------------------------
@@ -332,16 +324,16 @@ def soak(names: list[str], state: dict[str, Any], end: float) -> list[str]:
                 break
             part = PARTS[name]
             count = min(part.chunk, left[name])
-            totals = read_totals(REPORT.read_text(encoding="utf-8"))
+            totals = read_totals()
             first = totals.get(name, {}).get(part.unit, 0)
             started = time.monotonic()
             outcome = part.run(first, count)
-            totals = read_totals(REPORT.read_text(encoding="utf-8"))  # parts can run in parallel
+            totals = read_totals()  # parts can run in parallel
             add(totals, name, outcome)
             left[name] -= count
             failed += outcome.failures
             state["failures"] += outcome.failures
-            save(REPORT, with_table(REPORT.read_text(encoding="utf-8"), totals))
+            save(REPORT, table(totals))
             save(STATE, json.dumps(state, indent=1))
             print(
                 f"{name}: {first:,} to {first + count:,} {part.unit}, {left[name]:,} left, "

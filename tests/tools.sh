@@ -1,17 +1,26 @@
 #!/usr/bin/env bash
-# Installs the optional programs that some tests use: mongosh and Playwright into node_modules/, and
-# the MongoDB database tools into .tools/. Without Node or micromamba, those tests are skipped.
-set -u
+# Installs the programs that the external tests use: mongosh and Playwright into node_modules/, and
+# the MongoDB database tools into .tools/. A failed installation is an error. A missing installer
+# only skips the tests concerned, unless CI is set.
+set -euo pipefail
 cd "$(dirname "$0")/.."
-if command -v micromamba >/dev/null 2>&1 && [ ! -x .tools/bin/mongodump ] && ! command -v mongodump >/dev/null 2>&1; then
-  micromamba create --yes --quiet --prefix "$PWD/.tools" --channel conda-forge mongo-tools=100 >/dev/null 2>&1 \
-    || echo "micromamba could not install mongo-tools: the tests with mongodump and others will be skipped."
+
+has_installer() {
+  command -v "$1" >/dev/null && return
+  if [ -n "${CI:-}" ]; then
+    echo "$1 is not installed, and CI needs it for the tests with $2." >&2
+    exit 1
+  fi
+  echo "$1 is not installed: the tests with $2 will be skipped."
+  return 1
+}
+
+if ! { [ -x node_modules/.bin/mongosh ] && [ -d node_modules/world-countries ] && [ -d node_modules/playwright-core ]; } \
+  && has_installer npm "mongosh and a browser"; then
+  npm install --no-audit --no-fund --loglevel=error --no-save --prefix . \
+    mongosh@2.12.0 world-countries@5.1.0 playwright-core@1.64.1
 fi
-if ! command -v npm >/dev/null 2>&1; then
-  echo "Node is not installed: the tests with mongosh and a browser will be skipped."
-  exit 0
+if [ ! -x .tools/bin/mongodump ] && ! command -v mongodump >/dev/null \
+  && has_installer micromamba "mongodump and the other database tools"; then
+  micromamba create --yes --quiet --prefix "$PWD/.tools" --channel conda-forge mongo-tools=100
 fi
-[ -x node_modules/.bin/mongosh ] && [ -d node_modules/world-countries ] && [ -d node_modules/playwright-core ] && exit 0
-npm install --no-audit --no-fund --silent --no-save --prefix . mongosh@2.12.0 world-countries@5.1.0 playwright-core@1.64.1 \
-  || echo "npm could not install mongosh and playwright-core: their tests will be skipped."
-exit 0

@@ -18,20 +18,31 @@ concurrency:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 25
+    timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+          fetch-depth: 0  # the rolling upgrade test starts from the latest release's commit
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
           cache: pip
           cache-dependency-path: requirements.lock
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: "22"
+      - name: Install micromamba, for MongoDB and its tools
+        run: |
+          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/mamba" \
+            --override-channels --channel conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
+      - name: Check out the driver specifications
+        run: |
+          git clone --quiet --filter=blob:none https://github.com/mongodb/specifications "$RUNNER_TEMP/specifications"
+          git -C "$RUNNER_TEMP/specifications" checkout --quiet 92b3c0b9
       - run: .ci/run
         env:
+          PSDB_SPEC_TESTS: ${{ runner.temp }}/specifications/source
           # Changes always get the same slice of the long tests. Nightly runs vary it.
           SEED: ${{ github.event_name == 'schedule' && github.run_number || 0 }}

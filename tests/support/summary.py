@@ -1,7 +1,8 @@
-"""A pytest plugin for the end of a run: time per directory, and the suites that were skipped."""
+"""A pytest plugin for the end of a run: time per directory, and what was skipped."""
 
 from __future__ import annotations
 
+import os
 import posixpath
 import re
 from collections import Counter, defaultdict
@@ -44,6 +45,9 @@ class Summary:
                     f"{seconds:7.1f} s {len(self._tests[directory]):6} tests  {directory}"
                 )
         reports = terminalreporter.stats.get("skipped", [])
+        if os.environ.get("CI"):
+            for reason, count in Counter(report.longrepr[2] for report in reports).most_common():
+                terminalreporter.write_line(f"{count:5} {reason}", yellow=True)
         if suites := skipped_suites(report.longrepr[2] for report in reports):
             terminalreporter.write_line(
                 f"Skipped external suites: {'; '.join(suites)}", yellow=True

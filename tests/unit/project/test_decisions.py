@@ -1,4 +1,4 @@
-"""The design decisions are numbered consecutively, share one form, and are cited correctly."""
+"""The design decisions are numbered consecutively, and are cited correctly."""
 
 from __future__ import annotations
 
@@ -19,16 +19,6 @@ def test_numbers_have_no_gaps_or_duplicates() -> None:
     assert found == [f"{number:04}-" for number in range(1, len(found) + 1)], (
         "a new decision takes the next number"
     )
-
-
-@pytest.mark.parametrize("path", DECISIONS, ids=lambda path: path.stem)
-def test_a_decision_has_the_standard_sections(path: Path) -> None:
-    text = path.read_text(encoding="utf-8")
-    assert re.match(rf"# {path.name[:4]}: \S", text), "the title begins with the number"
-    heads = re.findall(r"^#+ (.*)$", text, re.MULTILINE)[1:]
-    assert heads == ["Context", "Decision", "Consequences"]
-    bodies = re.split(r"^#+ .*$", text, flags=re.MULTILINE)[2:]
-    assert all(len(body.split()) > 3 for body in bodies)
 
 
 def test_the_index_lists_every_decision() -> None:

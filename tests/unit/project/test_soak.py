@@ -26,14 +26,13 @@ def calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, in
 
     monkeypatch.setattr(soak, "ROOT", tmp_path)
     monkeypatch.setattr(soak, "STATE", tmp_path / ".cache" / "soak.json")
-    monkeypatch.setattr(soak, "REPORT", tmp_path / "reliability.md")
+    monkeypatch.setattr(soak, "REPORT", tmp_path / ".cache" / "soak-totals.md")
     monkeypatch.setattr(soak, "PARTS", {"a": work("a"), "b": work("b", 3)})
-    soak.REPORT.write_text(f"before\n{soak.BEGIN}\n{soak.END}\nafter\n", encoding="utf-8")
     return seen
 
 
 def totals() -> dict[str, dict[str, int]]:
-    return soak.read_totals(soak.REPORT.read_text(encoding="utf-8"))
+    return soak.read_totals()
 
 
 def test_a_soak_reaches_its_goals_in_chunks(calls: list[tuple[str, int, int]]) -> None:
@@ -79,15 +78,12 @@ def test_no_time_means_no_chunk(calls: list[tuple[str, int, int]]) -> None:
     assert calls == []
 
 
-def test_the_text_around_the_table_is_preserved(calls: list[tuple[str, int, int]]) -> None:
+def test_the_report_has_a_row_for_each_part(calls: list[tuple[str, int, int]]) -> None:
     soak.main(["--count", "1"])
     text = soak.REPORT.read_text(encoding="utf-8")
-    assert text.startswith(f"before\n{soak.BEGIN}\n| part |")
-    assert text.endswith(f"{soak.END}\nafter\n")
     assert "| a | 1 seeds | 10 steps |" in text
 
 
 def test_the_page_explains_every_part() -> None:
     text = (soak.ROOT / "docs/internals/reliability.md").read_text(encoding="utf-8")
     assert all(f"**{name}**" in text for name in soak.PARTS)
-    assert soak.BEGIN in soak.REPORT.read_text(encoding="utf-8")
