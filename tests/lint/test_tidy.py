@@ -94,6 +94,7 @@ CLIENTS = (
         "psdb/launch/activity.py",
         "psdb/launch/orphans.py",
         "psdb/launch/daemon.py",
+        "psdb/launch/scaling.py",
         "psdb/tools/status.py",
     }
     | DASHBOARD
