@@ -31,6 +31,8 @@ from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 _WRITE_COMMANDS: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})
+_DESTRUCTIVE: Final = frozenset({"bulkWrite", "delete", "dropIndexes", "update"})
+"""The subrequests whose log entries name the client's command, for `psdb journal`."""
 _READ: Final = frozenset({"read"})
 _WRITE: Final = frozenset({"write"})
 _ALL: Final = frozenset({"getMore", "read", "write"})
@@ -64,6 +66,9 @@ def _uses_current_time(raw: bytes) -> bool:
 class Passthrough:
     """Builds and sends the subrequests of one client command.
 
+    Args:
+        name: Identifies the command in the whole cluster.
+
     Attributes:
         connection: The client's connection; a shard in this process runs requests on its behalf.
         body: The client's command.
@@ -71,7 +76,7 @@ class Passthrough:
         moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
     """
 
-    __slots__ = ("body", "connection", "moment", "op")
+    __slots__ = ("_name", "body", "connection", "moment", "op")
 
     def __init__(
         self,
@@ -79,7 +84,9 @@ class Passthrough:
         body: Document,
         op: Operation,
         moment: Callable[[Operation], tuple[DatetimeMS, Timestamp]] | None = None,
+        name: str = "",
     ) -> None:
+        self._name = name
         self.moment = moment
         self.connection = connection
         self.body = body
@@ -90,9 +97,9 @@ class Passthrough:
         """Create the passthrough of a request, which then no longer counts as forwarded."""
         request.op.forwarded = False
         CHECK.set(request.op.on_steps)
-        clock, moment = request.node.clock, request.node.moment
-        body = pin_snapshot_time(request, clock)
-        return cls(request.connection, body, request.op, moment)
+        node, op = request.node, request.op
+        body = pin_snapshot_time(request, node.clock)
+        return cls(request.connection, body, op, node.moment, f"{node.process_id}-{op.opid}")
 
     def attach(self, op: Operation) -> None:
         """Continue under another operation: the getMore that now reads from the cursor."""
@@ -155,6 +162,8 @@ class Passthrough:
     ) -> bytes:
         """Send a command and return the raw body of the reply, even if it is an error."""
         command = {**command, "$db": db}
+        if self._name and next(iter(command)) in _DESTRUCTIVE and self.op.transaction is None:
+            command["$client"] = {"command": self._name}  # a field that older shards ignore
         body = bson_codec.encode(command)
         if self.moment is not None and (
             _uses_current_time(body)

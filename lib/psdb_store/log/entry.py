@@ -1,7 +1,8 @@
 """The format of log entries, with their encoder and parser.
 
-There are three formats. Format 1 has no `v` field, format 2 adds the detail that change streams
-need, and format 3 adds prepared transactions. Older formats remain readable, and are written as
+There are four formats. Format 1 has no `v` field, format 2 adds the detail that change streams
+need, and format 3 adds prepared transactions. Format 4 adds `command`, and is written by servers
+that gossip the cluster time on every request. Older formats remain readable, and are written as
 long as a member of the replica set supports nothing newer.
 
 After the checksum (see `lines` and `segments`) an entry has these fields, in this order:
@@ -12,13 +13,14 @@ After the checksum (see `lines` and `segments`) an entry has these fields, in th
 | `time` | cluster time, `{"$timestamp":{"t","i"}}`, strictly increasing |
 | `wall` | the leader's wall clock, in ms since 1970 |
 | `commit` | the leader's commit index when it created the entry |
-| `v` | 2 or 3; absent in format 1 |
+| `v` | 2, 3 or 4; absent in format 1 |
 | `kind` | `noop`, `config`, `write`, `catalogue`; since format 3 `prepare`, `commit`, `abort` |
 | `by` | origin: a command name, `migration`, `rangeDeletion` or `ttl`; absent if internal |
 | `effects` | the list of changes, see below |
 | `lsid`, `txnNumber`, `statements` | retryable write: session, number, `[first, last, result]`s |
 | `commitTime` | `commit` only: the commit timestamp, which is earlier than `time` |
 | `undecided` | time of the oldest earlier `prepare` that is still undecided, if any |
+| `command` | the client command that the entry continues; see `commands` |
 | `previous` | hash of the previous entry's line |
 
 An effect has `op`, `ns` (`db.collection`), `ui` (the collection's UUID in hex) and, by `op`:

@@ -14,9 +14,11 @@ from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
+from psdb_store.log.commands import CURRENT_COMMAND
 from psdb_store.log.entry import SessionPart, entry_fields
 from psdb_store.log.journal import Journal
 from psdb_store.log.lines import LONG_LINE_BYTES, seal_parts
+from psdb_store.log.segments import WITH_COMMANDS
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
 from psdb_store.state_machine import StateMachine
@@ -259,6 +261,9 @@ class LogWriter:
             fields.append(
                 b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(undecided, 1 << 32)
             )
+        command = CURRENT_COMMAND.get()
+        if command is not None and effects and self.entry_format >= WITH_COMMANDS:
+            fields.append(command.field(at))
         if is_deferred:
             entry = self._append_unsealed(fields, effects, wall_ms, at)
         else:

@@ -27,10 +27,14 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, has_valid_checksum, line_hash, seal
 
-FORMAT: Final = 3
+FORMAT: Final = 4
 """The newest entry format; `entry` describes the differences."""
 WITH_PREPARED: Final = 3
 """The first entry format that supports prepared transactions."""
+WITH_CAUSAL_TIMES: Final = 4
+"""The first entry format whose time is later than that of its causes in other replica sets."""
+WITH_COMMANDS: Final = 4
+"""The first entry format that has the field `command`."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
 ONLY_PADDING: Final = "the file ends in padding"
 

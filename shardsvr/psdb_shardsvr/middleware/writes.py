@@ -21,6 +21,7 @@ from psdb_shardsvr.middleware.admissions import check_write_block
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_failure
 from psdb_shardsvr.transactions.waiting import check_out_session
+from psdb_store.log.commands import LoggedCommand
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -37,6 +38,12 @@ _CATALOG_COMMANDS: Final = frozenset(
     }
 )
 """They wait for their own commit, and read nothing that is newer than the last catalog change."""
+
+
+def _routed_name(request: Request) -> object:
+    """Return the name under which a router has sent the parts of one command to the shards."""
+    client = request.body.get("$client")
+    return client.get("command") if type(client) is dict else None
 
 
 class WriteLayers:
@@ -83,10 +90,14 @@ class WriteLayers:
         return settled
 
     def _timed(self, run: Run) -> Run:
-        """Fix the `operationTime` of a write before it waits for its commit, while others write."""
+        """Mark a write's log entries as one command, and fix its `operationTime`.
+
+        That must precede the wait for the commit, during which others write.
+        """
 
         async def timed(request: Request) -> Reply:
-            reply: Reply = await run(request)
+            with LoggedCommand(_routed_name(request)):
+                reply: Reply = await run(request)
             op, engine = request.op, self._storage.engine
             if request.command.name in _CATALOG_COMMANDS:
                 op.write_time = engine.catalog_time

@@ -250,7 +250,7 @@ def test_a_newer_format_is_refused(name: str, kind: bytes) -> None:
     disk, _ = _checkpointed()
     path = f"{DBPATH}/{name}"
     first, _, rest = disk.files()[path].partition(b"\n")
-    newer = seal(re.sub(kind + rb',"format":[1-3]\b', kind + b',"format":4', first[16:]))
+    newer = seal(re.sub(kind + rb',"format":[1-4]\b', kind + b',"format":5', first[16:]))
     assert newer != first + b"\n"
     disk.put(path, newer + rest)
     if kind in {b'"psdb":"data"', b'"psdb":"sessions"'}:
