@@ -255,7 +255,7 @@ def test_a_newer_format_is_refused(name: str, kind: bytes) -> None:
     disk.put(path, newer + rest)
     if kind in {b'"psdb":"data"', b'"psdb":"sessions"'}:
         _rewrite_digest(disk, name)
-    with pytest.raises(MongoError, match="format 4 is not supported") as caught:
+    with pytest.raises(MongoError, match="format 5 is not supported") as caught:
         _open(disk)
     assert caught.value.code == 12
 
