@@ -28,13 +28,18 @@ def arguments() -> Document:
     return _arguments.get()
 
 
-def direct_client(address: str, select_ms: int, **extra: Any) -> MongoClient[Document]:
+def direct_client(
+    address: str, select_ms: int, *, logs_in: bool = True, **extra: Any
+) -> MongoClient[Document]:
     """Return a client that connects directly to one server, without topology discovery."""
+    settings = {
+        key: value for key, value in arguments().items() if logs_in or key.startswith("tls")
+    }
     return libraries.pymongo.MongoClient(
         f"mongodb://{address}/",
         directConnection=True,
         serverSelectionTimeoutMS=select_ms,
-        **extra | arguments(),
+        **extra | settings,
     )
 
 

@@ -1,4 +1,4 @@
-"""`psdb status`: a summary of a cluster's members, terms, replication lag and chunks.
+"""`psdb status`: a summary of a cluster's members, terms, lag, chunks and pending balancing.
 
 Unreachable servers are reported instead of causing an error, because the command is most needed
 when parts of the cluster are down.
@@ -8,43 +8,51 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import suppress
+from datetime import datetime
 from typing import Final
 
 from pymongo import MongoClient
 from pymongo.database import Database
-from pymongo.errors import PyMongoError
+from pymongo.errors import OperationFailure, PyMongoError
 
 from psdb.cli.columns import columns
 from psdb.cli.failures import describe
 from psdb.cli.messages import error_summary, format_duration, print_error, print_line
 from psdb.launch import access_warning
-from psdb.tools import topology
+from psdb.tools import balancing, topology
 from psdb.tools.connecting import direct_client
 from psdb_base.documents.values import Document
 from psdb_base.version import PSDB_VERSION
 
 _TIMEOUT_MS: Final = 2000
+_CATCH_UP_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 0.05
 _CLEAR: Final = "\x1b[H\x1b[2J"
 _ADDRESS_COLUMNS: Final = 24
 
 
 def show(addresses: list[str], *, as_json: bool, watch_seconds: float | None) -> int:
-    """Print the status, repeatedly with `watch_seconds`. Return 1 if no server responds."""
+    """Print the status, repeatedly with `watch_seconds`.
+
+    Returns 1 if no server responds, or if a shard or replica set has no primary.
+    """
     while True:
         status = collect_from_first(addresses)
-        if status is None:
-            if watch_seconds is None:
-                return 1
-        else:
+        if status is not None:
             text = json.dumps(status) if as_json else render(status)
             clear = _CLEAR if watch_seconds is not None and not as_json else ""
             print_line(f"{clear}{text}")
         if watch_seconds is None:
-            return 0
+            return int(status is None or not all(map(_has_primary, status["sets"])))
         try:
             time.sleep(watch_seconds)
         except KeyboardInterrupt:
             return 0
+
+
+def _has_primary(group: Document) -> bool:
+    return any(member["role"] == "PRIMARY" for member in group["members"])
 
 
 # -- collecting ------------------------------------------------------------------------------------
@@ -75,6 +83,7 @@ def collect(address: str) -> Document:
     # During a rolling change, each server may have a different setting.
     servers = dict.fromkeys([address, *_reachable_members(status)])
     status["unprotected"] = [server for server in servers if _is_unprotected(server)]
+    status["failedTasks"] = [f"{one}: {text}" for one in servers for text in _failed_tasks(one)]
     return status
 
 
@@ -95,10 +104,18 @@ def _is_unprotected(address: str) -> bool:
         return False
 
 
+def _failed_tasks(address: str) -> list[str]:
+    with suppress(PyMongoError), _client(address) as client:
+        return balancing.failed_tasks(client.admin.command("serverStatus"))
+    return []
+
+
 def _add_cluster(client: MongoClient[Document], status: Document) -> None:
-    for shard in topology.shards(client):
+    shards = topology.shards(client)
+    for shard in shards:
         draining = {"draining": True} if shard.draining else {}
-        status["sets"].append(_group(shard, "shard") | {"shard": shard.name} | draining)
+        zones = {"zones": list(shard.zones)} if shard.zones else {}
+        status["sets"].append(_group(shard, "shard") | {"shard": shard.name} | draining | zones)
     config = topology.config_servers(client)
     if config is not None:
         status["sets"].append(_group(config, "config servers"))
@@ -108,6 +125,16 @@ def _add_cluster(client: MongoClient[Document], status: Document) -> None:
         for row in catalog["mongos"].find().sort("_id")
     ]
     status["chunks"] = _chunks(catalog)
+    # The balancer's commands would wait for the missing primary.
+    stalled = [group["name"] for group in status["sets"] if not _has_primary(group)]
+    problems = [f"{name} has no primary" for name in stalled]
+    try:
+        if not stalled:
+            status["balancer"] = balancing.report(client, list(status["chunks"]), shards)
+            return
+    except PyMongoError as error:
+        problems = [error_summary(error)]
+    status["balancer"] = {"enabled": None, "pending": [], "problems": problems}
 
 
 def _group(group: topology.ServerGroup, role: str) -> Document:
@@ -147,47 +174,62 @@ def _chunks(catalog: Database[Document]) -> Document:
 
 def _replica_set(name: str, role: str, addresses: list[str]) -> Document:
     """Describe a replica set as seen by the first member that responds."""
-    reason = ""
+    members = []
     for address in dict.fromkeys(addresses):
         try:
             with _client(address) as client:
                 return _summarize(name, role, client.admin.command("replSetGetStatus"))
         except PyMongoError as error:
-            reason = error_summary(error)
-    members = [
-        {"address": address, "role": "unreachable", "reason": reason}
-        for address in dict.fromkeys(addresses)
-    ]
+            state = _role(address) if isinstance(error, OperationFailure) else "unreachable"
+            members.append({"address": address, "role": state, "reason": error_summary(error)})
     return {"name": name, "role": role, "term": None, "members": members}
+
+
+def _role(address: str) -> str:
+    """Return the role of a member that refuses the user, as a shard without that user does."""
+    with suppress(PyMongoError), _client(address, logs_in=False) as client:
+        return topology.role_of(client.admin.command("hello"))
+    return "unreachable"
 
 
 def _summarize(name: str, role: str, reply: Document) -> Document:
     """Reduce a `replSetGetStatus` reply to the displayed fields."""
-    newest = max(
-        (
-            row["optimeDate"]
-            for row in reply["members"]
-            if row["stateStr"] == "PRIMARY" and "optimeDate" in row
-        ),
-        default=None,
-    )
+    primary = next((row for row in reply["members"] if row["stateStr"] == "PRIMARY"), None)
+    deadline = time.monotonic() + _CATCH_UP_SECONDS
     members = []
     for row in reply["members"]:
         member: Document = {
             "address": row["name"],
             "role": row["stateStr"] if row.get("health", 1) else "unreachable",
         }
-        if newest is not None and "optimeDate" in row and row.get("health", 1):
-            behind = (newest - row["optimeDate"]).total_seconds()
-            member["lagSeconds"] = max(0.0, behind)
+        if primary is not None and "optimeDate" in row and row.get("health", 1):
+            member["lagSeconds"] = _lag(row, primary["optimeDate"], deadline)
         if "uptime" in row:
             member["uptimeSeconds"] = int(row["uptime"])
         members.append(member)
     return {"name": name, "role": role, "term": int(reply["term"]), "members": members}
 
 
-def _client(address: str) -> MongoClient[Document]:
-    return direct_client(address, _TIMEOUT_MS, socketTimeoutMS=5 * _TIMEOUT_MS)
+def _lag(row: Document, newest: datetime, deadline: float) -> float:
+    """Return the seconds by which a member is behind the primary's write at `newest`.
+
+    The row comes from a heartbeat, which may precede that write. After an idle period, the whole
+    period would then count as lag. So a member that seems behind is asked itself until `deadline`.
+    """
+    written: datetime = row["optimeDate"]
+    if written < newest:
+        with suppress(PyMongoError, KeyError), _client(row["name"], logs_in=False) as client:
+            while True:
+                stamp = client.admin.command("hello")["lastWrite"]["opTime"]["ts"]
+                written = stamp.as_datetime().replace(tzinfo=None)
+                if written >= newest or time.monotonic() > deadline:
+                    break
+                time.sleep(_POLL_SECONDS)
+    return max(0.0, (newest - written).total_seconds())
+
+
+def _client(address: str, *, logs_in: bool = True) -> MongoClient[Document]:
+    return direct_client(address, _TIMEOUT_MS, logs_in=logs_in, socketTimeoutMS=5 * _TIMEOUT_MS)
 
 
 # -- rendering -------------------------------------------------------------------------------------
@@ -198,6 +240,7 @@ def render(status: Document) -> str:
     if status.get("unprotected"):
         lines += ["", f"WARNING: {access_warning.MESSAGE}."]
         lines.append(f"  Affected servers: {', '.join(status['unprotected'])}")
+    lines += [f"WARNING: {text}" for text in status.get("failedTasks", ())]
     for replica in status["sets"]:
         lines += ["", _title(replica)]
         lines += [_member_line(member) for member in replica["members"]]
@@ -209,19 +252,28 @@ def render(status: Document) -> str:
         ]
     if status.get("chunks"):
         lines += ["", *_chunk_lines(status)]
+    if "balancer" in status:
+        lines += ["", *_balancer_lines(status["balancer"])]
     return "\n".join(lines)
+
+
+def _balancer_lines(balancer: Document) -> list[str]:
+    state = {True: "on", False: "off", None: "unknown"}[balancer["enabled"]]
+    notes = [*balancer["pending"], *(f"WARNING: {text}" for text in balancer["problems"])]
+    return [f"balancer {state}{'' if notes else ', nothing to do'}", *(f"  {one}" for one in notes)]
 
 
 def _title(replica: Document) -> str:
     kind = f" ({replica['role']})" if replica["role"] else ""
     term = f"  term {replica['term']}" if replica["term"] is not None else ""
     draining = "  draining" if replica.get("draining") else ""
-    return f"{replica['name']}{kind}{term}{draining}"
+    zones = f"  zones {', '.join(replica['zones'])}" if "zones" in replica else ""
+    return f"{replica['name']}{kind}{term}{draining}{zones}"
 
 
 def _member_line(member: Document) -> str:
     text = f"  {member['address']:<{_ADDRESS_COLUMNS}} {member['role']:<11}"
-    if member["role"] != "PRIMARY" and "lagSeconds" in member:
+    if member.get("lagSeconds"):
         text += f" lag {member['lagSeconds']:g} s"
     if "uptimeSeconds" in member:
         text += f"  up {format_duration(member['uptimeSeconds'])}"

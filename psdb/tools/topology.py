@@ -21,10 +21,22 @@ class ServerGroup(NamedTuple):
     set_name: str
     addresses: list[str]
     draining: bool = False
+    zones: tuple[str, ...] = ()
 
 
 def is_router(hello: Document) -> bool:
     return hello.get("msg") == "isdbgrid"
+
+
+def role_of(hello: Document) -> str:
+    """Return a server's role, using the state names of `rs.status()`."""
+    if is_router(hello):
+        return "ROUTER"
+    if "setName" not in hello:
+        return "STANDALONE" if not hello.get("isreplicaset") else "NOT INITIATED"
+    if hello.get("isWritablePrimary"):
+        return "PRIMARY"
+    return "SECONDARY" if hello.get("secondary") else "RECOVERING"
 
 
 def config_database(client: MongoClient[Document]) -> Database[Document]:
@@ -34,7 +46,9 @@ def config_database(client: MongoClient[Document]) -> Database[Document]:
 
 def shards(client: MongoClient[Document]) -> list[ServerGroup]:
     return [
-        _group(shard["_id"], shard["host"], draining=bool(shard.get("draining")))
+        _group(shard["_id"], shard["host"])._replace(
+            draining=bool(shard.get("draining")), zones=tuple(shard.get("tags", ()))
+        )
         for shard in config_database(client)["shards"].find().sort("_id")
     ]
 
@@ -51,9 +65,9 @@ def config_servers(client: MongoClient[Document]) -> ServerGroup | None:
     return None if host is None else _group("config", host)
 
 
-def _group(name: str, host: str, *, draining: bool = False) -> ServerGroup:
+def _group(name: str, host: str) -> ServerGroup:
     set_name, _, addresses = host.rpartition("/")
-    return ServerGroup(name, set_name, addresses.split(","), draining)
+    return ServerGroup(name, set_name, addresses.split(","))
 
 
 def has_unenforced_users(client: MongoClient[Document]) -> bool:

@@ -20,7 +20,7 @@ def describe_database(session: Session, request: Document) -> Document:
     return {
         "collections": [
             {"name": entry["name"], "kind": entry["type"]}
-            | ({} if entry["type"] == "view" else statistics(database[entry["name"]]))
+            | ({} if entry["type"] == "view" else statistics(database, entry["name"]))
             for entry in sorted(entries, key=lambda entry: entry["name"].lower())
         ]
     }

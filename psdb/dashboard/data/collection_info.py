@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from pymongo.collection import Collection
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
@@ -40,7 +39,7 @@ def describe(session: Session, request: Document) -> Document:
         "kind": "capped" if options.get("capped") else kind,
         "options": [[name, _format(value)] for name, value in options.items()],
         "shardKey": next((_format(r["key"]) for r in placement if not r.get("unsplittable")), None),
-        **({} if kind == "view" else statistics(collection)),
+        **({} if kind == "view" else statistics(collection.database, collection.name)),
     }
 
 
@@ -51,15 +50,16 @@ def list_collections(database: Database[Document], condition: Document) -> list[
     )
 
 
-def statistics(collection: Collection[Document]) -> Document:
-    stats = _stats(collection)
-    return {name: int(stats[name]) for name in _SIZES if name in stats}
+def statistics(database: Database[Document], name: str) -> Document:
+    """Return a collection's sizes. It is given by name, because PyMongo rejects some valid ones."""
+    stats = _stats(database, name)
+    return {field: int(stats[field]) for field in _SIZES if field in stats}
 
 
 def indexes(session: Session, request: Document) -> Document:
     """List the indexes with their sizes, and their use summed over the shards."""
     collection = collection_of(session, request)
-    sizes = _stats(collection).get("indexSizes", {})
+    sizes = _stats(collection.database, collection.name).get("indexSizes", {})
     usage = _if_available(lambda: collection.aggregate([{"$indexStats": {}}], maxTimeMS=QUERY_MS))
     rows = []
     for spec in collection.list_indexes():
@@ -117,8 +117,8 @@ def hide_index(session: Session, request: Document) -> Document:
     return {}
 
 
-def _stats(collection: Collection[Document]) -> Document:
-    replies = _if_available(lambda: [collection.database.command("collStats", collection.name)])
+def _stats(database: Database[Document], name: str) -> Document:
+    replies = _if_available(lambda: [database.command("collStats", name)])
     return replies[0] if replies else {}
 
 

@@ -10,6 +10,7 @@ import bson
 from bson.codec_options import CodecOptions, DatetimeConversion
 from pymongo.collection import Collection
 from pymongo.database import Database
+from pymongo.errors import InvalidName
 
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
@@ -37,7 +38,14 @@ def database_of(session: Session, request: Document) -> Database[Document]:
 
 
 def collection_of(session: Session, request: Document) -> Collection[Document]:
-    return database_of(session, request)[required_text(request, "collection")]
+    database, name = database_of(session, request), required_text(request, "collection")
+    try:
+        return database[name]
+    except InvalidName:
+        raise BadRequestError(
+            "the dashboard cannot use a collection name that has a $, two dots in a row, or a dot "
+            "at either end, because PyMongo rejects it; renameCollection changes an existing one"
+        ) from None
 
 
 def raw_collection(collection: Collection[Any]) -> Collection[Any]:

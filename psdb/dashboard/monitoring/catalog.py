@@ -11,6 +11,7 @@ from pymongo.database import Database
 
 from psdb.dashboard.monitoring.timeline import event
 from psdb.tools import topology
+from psdb.tools.balancing import bound
 from psdb_base.documents.values import Document
 
 COLLECTIONS_MAX: Final = 50
@@ -30,8 +31,10 @@ class Catalog:
         config: The config servers' addresses.
         routers: The routers that pinged the config servers recently.
         chunks: The sharded collections, with their chunks in shard key order.
+        zones: The zone ranges of all collections.
         moves: The latest chunk moves, as timeline events.
         error: The error of the last refresh, or "" if it succeeded.
+        is_read: Whether a refresh has ended, with or without an error.
     """
 
     def __init__(self) -> None:
@@ -39,8 +42,10 @@ class Catalog:
         self.config: list[str] = []
         self.routers: list[str] = []
         self.chunks: list[Document] = []
+        self.zones: list[Document] = []
         self.moves: list[Document] = []
         self.error = ""
+        self.is_read = False
         self._chunk_cache: dict[Any, tuple[Any, Document]] = {}
 
     def addresses(self) -> list[str]:
@@ -62,6 +67,7 @@ class Catalog:
                 "name": shard.name,
                 "role": "shard",
                 "draining": shard.draining,
+                "zones": shard.zones,
                 "addresses": shard.addresses,
             }
             for shard in topology.shards(client)
@@ -85,14 +91,27 @@ class Catalog:
             cache[row["uuid"]] = cached
         self._chunk_cache = cache
         self.chunks = [chunks for _version, chunks in cache.values()]
+        self.zones = [
+            {
+                "ns": tag["ns"],
+                "zone": tag["tag"],
+                "min": bound(tag["min"]),
+                "max": bound(tag["max"]),
+            }
+            for tag in config["tags"].find().sort([("ns", 1), ("min", 1)]).limit(CHUNKS_MAX)
+        ]
         changes = config["changelog"].find({"what": {"$in": list(_MOVES)}})
         self.moves = [_move(row) for row in changes.sort("$natural", DESCENDING).limit(_MOVES_MAX)]
+
+
+def _zone_range(tag: Document) -> Document:
+    return {"ns": tag["ns"], "zone": tag["tag"], "min": bound(tag["min"]), "max": bound(tag["max"])}
 
 
 def _move(change: Document) -> Document:
     details = change["details"]
     text = (
-        f"{change['ns']}: the chunk from {_bound(details['min'])} up to {_bound(details['max'])} "
+        f"{change['ns']}: the chunk from {bound(details['min'])} up to {bound(details['max'])} "
         f"{_MOVES[change['what']]} from {details['from']} to {details['to']}"
     )
     if "errmsg" in details:
@@ -107,12 +126,7 @@ def _chunks(config: Database[Document], row: Document) -> Document:
         "ns": row["_id"],
         "key": json_util.dumps(row["key"], json_options=_RELAXED),
         "chunks": [
-            {"shard": chunk["shard"], "min": _bound(chunk["min"]), "max": _bound(chunk["max"])}
+            {"shard": chunk["shard"], "min": bound(chunk["min"]), "max": bound(chunk["max"])}
             for chunk in chunks
         ],
     }
-
-
-def _bound(key: Document) -> str:
-    text = json_util.dumps(list(key.values()), json_options=_RELAXED)
-    return text.replace('{"$minKey": 1}', "−∞").replace('{"$maxKey": 1}', "∞")[1:-1]

@@ -12,6 +12,7 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from psdb.cli.messages import error_summary
+from psdb.dashboard.monitoring.balance import read_balance
 from psdb.dashboard.monitoring.catalog import Catalog
 from psdb.dashboard.monitoring.operation_rows import APP_NAME, without_router_copies
 from psdb.dashboard.monitoring.server_monitor import (
@@ -32,6 +33,10 @@ _RATE_MIN: Final = 0.5
 """The lowest rate of operations per second for which a mean latency is shown."""
 _SUMMED: Final = (*KINDS, "command", "reads", "writes", "readMicros", "writeMicros")
 _VIEWER_TIMEOUT_SECONDS: Final = 15.0
+_BALANCE_SECONDS: Final = 2.0
+_BALANCE_SECONDS_MAX: Final = 30.0
+_BALANCE_SHARE: Final = 0.05
+"""Between these two intervals, reading the balance takes this share of the time."""
 
 
 class ClusterMonitor:
@@ -52,7 +57,9 @@ class ClusterMonitor:
         self._own_reads = OwnReadCounter()
         self._servers = {seed: ServerMonitor(seed, login, self._own_reads) for seed in seeds}
         self._catalog = Catalog()
-        self._lagging_at: dict[str, float | None] = {}
+        self._balance: Document | None = None
+        self._is_loading = True
+        self._expected: dict[str, float] = {}
         self._points: deque[Document] = deque(maxlen=POINTS_KEPT)
         self._state: Document = {}
         self._tick = 0
@@ -60,6 +67,7 @@ class ClusterMonitor:
         self._last_viewed = 0.0
         self._stopping = threading.Event()
         threading.Thread(target=self._read_catalog, name="catalog", daemon=True).start()
+        threading.Thread(target=self._read_balance, name="balance", daemon=True).start()
         threading.Thread(target=self._run, name="ticks", daemon=True).start()
 
     def _connect(self, **more: Any) -> MongoClient[Document]:
@@ -116,14 +124,26 @@ class ClusterMonitor:
     def _run(self) -> None:
         while not self._stopping.wait(POLL_SECONDS / 2 if self._tick < 4 else POLL_SECONDS):
             self._update_monitors()
-            has_viewer = time.monotonic() - self._last_viewed < _VIEWER_TIMEOUT_SECONDS
-            self._collect_operations(wanted=has_viewer)
+            self._collect_operations(wanted=self._has_viewer())
             state, point = self._build_state(), self._point()
             with self._ticked:
                 self._state = state
                 self._points.append(point)
                 self._tick += 1
                 self._ticked.notify_all()
+
+    def _has_viewer(self) -> bool:
+        return time.monotonic() - self._last_viewed < _VIEWER_TIMEOUT_SECONDS
+
+    def _has_router(self) -> bool:
+        return any(topology.is_router(server.hello) for server in self._servers.values())
+
+    def _is_discovered(self) -> bool:
+        """Return whether the catalog has been read and each of the servers has been tried."""
+        if self._has_router() and not self._catalog.is_read:
+            return False
+        self._update_monitors()
+        return all(server.polled.is_set() for server in self._servers.values())
 
     def _update_monitors(self) -> None:
         """Start and stop monitors to match the topology, with one monitor per server."""
@@ -172,6 +192,7 @@ class ClusterMonitor:
         return point
 
     def _build_state(self) -> Document:
+        self._is_loading = self._is_loading and not self._is_discovered()
         servers = self._servers.values()
         slow = sorted(
             without_router_copies(row for server in servers for row in tuple(server.slow)),
@@ -180,6 +201,7 @@ class ClusterMonitor:
         events = [row for server in servers for row in tuple(server.history.events)]
         events = sorted([*events, *self._catalog.moves], key=lambda row: -row["at"])
         return {
+            "loading": self._is_loading,
             "sets": self._sets(),
             "routers": [
                 self._row(server)
@@ -188,6 +210,8 @@ class ClusterMonitor:
             ],
             "chunks": self._catalog.chunks,
             "shards": [row["name"] for row in self._catalog.shards],
+            "zones": self._catalog.zones,
+            "balance": self._balance,
             "catalogError": self._catalog.error,
             "unprotected": [server.address for server in servers if server.unprotected],
             "events": events[:EVENTS_KEPT],
@@ -231,8 +255,8 @@ class ClusterMonitor:
     def _with_lag(self, rows: list[Document]) -> list[Document]:
         """Add each secondary's replication lag.
 
-        A member counts as lagging only if it has not advanced since the last poll. Otherwise the
-        first write after an idle hour would briefly show a lag of one hour.
+        A member counts as lagging only if it lacks what the primary had at the last poll. Otherwise
+        the first write after an idle hour would briefly show a lag of one hour.
         """
         newest: Any = max(
             (row["written"] for row in rows if row["role"] == "PRIMARY" and "written" in row),
@@ -241,9 +265,9 @@ class ClusterMonitor:
         for row in rows:
             written = row.pop("written", None)
             if newest is not None and written is not None and row["role"] != "PRIMARY":
-                stalled = written < newest and self._lagging_at.get(row["address"]) == written
-                row["lagSeconds"] = round(newest - written, 1) if stalled else 0.0
-                self._lagging_at[row["address"]] = written if written < newest else None
+                is_behind = written < min(newest, self._expected.get(row["address"], written))
+                row["lagSeconds"] = round(newest - written, 1) if is_behind else 0.0
+                self._expected[row["address"]] = newest
         return rows
 
     def _member(self, address: str) -> Document:
@@ -265,14 +289,32 @@ class ClusterMonitor:
         """Refresh the catalog every second if the deployment has a router."""
         client = self._connect(event_listeners=[self._own_reads])
         while not self._stopping.wait(POLL_SECONDS):
-            if not any(topology.is_router(server.hello) for server in self._servers.values()):
+            if not self._has_router():
                 continue
             try:
                 self._catalog.refresh(client)
                 self._catalog.error = ""
             except PyMongoError as error:
                 self._catalog.error = error_summary(error)
+            self._catalog.is_read = True
         client.close()
+
+    def _read_balance(self) -> None:
+        """Refresh the balancer's report and the data sizes while a page is open."""
+        with self._connect(event_listeners=[self._own_reads]) as client:
+            seconds = POLL_SECONDS / 4
+            while not self._stopping.wait(seconds):
+                if not (self._catalog.is_read and self._has_viewer()):
+                    seconds = POLL_SECONDS / 4
+                    continue
+                began = time.monotonic()
+                try:
+                    namespaces = [row["ns"] for row in self._catalog.chunks]
+                    self._balance = read_balance(client, namespaces)
+                except PyMongoError:  # the page shows the catalog's error
+                    self._balance = None
+                share = (time.monotonic() - began) / _BALANCE_SHARE
+                seconds = min(max(_BALANCE_SECONDS, share), _BALANCE_SECONDS_MAX)
 
 
 def _mean(total_micros: float, count: float) -> float | None:

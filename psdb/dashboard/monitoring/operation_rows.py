@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from datetime import datetime
 from typing import Final
@@ -15,6 +16,8 @@ from psdb_base.errors import MongoError
 APP_NAME: Final = "psdb dashboard"
 MONITORING_COMMANDS: Final = frozenset(
     {
+        "balancerCollectionStatus",
+        "balancerStatus",
         "buildInfo",
         "connectionStatus",
         "currentOp",
@@ -25,6 +28,7 @@ MONITORING_COMMANDS: Final = frozenset(
         "hello",
         "isMaster",
         "ismaster",
+        "listDatabases",
         "ping",
         "replSetGetStatus",
         "replSetHeartbeat",
@@ -32,9 +36,15 @@ MONITORING_COMMANDS: Final = frozenset(
         "saslContinue",
         "saslStart",
         "serverStatus",
+        "shardDrainingStatus",
         "usersInfo",
     }
 )
+_NAMES_NO_COLLECTION: Final = re.compile(
+    r"(add|remove)Shard.*|.*Shard(Draining|Removal)|.*(User|Role)|rolesInfo|configureFailPoint"
+    r"|enableSharding|movePrimary|setFeatureCompatibilityVersion"
+)
+"""Commands whose argument is a shard, a database, a user or another name."""
 _FILTER_FIELDS: Final = ("filter", "query", "q")
 
 
@@ -45,11 +55,12 @@ def slow_row(line: Document, address: str) -> Document:
     query = _query(attr.get("query", command if isinstance(command, dict) else {}))
     shown = query.get("pipeline", query.get("filter"))
     plan = attr.get("planSummary", "")
+    name = command if isinstance(command, str) else next(iter(command), "")
     return {
         "at": line["t"]["$date"],
         "server": address,
-        "ns": _namespace(attr.get("ns", "")),
-        "command": command if isinstance(command, str) else next(iter(command), ""),
+        "ns": _namespace(attr.get("ns", ""), name),
+        "command": name,
         "filter": "" if shown is None else format_value(shown),
         "sort": format_value(query["sort"]) if query.get("sort") else "",
         "truncated": "truncated" in query,
@@ -73,8 +84,10 @@ def _query(extended_json: Document) -> Document:
     return query | {"filter": filters[0]} if filters else query
 
 
-def _namespace(logged: str) -> str:
+def _namespace(logged: str, command: str) -> str:
     """Return the collection of a command. Those such as `moveChunk` run on `admin` and name it."""
+    if _NAMES_NO_COLLECTION.fullmatch(command):
+        return ""
     database, _, target = logged.partition(".")
     names_another = database == "admin" and "." in target
     return target if names_another and not target.startswith(("system.", "$cmd")) else logged
@@ -131,7 +144,7 @@ def operation_row(row: Document, address: str) -> Document:
     return {
         "server": address,
         "opid": row["opid"],
-        "ns": _namespace(row.get("ns", "")),
+        "ns": _namespace(row.get("ns", ""), next(iter(command), "")),
         "command": command,
         "client": row.get("client") or row.get("client_s") or "",
         "app": row.get("appName", ""),

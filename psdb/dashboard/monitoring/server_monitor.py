@@ -33,7 +33,7 @@ from psdb.dashboard.monitoring.operation_rows import (
     slow_row,
 )
 from psdb.dashboard.monitoring.timeline import ServerHistory
-from psdb.tools import topology
+from psdb.tools import balancing, topology
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
@@ -71,12 +71,12 @@ class OwnReadCounter(CommandListener):
         """Do nothing: the duration is known only when the command ends."""
 
     def succeeded(self, event: CommandSucceededEvent | CommandFailedEvent) -> None:
-        if event.command_name in ("find", "getMore"):
+        if event.command_name in ("aggregate", "find", "getMore"):
             host, port = event.connection_id
             counts = self._counts.setdefault(f"{host}:{port}", Counter())
             counts.update(
                 {
-                    "query" if event.command_name == "find" else "getmore": 1,
+                    "getmore" if event.command_name == "getMore" else "query": 1,
                     "reads": 1,
                     "readMicros": event.duration_micros,
                 }
@@ -161,7 +161,7 @@ class ServerMonitor:
         if isinstance(error, OperationFailure) and error.code in _NOT_ALLOWED:
             self.requires_login, self.unprotected = True, False
             self.last_response = time.monotonic()
-            self.state = {**self.state, "role": role_of(self.hello)}
+            self.state = {**self.state, "role": topology.role_of(self.hello)}
             return
         self.history.failed(self.last_response)
         reason = error_summary(error)
@@ -180,10 +180,11 @@ class ServerMonitor:
             self.history.elected(hello, client.admin.command("replSetGetStatus"))
         self.state = {
             "address": self.address,
-            "role": role_of(hello),
+            "role": topology.role_of(hello),
             "uptimeSeconds": int(status["uptime"]),
             "memoryMB": int(status["mem"].get("resident", 0)),
             "connections": int(status["connections"]["current"]),
+            "failedTasks": balancing.failed_tasks(status),
         }
         counts = counts_of(status)
         uptime = status["uptimeMillis"]
@@ -227,17 +228,6 @@ class ServerMonitor:
 
 _NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)
 _LATENCIES: Final = ("readMicros", "writeMicros")
-
-
-def role_of(hello: Document) -> str:
-    """Return a server's role, using the state names of `rs.status()`."""
-    if topology.is_router(hello):
-        return "ROUTER"
-    if "setName" not in hello:
-        return "STANDALONE" if not hello.get("isreplicaset") else "NOT INITIATED"
-    if hello.get("isWritablePrimary"):
-        return "PRIMARY"
-    return "SECONDARY" if hello.get("secondary") else "RECOVERING"
 
 
 def counts_of(status: Document) -> dict[str, float]:

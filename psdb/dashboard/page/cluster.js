@@ -1,7 +1,7 @@
-// The cluster view: load, members, chunks, events, and running and slow operations.
+// The cluster view: load, members, chunks, balancing, events, and running and slow operations.
 
-import {h, replace} from "./dom.js";
-import {duration} from "./format.js";
+import {empty, h, loading, replace} from "./dom.js";
+import {bytes, duration} from "./format.js";
 import {runningOperations, slowOperations} from "./operations.js";
 import {TimeChart} from "./time_chart.js";
 import {timeline} from "./timeline.js";
@@ -26,23 +26,29 @@ export class ClusterView {
     ], 1);
     this.sets = h("div", {class: "sets"});
     this.chunks = h("section", {class: "card", "aria-label": "Chunks"});
+    this.balancer = h("section", {class: "card", "aria-label": "Balancer"});
     this.operations = h("section", {class: "card", "aria-label": "Running operations"});
     this.slow = h("section", {class: "card", "aria-label": "Slow operations"});
     this.events = h("section", {class: "card", "aria-label": "Events"});
     this.drawn = new Map();
-    this.node = h("div", {class: "cluster"},
-      h("div", {class: "pair"}, this.load.node, this.latency.node),
-      this.sets, this.chunks, this.events, this.operations, this.slow);
+    this.node = h("div", {class: "cluster"}, loading("Connecting to the servers…"));
   }
 
   update(state) {
     this.points = [...this.points, ...state.points].slice(-KEPT);
     this.state = state;
-    if (!this.node.isConnected || !state.sets) return;
+    if (!this.node.isConnected || !state.sets || state.loading) return;
+    if (!this.sets.isConnected) {
+      replace(this.node, h("div", {class: "pair"}, this.load.node, this.latency.node),
+        this.sets, this.chunks, this.balancer, this.events, this.operations, this.slow);
+    }
     this.load.draw(this.points);
     this.latency.draw(this.points);
     this.drawSets(state);
     this.drawChunks(state);
+    const {enabled, pending = [], problems = []} = state.balance || {};
+    this.balancer.hidden = !state.balance || (state.shards.length < 2 && !pending.length && !problems.length);
+    this.drawIfChanged(this.balancer, balancer, enabled, pending, problems);
     this.drawIfChanged(this.events, timeline, state.events);
     this.drawIfChanged(this.operations, runningOperations, state.operations, state.mayWrite);
     this.drawIfChanged(this.slow, slowOperations, state.slow);
@@ -59,8 +65,8 @@ export class ClusterView {
   }
 
   drawSets(state) {
-    const cards = state.sets.map((set) => card(set.name, set.role, set.members, set.draining));
-    if (state.routers.length) cards.unshift(card("routers", "", state.routers));
+    const cards = state.sets.map((set) => card(set, set.role === "shard" ? state.balance?.onDisk[set.name] : undefined));
+    if (state.routers.length) cards.unshift(card({name: "routers", role: "", members: state.routers}));
     this.sets.replaceChildren(...cards);
   }
 
@@ -82,29 +88,45 @@ export class ClusterView {
         return h("i", {class: color(chunk.shard) + (moved ? " moved" : ""),
           title: `${chunk.shard}: ${chunk.min} up to ${chunk.max}`});
       });
+      const size = (shard) => state.balance?.owned[item.ns] && h("small", {}, bytes(state.balance.owned[item.ns][shard] ?? 0));
+      const zones = state.zones.filter((range) => range.ns === item.ns).map((range) => h("li", {},
+        h("span", {class: "badge"}, range.zone), ` ${range.min} up to ${range.max}`));
       return h("div", {class: "sharded"},
         h("h3", {}, item.ns, h("small", {}, item.key)),
         h("div", {class: "strip", role: "img", "aria-label": `${item.chunks.length} chunks`}, strip),
         h("div", {class: "legend"}, Array.from(counts, ([shard, count]) => h("span", {},
-          h("i", {class: color(shard)}), shard, h("b", {}, String(count))))));
+          h("i", {class: color(shard)}), shard, h("b", {}, String(count)), size(shard)))),
+        zones.length > 0 && h("ul", {class: "zones", "aria-label": "Zones"}, zones));
     });
     this.chunks.replaceChildren(h("h2", {}, "Chunks", h("small", {}, "in shard key order")),
       state.catalogError ? h("p", {class: "error"}, state.catalogError) : "", ...pictures);
   }
 }
 
-function card(name, role, members, draining) {
+function balancer(enabled, pending, problems) {
+  return [
+    h("h2", {}, "Balancer", h("small", {}, enabled === null ? "" : enabled ? "on" : "off")),
+    pending.length + problems.length === 0 && empty("Nothing to do."),
+    pending.map((text) => h("p", {class: "pending"}, text)),
+    problems.map((text) => h("p", {class: "notice"}, text)),
+  ];
+}
+
+function card({name, role, members, draining, zones = []}, size) {
   return h("section", {class: "card set", "aria-label": name},
     h("h2", {}, name, h("small", {}, draining ? `${role}, draining` : role === name ? "" : role)),
+    (size !== undefined || zones.length > 0) && h("p", {class: "facts"}, size !== undefined && `${bytes(size)} on disk`,
+      zones.map((zone) => h("span", {class: "badge", title: "Zone"}, zone))),
     h("ul", {}, members.map((item) => h("li", {class: GOOD.has(item.role) ? item.role.toLowerCase() : "bad"},
       h("i", {class: "dot"}), h("span", {class: "address"}, item.address), h("b", {}, item.role.toLowerCase()),
-      h("small", {title: item.reason}, details(item))))));
+      h("small", {title: item.reason}, details(item)),
+      item.failedTasks?.map((text) => h("small", {class: "error", title: text}, text))))));
 }
 
 function details(item) {
   if (item.reason) return item.reason;
   const parts = [];
-  if (item.lagSeconds !== undefined) parts.push(`lag ${item.lagSeconds} s`);
+  if (item.lagSeconds) parts.push(`lag ${item.lagSeconds} s`);
   if (item.memoryMB) parts.push(`${item.memoryMB} MB`);
   if (item.connections) parts.push(`${item.connections} conn.`);
   if (item.uptimeSeconds !== undefined) parts.push(`up ${duration(item.uptimeSeconds)}`);

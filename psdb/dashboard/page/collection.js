@@ -7,7 +7,7 @@ import {callApi} from "./api.js";
 import {chartTab} from "./chart.js";
 import {codeField, queryKinds, setText, vocabulary} from "./code_input.js";
 import {documentsTab} from "./documents.js";
-import {errorText, h, replace} from "./dom.js";
+import {errorText, h, loading, replace} from "./dom.js";
 import {bytes, plural} from "./format.js";
 import {indexesTab} from "./indexes.js";
 import {planTab} from "./plans.js";
@@ -39,7 +39,7 @@ export class CollectionView {
     this.summary = h("div", {class: "summary"});
     this.tabs = h("nav", {class: "tabs", "aria-label": "Views of the collection"});
     this.form = this.queryForm();
-    this.result = h("div", {class: "result", "aria-live": "polite"});
+    this.result = h("div", {class: "result", "aria-live": "polite"}, loading());
     const title = h("h1", {}, h("a", {href: link({db: target.db})}, `${target.db}.`), h("wbr"), target.collection);
     this.node = h("div", {}, h("div", {class: "heading"}, title, this.actions), this.summary, this.tabs, this.form, this.result);
   }
@@ -124,22 +124,22 @@ export class CollectionView {
   /** Loads the summary and the current tab. Only the Run button sets `trigger.mayWrite`. */
   async load(trigger) {
     this.loading?.abort();
-    const loading = new AbortController();
-    this.loading = loading;
+    const request = new AbortController();
+    this.loading = request;
     this.result.setAttribute("aria-busy", "true");
     let content;
     try {
-      this.info = await callApi("collection", this.target, loading.signal);
+      this.info = await callApi("collection", this.target, request.signal);
       replace(this.summary, summary(this.info, this.target));
       replace(this.actions, collectionActions(this));
       this.drawTabs();
-      content = await TABS[this.tab].render(this, loading.signal, trigger);
+      content = await TABS[this.tab].render(this, request.signal, trigger);
     } catch (error) {
-      if (loading.signal.aborted) return;
+      if (request.signal.aborted) return;
       this.onError(error);
       content = errorText(error.message);
     }
-    if (loading.signal.aborted) return;
+    if (request.signal.aborted) return;
     const scrollLeft = this.result.querySelector(".scroll")?.scrollLeft || 0;
     this.result.removeAttribute("aria-busy");
     replace(this.result, content);

@@ -5,7 +5,7 @@ import {databasePage, databasesPage, SYSTEM_DATABASES} from "./admin/namespaces.
 import {callApi} from "./api.js";
 import {CollectionView} from "./collection.js";
 import {editButton, toast} from "./controls.js";
-import {empty, errorText, h, replace} from "./dom.js";
+import {empty, errorText, h, loading, replace} from "./dom.js";
 import {chooseFile, importFile} from "./importing.js";
 import {link} from "./routes.js";
 
@@ -16,7 +16,7 @@ export class DataView {
     this.databases = [];
     this.expanded = new Map();
     this.search = h("input", {type: "search", placeholder: "Find a collection", "aria-label": "Find a collection", oninput: () => this.drawList()});
-    this.list = h("div", {class: "collections"});
+    this.list = h("div", {class: "collections"}, loading());
     this.content = h("div", {class: "content"});
     const importButton = editButton("Import file", () => chooseFile({db: this.target.db}, (target) => this.imported(target)));
     this.node = h("div", {
@@ -31,7 +31,7 @@ export class DataView {
     if (db !== this.target.db || collection !== this.target.collection || !collection) {
       this.target = {db, collection};
       this.view = collection && new CollectionView(this.target, () => this.loadList(), this.onError);
-      this.overview = h("div", {class: "overview"});
+      this.overview = h("div", {class: "overview"}, loading());
       replace(this.content, this.view ? this.view.node : [this.overview, !db && h("div", {class: "drop-hint"},
         empty("Choose a collection, or drop a CSV, TSV, JSON or spreadsheet file here to import it."))]);
     }
@@ -89,6 +89,7 @@ export class DataView {
     } catch (error) {
       this.onError(error);
       replace(this.list, errorText(error.message));
+      if (!this.target.db) replace(this.overview);
     }
   }
 

@@ -55,4 +55,5 @@ export function table(headings, rows, emptyText) {
 }
 
 export const empty = (...text) => h("p", {class: "empty"}, text);
+export const loading = (text = "Loading…") => h("p", {class: "loading", role: "status"}, text);
 export const errorText = (text) => h("p", {class: "error", role: "alert"}, text);

@@ -124,7 +124,7 @@ async function poll() {
       // A poll that began before the token was stored still reports a read-only session.
       if (state.mayEdit !== session.mayEdit && updateSession(await callApi("session"))) route();
       cluster.update(state);
-      if (state.sets) updateHealth(state);
+      if (state.sets && !state.loading) updateHealth(state);
       showWarning(state.unprotected || []);
     } catch (error) {
       if (error instanceof LoginRequired) {

@@ -69,7 +69,7 @@ def look_at_it(cluster: Cluster) -> None:
 
 def status_of_all_at_work(router: str) -> dict[str, Any] | None:
     """Return the output of `psdb status` once each set shows a primary and two secondaries."""
-    found: dict[str, Any] = json.loads(psdb_status(router, "--json").stdout)
+    found: dict[str, Any] = json.loads(run_psdb("status", router, "--json").stdout)
     roles = [sorted(member["role"] for member in one["members"]) for one in found["sets"]]
     return found if roles == [["PRIMARY", "SECONDARY", "SECONDARY"]] * 3 else None
 
@@ -81,15 +81,16 @@ def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def assert_is_a_screen(text: str, members: list[str]) -> None:
-    """Check that the status fits on a screen and shows members, roles, terms, lag and chunks."""
+    """Check that the status fits on a screen and shows members, roles, terms and chunks."""
     lines = text.splitlines()
     assert len(lines) <= 40
     assert max(map(len, lines)) <= 80
     assert all(any(member in line for line in lines) for member in members)
     assert sum(" PRIMARY " in line for line in lines) == 3
-    assert sum(" SECONDARY " in line and " lag " in line for line in lines) == 6
+    assert sum(" SECONDARY " in line and " lag " not in line for line in lines) == 6
     assert sum("  term " in line for line in lines) == 3
-    assert lines[-1].split() == ["seen.items", "1", "1"]
+    assert lines[-3].split() == ["seen.items", "1", "1"]
+    assert lines[-1].endswith(", nothing to do")
 
 
 @pytest.mark.slow

@@ -34,6 +34,18 @@ def test_only_commands_about_another_collection_lose_the_admin_prefix() -> None:
     assert [row(0, ns=ns)["ns"] for ns in logged] == ["shop.orders", *logged[1:]]
 
 
+def test_the_name_of_a_shard_or_user_is_not_shown_as_a_collection() -> None:
+    for command, ns in {
+        "addShard": "admin.c/127.0.0.1:27018",
+        "removeShard": "admin.c",
+        "startShardDraining": "admin.c",
+        "movePrimary": "admin.shop",
+        "createUser": "shop.a.smith",
+    }.items():
+        assert row(0, ns=ns, command=command)["ns"] == ""
+    assert row(0, ns="admin.shop.orders", command="analyzeShardKey")["ns"] == "shop.orders"
+
+
 def test_a_router_row_is_hidden_only_by_the_same_operation() -> None:
     find = {"ns": "a.c", "command": "find", "durationMillis": 200}
     shard, router, later = row(1, **find, planSummary="COLLSCAN"), row(1.01, **find), row(5, **find)

@@ -3,7 +3,7 @@
 import {callApi, session} from "../api.js";
 import {codeField} from "../code_input.js";
 import {confirmDestruction, editButton, iconButton, openDialog, toast} from "../controls.js";
-import {errorText, h, input, replace, table} from "../dom.js";
+import {errorText, h, input, loading, replace, table} from "../dom.js";
 import {plural} from "../format.js";
 
 const BUILT_IN = ["read", "readWrite", "dbAdmin", "userAdmin", "dbOwner", "readAnyDatabase", "readWriteAnyDatabase", "dbAdminAnyDatabase",
@@ -17,7 +17,7 @@ const without = (roles, others) => roles.filter((role) => !others.some((other) =
 export class AccountsView {
   constructor(onError) {
     this.onError = onError;
-    this.node = h("div", {class: "accounts content"});
+    this.node = h("div", {class: "accounts content"}, loading());
     this.users = [];
     this.roles = [];
   }

@@ -1,0 +1,109 @@
+"""What the balancer has left to do and why, in sentences, for `psdb status` and the dashboard."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from bson import json_util
+from pymongo import MongoClient
+from pymongo.errors import OperationFailure
+
+from psdb.cli.messages import error_summary
+from psdb.tools.topology import ServerGroup
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code
+
+COLLECTIONS_MAX: Final = 50
+"""Each collection's status costs a request to every shard."""
+_RANGES_MAX: Final = 5
+"""The blocked ranges that are listed for one collection or shard."""
+_VIOLATIONS: Final = {
+    "chunksImbalance": "the shards hold unequal amounts of data",
+    "draining": "a draining shard still has chunks",
+    "zoneViolation": "some chunks are outside their zone",
+}
+_NOTHING_TO_REPORT: Final = (
+    Code.ILLEGAL_OPERATION,
+    Code.NAMESPACE_NOT_FOUND,
+    Code.NAMESPACE_NOT_SHARDED,
+    Code.SHARD_NOT_FOUND,
+)
+"""The collection was dropped, or the drain ended, after the catalog was read."""
+
+
+def report(
+    client: MongoClient[Document], namespaces: list[str], shards: Iterable[ServerGroup]
+) -> Document:
+    """Return the balancer's state.
+
+    `enabled` is None if it is unknown. `pending` is work that remains, and `problems` is what needs
+    an operator. Raises ConnectionFailure if the router does not respond.
+    """
+    found: Document = {"enabled": None, "pending": [], "problems": []}
+    if status := _ask(client, found, "balancerStatus", 1):
+        found["enabled"] = status["mode"] != "off"
+        found["problems"] += status.get("warnings", [])
+    else:
+        return found
+    for ns in namespaces[:COLLECTIONS_MAX]:
+        reply = _ask(client, found, "balancerCollectionStatus", ns)
+        if violation := reply.get("firstComplianceViolation"):
+            found["pending"].append(f"{ns}: {_VIOLATIONS.get(violation, violation)}")
+        found["problems"] += _blocked(reply)
+    if (unchecked := len(namespaces) - COLLECTIONS_MAX) > 0:
+        found["pending"].append(f"{unchecked} more collections were not checked")
+    for shard in shards:
+        if shard.draining and (reply := _ask(client, found, "shardDrainingStatus", shard.name)):
+            found["pending"].append(f"{shard.name}: {_drain(reply)}")
+            found["problems"] += _blocked(reply)
+            if databases := ", ".join(reply.get("dbsToMove", ())):
+                found["problems"].append(f"{shard.name}: run movePrimary for, or drop: {databases}")
+    found["problems"] = list(dict.fromkeys(found["problems"]))  # a drain repeats its collections'
+    return found
+
+
+def _ask(client: MongoClient[Document], found: Document, command: str, target: Any) -> Document:
+    """Run a status command. A refusal becomes one of the problems, and returns an empty reply."""
+    try:
+        return client.admin.command(command, target)
+    except OperationFailure as error:
+        if error.code == Code.UNAUTHORIZED:
+            found["problems"].append(f"this user may not run {command}")
+        elif error.code not in _NOTHING_TO_REPORT:
+            found["problems"].append(f"{command} failed: {error_summary(error)}")
+        return {}
+
+
+def _drain(reply: Document) -> str:
+    if "remaining" not in reply:
+        return "drained; removeShard completes its removal"
+    left = reply["remaining"]
+    return f"draining; chunks left: {left['chunks']}, databases left: {left['dbs']}"
+
+
+def _blocked(reply: Document) -> list[str]:
+    rows = reply.get("blocked", [])
+    lines = [
+        f"{row['ns']}: the range from {bound(row['min'])} up to {bound(row['max'])} on "
+        f"{row['shard']} cannot move. {row['reason']}"
+        for row in rows[:_RANGES_MAX]
+    ]
+    if len(rows) > _RANGES_MAX:
+        lines.append(f"{len(rows) - _RANGES_MAX} more ranges cannot move")
+    return lines
+
+
+def bound(key: Document) -> str:
+    """Format the values of a range's bound."""
+    text = json_util.dumps(list(key.values()), json_options=json_util.RELAXED_JSON_OPTIONS)
+    return text.replace('{"$minKey": 1}', "−∞").replace('{"$maxKey": 1}', "∞")[1:-1]
+
+
+def failed_tasks(server_status: Document) -> list[str]:
+    """Return a sentence for each background task of a server that has failed."""
+    return [
+        f"the background task {task['name']} has failed: {task['lastError']} "
+        f"(failures: {task['failures']})"
+        for task in server_status.get("backgroundTasks", {}).get("failed", ())
+    ]
