@@ -80,11 +80,22 @@ class Random:
         return self._random.getrandbits(62) + 1
 
 
+class SyncError(OSError):
+    """A sync has failed, so earlier writes may be lost. No retry can show that they are not."""
+
+    @classmethod
+    def of(cls, error: OSError, path: str) -> SyncError:
+        return cls(error.errno, error.strerror, path)
+
+
 class DiskFile(Protocol):
     """An open, append-only file."""
 
     def write(self, data: bytes) -> None:
-        """Append all of `data`. Raises OSError if the disk is full or failing."""
+        """Append all of `data`. Raises OSError if the disk is full or failing.
+
+        Part of the data may then have been written, which `truncate` removes.
+        """
         ...
 
     def pad(self, size_bytes: int) -> None:
@@ -96,7 +107,7 @@ class DiskFile(Protocol):
         ...
 
     def fdatasync(self) -> None:
-        """Make the written data durable. After an error the file cannot be written again."""
+        """Make the written data durable. After a SyncError the file cannot be written again."""
         ...
 
     def truncate(self, size_bytes: int) -> None: ...
@@ -155,7 +166,7 @@ class Disk(Protocol):
         ...
 
     def fsync_dir(self, path: str) -> None:
-        """Make a directory's entries durable."""
+        """Make a directory's entries durable. Raises SyncError."""
         ...
 
     def refresh(self, path: str) -> None:

@@ -13,6 +13,7 @@ an operation on a path fails if a lock file above that path has.
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import secrets
 import shutil
@@ -31,7 +32,7 @@ from psdb_world.logs.log_writer import RealLog
 from psdb_world.network import keepalive
 from psdb_world.network.tls_listener import TlsListener
 from psdb_world.platforms import system
-from psdb_world.ports import Disk, DiskFile, Listener, Network, Random, ScriptHost, World
+from psdb_world.ports import Disk, DiskFile, Listener, Network, Random, ScriptHost, SyncError, World
 from psdb_world.supervision.liveness import RealLiveness
 from psdb_world.worker import FAST_STREAK_MIN, Worker
 
@@ -47,7 +48,9 @@ DIRECTORY_MODE: Final = 0o700
 LISTEN_BACKLOG: Final = 1024
 FILES: Final = Reserve()
 """The process's reserve of file descriptors."""
-_OPEN_FLAGS: Final = os.O_RDWR | os.O_CREAT | os.O_APPEND | system.NO_FOLLOW
+_OPEN_FLAGS: Final = os.O_RDWR | os.O_CREAT | system.NO_FOLLOW
+_PADDING: Final = b" " * 4096
+"""Padding is written one page at a time: larger writes create large folios, which sync slower."""
 
 
 class RealClock:
@@ -61,33 +64,44 @@ class RealClock:
 
 
 class RealFile:
-    """An open, append-only file. After a failed sync it rejects all writes."""
+    """An open, append-only file. After a failed sync it rejects all writes.
 
-    __slots__ = ("_descriptor", "_failed", "_identity", "path")
+    Every write states its offset. O_APPEND would not do: the journal overwrites its padding, and
+    FUSE file systems ignore a later change of that flag.
+    """
+
+    __slots__ = ("_descriptor", "_end", "_failed", "_identity", "path")
 
     def __init__(self, path: str, flags: int = _OPEN_FLAGS) -> None:
         self.path = path
         self._failed = False
         self._descriptor = FILES.open(path, flags, FILE_MODE)
-        self._identity = FileIdentity(path)
+        self._identity = FileIdentity(path, self._descriptor)
+        self._end = self.size()
         if flags & os.O_CREAT:
             ownership.hand_over(path)
 
     def _sync_failure(self) -> OSError:
-        return OSError(f"{self.path}: an earlier sync failed; what was written may be lost")
+        return SyncError(f"{self.path}: an earlier sync failed; what was written may be lost")
 
     def write(self, data: bytes) -> None:
         if self._failed:
             raise self._sync_failure()
-        written = system.append(self._descriptor, data)
-        if written < len(data):
+        written = system.write_at(self._descriptor, data, self._end)
+        while written < len(data):
             rest = memoryview(data)[written:]
-            while rest:
-                rest = rest[system.append(self._descriptor, rest) :]
+            written += system.write_at(self._descriptor, rest, self._end + written)
+        self._end += written
 
     def pad(self, size_bytes: int) -> None:
         """Append spaces without moving the write position, so later writes overwrite them."""
-        system.pad(self._descriptor, size_bytes)
+        at = self.size()
+        try:
+            while system.PADS and at < size_bytes:
+                at += system.write_at(self._descriptor, _PADDING[: size_bytes - at], at)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+                raise
 
     def fdatasync(self) -> None:
         if self._failed:
@@ -95,15 +109,15 @@ class RealFile:
         try:
             system.sync_data(self._descriptor)
             self._identity.check()
-        except OSError:
+        except OSError as error:
             self._failed = True
-            raise
+            raise SyncError.of(error, self.path) from error
 
     def truncate(self, size_bytes: int) -> None:
         if self._failed:
             raise self._sync_failure()
         os.ftruncate(self._descriptor, size_bytes)
-        os.lseek(self._descriptor, size_bytes, os.SEEK_SET)
+        self._end = size_bytes
 
     def read_at(self, offset: int, size_bytes: int) -> bytes:
         """Read `size_bytes` from `offset`, or fewer at the end of the file."""
@@ -130,6 +144,19 @@ class UnsyncedFile(RealFile):
 
     def fdatasync(self) -> None:
         self._identity.check()
+
+
+class SharedFile(RealFile):
+    """A report to which several processes append lines. No data is stored this way."""
+
+    __slots__ = ()
+
+    def __init__(self, path: str) -> None:
+        super().__init__(path, _OPEN_FLAGS | os.O_APPEND)
+
+    def write(self, data: bytes) -> None:
+        while data:
+            data = data[system.append(self._descriptor, data) :]
 
 
 class RealDisk:
@@ -219,6 +246,8 @@ class RealDisk:
         descriptor = FILES.open(path, system.DIRECTORY_FLAGS)
         try:
             system.sync_directory(descriptor)
+        except OSError as error:
+            raise SyncError.of(error, path) from error
         finally:
             FILES.close(descriptor)
 
@@ -240,14 +269,14 @@ class RealDisk:
 
     def lock(self, path: str) -> Callable[[], None]:
         self._check_locks(path)
-        unlock, prefix = lock_file(path), f"{os.path.dirname(path)}/"
-        identity = self._locks[prefix] = FileIdentity(path)
+        prefix = f"{os.path.dirname(path)}/"
+        lock = self._locks[prefix] = lock_file(path)
 
         def release() -> None:
             # A lock that was lost keeps guarding its path: the directory there is another's.
-            if self._locks.get(prefix) is identity and identity.is_current:
+            if self._locks.get(prefix) is lock and lock.is_current:
                 del self._locks[prefix]
-                unlock()
+                lock()
 
         return release
 

@@ -11,7 +11,7 @@ from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK
 from psdb.launch.imports import importing_server
 from psdb_world.files import ownership
-from psdb_world.files.file_lock import FileIdentity, lock_file
+from psdb_world.files.file_lock import lock_file
 
 
 def main(directory: Path, *, temporary: bool) -> int:
@@ -20,24 +20,24 @@ def main(directory: Path, *, temporary: bool) -> int:
     is_first = not lock.exists()
     ownership.preserve(str(directory))
     try:
-        unlock = lock_file(str(lock))
+        held = lock_file(str(lock))
     except BlockingIOError:
         os.write(1, ALREADY_SERVED)
         return EXIT_FAILED
-    identity = FileIdentity(str(lock))
     try:
         (directory / ENDPOINT).unlink(missing_ok=True)  # left by a server that was killed
         with importing_server():
             from psdb.embedded.server import is_usable, run
 
         if is_usable(directory):
-            return run(directory, identity, temporary=temporary)
+            return run(directory, held, temporary=temporary)
         if is_first:
             lock.unlink()  # a refusal leaves the directory as it was
         return EXIT_FAILED
     finally:
-        unlock()
-        if temporary and identity.is_current:
+        is_ours = held.is_current
+        held()
+        if temporary and is_ours:
             shutil.rmtree(directory, ignore_errors=True)
 
 

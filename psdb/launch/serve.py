@@ -48,7 +48,7 @@ from psdb_world.logs.log_writer import Output, RealLog
 from psdb_world.network.tls import Tls, TlsError
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, World
-from psdb_world.real import FILES, RealClock, RealDisk, has_glibc, real_world
+from psdb_world.real import FILES, RealClock, RealDisk, SharedFile, has_glibc, real_world
 from psdb_world.supervision import lifeline
 from psdb_world.supervision.liveness import RealLiveness
 from psdb_world.supervision.stalls import RealStallMonitor
@@ -185,7 +185,7 @@ def _for_tests(world: World, options: argparse.Namespace) -> World:
                 world, application_clock=ApplicationClock(options.testClock, world.clock)
             )
         if options.scanReport:
-            world = replace(world, scan_report=world.disk.open(options.scanReport))
+            world = replace(world, scan_report=SharedFile(options.scanReport))
     except (OSError, ValueError) as error:
         raise _TestFileError(error) from None
     if options.faults:

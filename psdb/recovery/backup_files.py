@@ -137,11 +137,18 @@ def data_bytes(members: Iterable[dict[str, Any]]) -> int:
     return sum(file["bytes"] for manifest in members for file in manifests.files_of(manifest))
 
 
+_SYSTEM_ENTRIES: Final = frozenset(
+    {"lost+found", ".DS_Store", "@eaDir", "#recycle", ".snapshot", "Thumbs.db", "desktop.ini"}
+)
+"""What file systems, file servers and file managers add to a directory."""
+
+
 def create_empty(directory: Path) -> None:
     """Create a directory, unless it exists and is empty."""
-    is_used = directory.is_dir() and set(DISK.list(str(directory))) - {"lost+found"}
-    if is_used or directory.is_file():
-        raise DirectoryError(f"{directory} is not an empty directory")
+    used = [name for name in DISK.list(str(directory)) if name not in _SYSTEM_ENTRIES]
+    if used or directory.is_file():
+        holding = f": it holds {used[0]}" if used else ""
+        raise DirectoryError(f"{directory} is not an empty directory{holding}")
     with suppress(FileNotFoundError):
         directory.stat()  # reports a parent that is not a directory
     make_durable_dirs(RealDisk(), str(directory))

@@ -10,32 +10,62 @@ from psdb_world.files import ownership
 from psdb_world.platforms import system
 
 
-def lock_file(path: str) -> Callable[[], None]:
-    """Lock a file, creating it if necessary, and return the function that unlocks it.
+class FileIdentity:
+    """An open file, and the path by which it was opened."""
+
+    __slots__ = ("_descriptor", "_path", "_status")
+
+    def __init__(self, path: str, descriptor: int) -> None:
+        self._path, self._descriptor = path, descriptor
+        self._status = os.fstat(descriptor)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the path still names the same file."""
+        try:
+            named = os.stat(self._path)  # noqa: PTH116 -- paths are strings here
+            if not os.path.samestat(self._status, named) and self._descriptor >= 0:
+                # An inode number can change: on FAT, an empty file has a placeholder.
+                self._status = os.fstat(self._descriptor)
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        return os.path.samestat(self._status, named)
+
+    def check(self) -> None:
+        """Raise OSError unless the path still names the same file."""
+        if not self.is_current:
+            raise OSError(errno.ESTALE, "removed or replaced while in use", self._path)
+
+
+class FileLock(FileIdentity):
+    """A lock that this process holds. Calling it releases the lock."""
+
+    __slots__ = ()
+
+    def __call__(self) -> None:
+        descriptor, self._descriptor = self._descriptor, -1
+        if descriptor >= 0:
+            os.ftruncate(descriptor, 0)
+            system.unlock_file(descriptor)  # a forked process may share the descriptor
+            os.close(descriptor)
+
+
+def lock_file(path: str) -> FileLock:
+    """Lock a file, creating it if necessary.
 
     The file contains the id of the process that holds the lock, unless the disk is full. Raises
     BlockingIOError if the lock is held, even by this process.
     """
-    descriptor = system.open_file(
-        path, os.O_RDWR | os.O_CREAT | os.O_APPEND | system.NO_FOLLOW, 0o600
-    )
+    descriptor = system.open_file(path, os.O_RDWR | os.O_CREAT | system.NO_FOLLOW, 0o600)
     try:
         system.lock_file(descriptor)
         os.ftruncate(descriptor, 0)
         ownership.hand_over(path)
         _write_process_id(descriptor)
+        return FileLock(path, descriptor)
     except BaseException:
         os.close(descriptor)
         raise
-    held = [descriptor]
-
-    def release() -> None:
-        if held:
-            os.ftruncate(held[0], 0)
-            system.unlock_file(held[0])  # a forked process may share the descriptor
-            os.close(held.pop())
-
-    return release
 
 
 def _write_process_id(descriptor: int) -> None:
@@ -70,26 +100,3 @@ def is_locked(path: str) -> bool:
     except BlockingIOError:
         return True
     return False
-
-
-class FileIdentity:
-    """The file that a path names now, which the caller keeps open so that it is not reused."""
-
-    __slots__ = ("_path", "_status")
-
-    def __init__(self, path: str) -> None:
-        self._path = path
-        self._status = os.stat(path)  # noqa: PTH116 -- paths are strings here
-
-    @property
-    def is_current(self) -> bool:
-        """Whether the path still names the same file."""
-        try:
-            return os.path.samestat(self._status, os.stat(self._path))  # noqa: PTH116
-        except (FileNotFoundError, NotADirectoryError):
-            return False
-
-    def check(self) -> None:
-        """Raise OSError unless the path still names the same file."""
-        if not self.is_current:
-            raise OSError(errno.ESTALE, "removed or replaced while in use", self._path)

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 NO_FOLLOW: Final = os.O_NOFOLLOW
 """The flag of `open_file` that rejects a symbolic link."""
-_PADDING: Final = b" " * 4096
-"""Padding is written one page at a time: larger writes create large folios, which sync slower."""
+PADS: Final = True
+"""Whether a sync is faster if the file was extended beforehand."""
 _FALLBACK_LIMITS: Final = (1_048_576, 65_536, 24_576, 10_240)
 """Limits to try if the hard limit is infinite. macOS then rejects values above a kernel limit."""
 
@@ -32,23 +32,9 @@ open_file = os.open
 append = os.write
 """Write to a file that was opened with O_APPEND, and return the number of bytes written."""
 read_at = os.pread
+write_at = os.pwrite
 replace = os.replace
 """Rename a file atomically. The new name is durable after `sync_directory`."""
-
-
-def pad(descriptor: int, size_bytes: int) -> None:
-    """Extend a file with spaces that later appends overwrite. A full disk is not an error."""
-    flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
-    if flags & os.O_APPEND:
-        os.lseek(descriptor, 0, os.SEEK_END)
-        fcntl.fcntl(descriptor, fcntl.F_SETFL, flags & ~os.O_APPEND)
-    at = os.fstat(descriptor).st_size
-    try:
-        while at < size_bytes:
-            at += os.pwrite(descriptor, _PADDING[: size_bytes - at], at)
-    except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
-            raise
 
 
 def _sync_full(descriptor: int) -> None:
@@ -67,9 +53,17 @@ def _sync_full(descriptor: int) -> None:
 sync_data: Final[Callable[[int], None]] = (
     _sync_full if sys.platform == "darwin" else getattr(os, "fdatasync", os.fsync)
 )
-sync_directory: Final[Callable[[int], None]] = _sync_full if sys.platform == "darwin" else os.fsync
 DIRECTORY_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY
 """The flags with which `open_file` opens a directory for `sync_directory`."""
+
+
+def sync_directory(descriptor: int) -> None:
+    """Sync a directory, unless its file system has no such operation, as some SMB mounts do not."""
+    try:
+        (_sync_full if sys.platform == "darwin" else os.fsync)(descriptor)
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.ENOTSUP):
+            raise
 
 
 def lock_file(descriptor: int, *, shared: bool = False) -> None:

@@ -32,6 +32,7 @@ from psdb_world.platforms import win32_api as api  # noqa: E402
 NO_FOLLOW: Final = 1 << 28
 _DIRECTORY: Final = 1 << 29
 DIRECTORY_FLAGS: Final = os.O_RDWR | _DIRECTORY
+PADS: Final = False
 
 _OWNER_ONLY: Final = api.security_attributes("D:P(A;;FA;;;SY)(A;;FA;;;BA)(A;;FA;;;OW)")
 """Access for the system, administrators and the owner, as `os.mkdir` grants for mode 0700."""
@@ -91,8 +92,12 @@ def _long_path(path: str) -> str:
 
 def append(descriptor: int, data: bytes | memoryview) -> int:
     """Append in one call. `os.write` seeks first, and a concurrent read could move the position."""
+    return write_at(descriptor, data, api.END_OF_FILE)
+
+
+def write_at(descriptor: int, data: bytes | memoryview, offset: int) -> int:
     data, written = bytes(data[:_TRANSFER_BYTES_MAX]), DWORD()
-    position = api.Overlapped(offset=api.END_OF_FILE)
+    position = api.Overlapped(offset=offset)
     api.WriteFile(msvcrt.get_osfhandle(descriptor), data, len(data), written, position)
     return written.value
 
@@ -123,10 +128,6 @@ def replace(source: str | os.PathLike[str], target: str | os.PathLike[str]) -> N
             time.sleep(_POLL_SECONDS_MAX)
         else:
             return
-
-
-def pad(descriptor: int, size_bytes: int) -> None:
-    """Do nothing: padding is an optimization for Linux file systems."""
 
 
 sync_data = os.fsync

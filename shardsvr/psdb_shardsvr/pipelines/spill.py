@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import re
+from typing import Final
+
 from psdb_server.execution.spill import Spill
 from psdb_world.ports import World
+
+_NAME: Final = re.compile(r"[0-9a-f]{32}")
 
 
 class SpillFile(Spill):
@@ -27,4 +32,5 @@ def sweep(world: World, dbpath: str) -> None:
     disk = world.disk
     directory = f"{dbpath}/spill"
     for name in disk.list(directory):
-        disk.remove(f"{directory}/{name}")
+        if _NAME.fullmatch(name):  # file servers add entries of their own
+            disk.remove(f"{directory}/{name}")

@@ -138,3 +138,29 @@ def test_a_cluster_of_processes_leaves_its_files_to_the_owner(tmp_path):
         next(line for line in cluster.stdout if line.startswith("PSDB is ready"))
         cluster.terminate()
     assert owners(volume) == {OWNER}
+
+
+def start_and_stop(prefix, dbpath, cwd):
+    command = [*prefix, sys.executable, "-m", "psdb", "up", "--port=0", "--dbpath", dbpath]
+    with subprocess.Popen(command, cwd=cwd, stdout=subprocess.PIPE, text=True) as server:
+        assert any(line.startswith("PSDB is ready") for line in server.stdout)
+        server.terminate()
+    assert server.returncode == 0
+
+
+@pytest.mark.long
+def test_the_owner_is_preserved_through_a_path_with_dots(tmp_path):
+    for name in ("db", "work"):
+        (tmp_path / name).mkdir()
+    shutil.chown(tmp_path / "db", OWNER)
+    start_and_stop([], "../db", tmp_path / "work")
+    assert owners(tmp_path / "db") == {OWNER}
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not shutil.which("setpriv"), reason="needs setpriv")
+def test_a_root_that_cannot_change_owners_starts_in_a_writable_directory(tmp_path):
+    (tmp_path / "db").mkdir()
+    (tmp_path / "db").chmod(0o777)
+    shutil.chown(tmp_path / "db", OWNER)
+    start_and_stop(["setpriv", "--bounding-set=-all", "--inh-caps=-all"], "db", tmp_path)
