@@ -91,15 +91,8 @@ class Catalog:
             cache[row["uuid"]] = cached
         self._chunk_cache = cache
         self.chunks = [chunks for _version, chunks in cache.values()]
-        self.zones = [
-            {
-                "ns": tag["ns"],
-                "zone": tag["tag"],
-                "min": bound(tag["min"]),
-                "max": bound(tag["max"]),
-            }
-            for tag in config["tags"].find().sort([("ns", 1), ("min", 1)]).limit(CHUNKS_MAX)
-        ]
+        tags = config["tags"].find().sort([("ns", 1), ("min", 1)]).limit(CHUNKS_MAX)
+        self.zones = [_zone_range(tag) for tag in tags]
         changes = config["changelog"].find({"what": {"$in": list(_MOVES)}})
         self.moves = [_move(row) for row in changes.sort("$natural", DESCENDING).limit(_MOVES_MAX)]
 
