@@ -142,11 +142,14 @@ def _run_recovery_tool(options: argparse.Namespace) -> int:
     if options.command == "backup":
         return recovery.backup.backup(options.directory, options.uri, options.dbpath)
     if options.command == "restore":
+        placement = recovery.new_cluster.Placement(
+            options.address, options.port, options.externalShard
+        )
         return recovery.restore.restore(
-            options.directory, options.dbpath, options.replayFrom, options.until
+            options.directory, options.dbpath, options.replayFrom, options.until, placement
         )
     if options.command == "journal":
-        return recovery.journal_listing.list_operations(options.dbpath or options.directory)
+        return recovery.journal_listing.list_operations(options.dbpath or [options.directory])
     return recovery.repair.repair(
         Path(options.dbpath or options.directory), dry_run=options.dry_run
     )

@@ -10,6 +10,8 @@ from psdb.cli.server_options import add_set_parameter
 from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_export_flags, add_import_flags
 from psdb.recovery.times import parse_limit
+from psdb_base.errors import MongoError
+from psdb_base.identifiers.addresses import split_address
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 
@@ -249,7 +251,10 @@ def _add_backup_and_restore(commands: Any) -> None:
     restore.add_argument(
         "--replayFrom",
         metavar="DIR",
-        help="roll the backup forward with the journal of this data directory, which is only read",
+        action="append",
+        default=[],
+        help="roll the backup forward with the journal of this data directory, which is only read; "
+        "repeat it for the servers of a cluster",
     )
     restore.add_argument(
         "--until",
@@ -258,6 +263,49 @@ def _add_backup_and_restore(commands: Any) -> None:
         help="stop just before this time: a cluster time from psdb journal, or an ISO 8601 date "
         "and time, in UTC unless it has an offset (default: the end of the journal)",
     )
+    _add_placement(restore)
+
+
+def _add_placement(restore: argparse.ArgumentParser) -> None:
+    restore.add_argument(
+        "--address",
+        metavar="NAME/HOST:PORT,...",
+        type=_named_addresses,
+        action="append",
+        default=[],
+        help="new addresses of the members of a shard or replica set, or with the name config of "
+        "the config servers; repeat it for each (default: the original addresses)",
+    )
+    restore.add_argument(
+        "--port",
+        type=_first_port,
+        help="give the servers without an --address consecutive ports on 127.0.0.1, from this one",
+    )
+    restore.add_argument(
+        "--externalShard",
+        metavar="NAME",
+        action="append",
+        default=[],
+        help="let the restored cluster use this external shard, which the original must no longer "
+        "use; may be repeated",
+    )
+
+
+def _named_addresses(text: str) -> str:
+    name, _, hosts = text.rpartition("/")
+    try:
+        ports = [split_address(host)[1] for host in hosts.split(",") if " " not in host]
+    except MongoError as error:
+        raise argparse.ArgumentTypeError(error.message) from None
+    if not name or len(ports) <= hosts.count(","):
+        raise argparse.ArgumentTypeError(f"{text!r} does not have the form NAME/HOST:PORT,...")
+    return text
+
+
+def _first_port(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and 0 < int(text) < 2**16):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a port from 1 to 65535")
+    return int(text)
 
 
 def _add_repair_and_journal(commands: Any) -> None:
@@ -269,13 +317,14 @@ def _add_repair_and_journal(commands: Any) -> None:
         help="report the damage and what a repair would lose, and change nothing",
     )
     summary = "list the journal's drops, renames, deletes and bulk updates with their times"
-    _add_directory(_add_tool(commands, "journal", summary), "data directory, which is only read")
+    text = "data directory, which is only read; repeat it for the servers of a cluster"
+    _add_directory(_add_tool(commands, "journal", summary), text, "append")
 
 
-def _add_directory(parser: argparse.ArgumentParser, text: str) -> None:
+def _add_directory(parser: argparse.ArgumentParser, text: str, action: str = "store") -> None:
     group = parser.add_mutually_exclusive_group(required=True)
     group.add_argument("directory", nargs="?", metavar="DIR", help="the same as --dbpath DIR")
-    group.add_argument("--dbpath", metavar="DIR", help=text)
+    group.add_argument("--dbpath", metavar="DIR", action=action, help=text)
 
 
 def _add_sync(commands: Any) -> None:

@@ -195,7 +195,7 @@ class ClusterBootstrap:
         hosts = [member.address for member in members]
         existing = await self._steps.initiate(name, hosts, configsvr=members[0].role == "configsvr")
         await self._steps.wait_for_primary(name, hosts)
-        if 0 < len(existing) < len(hosts):
+        if len(existing) < len(hosts) > 1:  # a restored set may have initiated itself meanwhile
             await self._steps.retry(f"new members of {name}", partial(self._add_members, hosts))
 
     async def _add_members(self, hosts: list[str]) -> bool | None:

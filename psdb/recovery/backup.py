@@ -1,17 +1,18 @@
 """`psdb backup`: a physical copy of each member's last checkpoint and of the log after it.
 
 The source is only read, so it may be on a full or read-only disk. A running server is copied over
-the wire and keeps serving. In a sharded cluster, writes are blocked briefly while every member pins
-its files, so that the backup is consistent across shards.
+the wire and keeps serving. In a sharded cluster, the router cuts all logs at one cluster time; see
+`psdb_router.commands.admin.backup`.
 """
 
 from __future__ import annotations
 
+import asyncio
 import sys
-from collections.abc import Callable, Iterator
-from functools import partial
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, TypeAlias
 
 from pymongo import MongoClient
 
@@ -19,29 +20,50 @@ from psdb.cli.progress import Progress
 from psdb.launch import data_directory
 from psdb.launch.data_directory import DirectoryError
 from psdb.recovery import backup_files
-from psdb.recovery.backup_files import SINGLE, counted, write_file
+from psdb.recovery.backup_files import SINGLE, Index
+from psdb.recovery.times import cluster_text
 from psdb.tools.connecting import arguments
+from psdb_base.documents.values import Document
 from psdb_store.files import manifest as manifests
+from psdb_store.files.durable import write_file
 from psdb_store.files.snapshot import WITH_LOG
+from psdb_world.hybrid_clock import timestamp_to_int
+from psdb_world.ports import World
+from psdb_world.real import real_world
+
+RunCommand: TypeAlias = Callable[[Document], Awaitable[Document]]
+"""Runs a command on the database `admin` of the server or router that is backed up."""
+_RELEASE_SECONDS: Final = 5.0
 
 
 def backup(directory: str, uri: str, dbpath: str | None) -> int:
     """Back up the server at `uri`, or the stopped one in `dbpath`. Return the exit code."""
-    target = Path(directory).absolute()
+    target, world = Path(directory).absolute(), real_world()
     backup_files.create_empty(target)
-    log_ends = _from_files(target, Path(dbpath)) if dbpath else _from_server(target, uri)
-    backup_files.write_index(target, log_ends)
-    sys.stdout.write(f"backed up {', '.join(log_ends)} to {directory}\n")
+    try:
+        index = (
+            _from_files(world, target, Path(dbpath)) if dbpath else _from_uri(world, target, uri)
+        )
+    except BaseException:
+        with suppress(OSError):  # so that the same command can be repeated
+            backup_files.clear(world.disk, str(target))
+        raise
+    when = f", as of {index.time}" if index.time else ""
+    sys.stdout.write(f"backed up {', '.join(index.members)} to {directory}{when}\n")
     return 0
 
 
-def _from_files(target: Path, dbpath: Path) -> dict[str, int]:
-    """Copy a stopped member, or all members of `psdb up`. Return the end of each log.
+def _warn(text: str) -> None:
+    sys.stderr.write(f"psdb backup: {text}\n")
+
+
+def _from_files(world: World, target: Path, dbpath: Path) -> Index:
+    """Copy a stopped member, or all members of `psdb up`.
 
     A member's whole log is copied, because the commit index on its disk lags behind the last
     acknowledged write.
     """
-    kind = data_directory.kind_of(dbpath)
+    kind, disk = data_directory.kind_of(dbpath), data_directory.DISK
     with data_directory.stopped(dbpath, kind):
         found = data_directory.classify(dbpath, kind)
         if found.faults:
@@ -52,62 +74,111 @@ def _from_files(target: Path, dbpath: Path) -> dict[str, int]:
         size = backup_files.data_bytes(member.manifest for member in members.values())
         with Progress("psdb backup", size) as progress:
             for name, member in members.items():
-                backup_files.copy_member(member, target / name, progress)
+                backup_files.copy_member(disk, member, world, f"{target}/{name}", progress)
     if kind == "server" and len((members[SINGLE].membership or {}).get("members", ())) > 1:
-        sys.stderr.write(
-            "psdb backup: this is one member of a replica set; unless it was the last primary, "
-            "the other members may have later writes\n"
+        _warn(
+            "this is one member of a replica set; unless it was the last primary, the other "
+            "members may have later writes"
         )
-    return {name: member.journal.end.index for name, member in members.items()}
+    log_ends = {name: member.journal.end.index for name, member in members.items()}
+    return asyncio.run(backup_files.write_index(world.disk, str(target), log_ends))
 
 
-def _from_server(target: Path, uri: str) -> dict[str, int]:
-    """Copy a running member, or every member behind a router. Return the end of each log."""
+def _from_uri(world: World, target: Path, uri: str) -> Index:
     with MongoClient[dict[str, Any]](uri, serverSelectionTimeoutMS=10_000, **arguments()) as client:
-        command = client.admin.command
-        is_router = command("hello").get("msg") == "isdbgrid"
-        begun = command("_psdbBackupBegin", WITH_LOG)
-        pinned = begun["members"] if is_router else {SINGLE: begun}
-        for shard, engine in begun.get("skipped", {}).items():
-            sys.stderr.write(
-                f"psdb backup: shard {shard} was skipped: back it up with the tools of {engine}\n"
-            )
-        size = sum(file["bytes"] for member in pinned.values() for file in member["files"])
-        with Progress("psdb backup", size) as progress:
-            return {
-                name: _download(
-                    partial(command, member=name) if is_router else command,
-                    target / name,
-                    member,
-                    progress,
-                )
-                for name, member in pinned.items()
-            }
+
+        async def run(command: Document) -> Document:
+            return await asyncio.to_thread(client.admin.command, command)
+
+        return asyncio.run(download(world, run, str(target)))
 
 
-def _download(
-    command: Callable[..., Any], target: Path, pinned: dict[str, Any], progress: Progress
-) -> int:
-    """Copy a member's pinned files and log, release the pin, and return the end of the log."""
-    number, files = pinned["backup"], pinned["files"]
+async def download(world: World, run: RunCommand, target: str) -> Index:
+    """Back up a running member, or every member behind a router, into an empty directory."""
+    is_router = (await run({"hello": 1})).get("msg") == "isdbgrid"
+    begun = await run({"_psdbBackupBegin": WITH_LOG})
+    pinned: dict[str, Document] = begun["members"] if is_router else {SINGLE: begun}
+    for shard, engine in begun.get("skipped", {}).items():
+        _warn(f"shard {shard} was skipped: back it up with the tools of {engine}")
+    size = sum(file["bytes"] for member in pinned.values() for file in member["files"])
+    with Progress("psdb backup", size) as progress:
+        copies = [
+            _MemberCopy(world, run, {"member": name} if is_router else {}, member, progress)
+            for name, member in pinned.items()
+        ]
+        # All at once, because the pin of a member that waited for its turn would expire.
+        tasks = [
+            asyncio.ensure_future(copy.write(target, name))
+            for name, copy in zip(pinned, copies, strict=True)
+        ]
+        try:
+            log_ends = dict(zip(pinned, await asyncio.gather(*tasks), strict=True))
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+    # Like `--until`, the time of a backup is the first that it does not include.
+    time = cluster_text(timestamp_to_int(begun["time"]) + 1) if "time" in begun else ""
+    return await backup_files.write_index(world.disk, target, log_ends, time)
 
-    def blocks(file_number: int) -> Iterator[bytes]:
-        offset = 0
-        while data := command("_psdbBackupRead", number, file=file_number, offset=offset)["data"]:
-            offset += len(data)
-            yield data
 
-    try:
-        for file_number, file in enumerate(files):
+class _MemberCopy:
+    """The download of one member's pinned files and log.
+
+    Args:
+        address: The fields by which a router finds the member.
+        pinned: The member's reply to `_psdbBackupBegin`.
+    """
+
+    def __init__(
+        self, world: World, run: RunCommand, address: Document, pinned: Document, progress: Progress
+    ) -> None:
+        self._world = world
+        self._run = run
+        self._address = address
+        self._pinned = pinned
+        self._progress = progress
+
+    async def write(self, backup_directory: str, name: str) -> int:
+        """Write the copy, release the pin, and return the index at which the log ends."""
+        try:
+            if not backup_files.is_member_name(name):
+                raise DirectoryError(f"the name of the shard {name!r} cannot name a directory")
+            return await self._write(f"{backup_directory}/{name}")
+        finally:
+            release = self._run({"_psdbBackupEnd": self._pinned["backup"], **self._address})
+            with suppress(Exception):  # the pin then expires
+                await asyncio.wait_for(release, _RELEASE_SECONDS)
+
+    async def _write(self, target: str) -> int:
+        disk, pinned = self._world.disk, self._pinned
+        for number, file in enumerate(pinned["files"]):
             if not manifests.is_data_path(file["path"]):
                 raise DirectoryError(f"the server sent a path outside the backup: {file['path']}")
-            write_file(target / file["path"], counted(blocks(file_number), progress))
-        write_file(target / manifests.NAME, [bytes(pinned["manifest"]) + b"\n"])
-        manifest = manifests.read_manifest(data_directory.DISK, str(target))
-        # A server of an earlier release has written a checkpoint, and sends no log.
-        log = blocks(len(files)) if "logEnd" in pinned else ()
+            write_file(disk, f"{target}/{file['path']}", ())
+            await self._append(f"{target}/{file['path']}", number)
+        write_file(disk, f"{target}/{manifests.NAME}", [bytes(pinned["manifest"]) + b"\n"])
+        manifest = manifests.read_manifest(disk, target)
         entry_format = pinned.get("entryFormat", manifests.entry_format_of(manifest))
-        backup_files.write_journal(target, manifest, entry_format, log)
+        segment = backup_files.write_journal(self._world, target, manifest, entry_format, ())
+        if "logEnd" in pinned:  # a server of an earlier release has written a checkpoint instead
+            await self._append(segment, len(pinned["files"]))
         return int(pinned.get("logEnd", manifest["index"]))
-    finally:
-        command("_psdbBackupEnd", number)
+
+    async def _append(self, path: str, number: int) -> None:
+        file = self._world.disk.open(path)
+        try:
+            async for block in self._blocks(number):
+                file.write(block)
+                if number < len(self._pinned["files"]):  # the size of the log is not known
+                    self._progress.add(len(block))
+            file.fdatasync()
+        finally:
+            file.close()
+
+    async def _blocks(self, number: int) -> AsyncIterator[bytes]:
+        command = {"_psdbBackupRead": self._pinned["backup"], "file": number, **self._address}
+        offset = 0
+        while block := (await self._run({**command, "offset": offset}))["data"]:
+            offset += len(block)
+            yield block

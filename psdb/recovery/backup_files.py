@@ -2,7 +2,7 @@
 
 | Path | Content |
 |---|---|
-| `backup.json` | `{psdb: "backup", format, cluster, members, logEnds}`; written last |
+| `backup.json` | `{psdb: "backup", format, cluster, members, logEnds, time}`; written last |
 | `<member>/manifest.json` | The manifest of a checkpoint |
 | `<member>/data/…`, `<member>/sessions/…` | The files and byte ranges that the manifest lists |
 | `<member>/journal/…` | One segment with the log from that checkpoint to `logEnds[member]` |
@@ -25,13 +25,13 @@ from msgspec import Struct, field
 from psdb.cli.progress import Progress
 from psdb.launch.data_directory import BACKUP_INDEX, DISK, DirectoryError
 from psdb_store.errors import StorageDamagedError, newer_format
-from psdb_store.files import durable
 from psdb_store.files import manifest as manifests
-from psdb_store.files.durable import make_durable_dirs, replace_file
-from psdb_store.files.inventory import JOURNAL, Inventory, verify_files
+from psdb_store.files.durable import make_durable_dirs, replace_file, write_file
+from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory, verify_files
 from psdb_store.log.recovery import JournalContents, read_journal
 from psdb_store.log.segments import first_segment, header_line
-from psdb_world.real import RealClock, RealDisk
+from psdb_world.ports import Disk, World
+from psdb_world.real import RealDisk
 
 FORMAT: Final = 2
 SINGLE: Final = "member"
@@ -39,55 +39,70 @@ SINGLE: Final = "member"
 _BLOCK_BYTES: Final = 8 * 1024 * 1024
 
 
-class Index(Struct, rename="camel"):
-    """The content of `backup.json`."""
+class Index(Struct, rename="camel", omit_defaults=True):
+    """The content of `backup.json`.
+
+    Attributes:
+        time: In the backup of a running cluster, the first cluster time that it does not include.
+    """
 
     psdb: str
     format: int
     cluster: bool
     members: list[str]
     log_ends: dict[str, int] = field(default_factory=dict)
+    time: str = ""
 
 
-def write_index(directory: Path, log_ends: dict[str, int]) -> None:
+async def write_index(
+    disk: Disk, directory: str, log_ends: dict[str, int], time: str = ""
+) -> Index:
     """Verify the members' files, and then declare the backup complete."""
-    index = Index("backup", FORMAT, list(log_ends) != [SINGLE], list(log_ends), log_ends)
+    index = Index("backup", FORMAT, list(log_ends) != [SINGLE], list(log_ends), log_ends, time)
     for name in index.members:
-        read_member(directory, index, name)
-    replace_file(RealDisk(), str(directory / BACKUP_INDEX), msgspec.json.encode(index) + b"\n")
+        await inspect_member(disk, directory, index, name)
+    replace_file(disk, f"{directory}/{BACKUP_INDEX}", msgspec.json.encode(index) + b"\n")
+    return index
 
 
-def read_index(directory: Path) -> Index:
-    path = directory / BACKUP_INDEX
+def read_index(directory: Path | str, disk: Disk = DISK) -> Index:
+    path = f"{directory}/{BACKUP_INDEX}"
     try:
-        index = msgspec.json.decode(path.read_bytes(), type=Index)
+        index = msgspec.json.decode(disk.read(path), type=Index)
     except (FileNotFoundError, NotADirectoryError):
         raise DirectoryError(
             f"{directory} is not a complete backup: it has no {BACKUP_INDEX}"
         ) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise StorageDamagedError(str(path), 1, f"the file is damaged ({error})") from None
-    if index.psdb != "backup" or any("/" in name or name.startswith(".") for name in index.members):
-        raise StorageDamagedError(str(path), 1, "this is not a valid backup index")
+        raise StorageDamagedError(path, 1, f"the file is damaged ({error})") from None
+    if index.psdb != "backup" or not index.members or not all(map(is_member_name, index.members)):
+        raise StorageDamagedError(path, 1, "this is not a valid backup index")
     if index.format not in range(1, FORMAT + 1):
-        raise newer_format(str(path), index.format, FORMAT)
+        raise newer_format(path, index.format, FORMAT)
     return index
 
 
+def is_member_name(name: str) -> bool:
+    """Return whether a name is that of a directory inside the backup."""
+    return bool(name) and "/" not in name and not name.startswith(".")
+
+
 def read_member(directory: Path, index: Index, name: str) -> Inventory:
+    """Run `inspect_member` on the real disk."""
+    return asyncio.run(inspect_member(DISK, str(directory), index, name))
+
+
+async def inspect_member(disk: Disk, directory: str, index: Index, name: str) -> Inventory:
     """Verify a member's files. Raises StorageDamagedError if any is damaged or missing."""
-    return asyncio.run(_read_member(str(directory / name), index.log_ends.get(name)))
-
-
-async def _read_member(path: str, log_end: int | None) -> Inventory:
-    if not DISK.exists(f"{path}/{manifests.NAME}"):
+    path, log_end = f"{directory}/{name}", index.log_ends.get(name)
+    if not disk.exists(f"{path}/{manifests.NAME}"):
         raise StorageDamagedError(f"{path}/{manifests.NAME}", 0, "the file is missing")
-    manifest = manifests.read_manifest(DISK, path)
-    await verify_files(DISK, path, manifest)
+    manifest = manifests.read_manifest(disk, path)
+    await verify_files(disk, path, manifest)
     base = manifests.position_of(manifest)
     journal = JournalContents(base, base)
     if log_end is not None:
-        journal = await read_journal(DISK, f"{path}/{JOURNAL}", base, True)
+        journal = await read_journal(disk, f"{path}/{JOURNAL}", base, True)
         if journal.end.index != log_end:
             where, line, reason = journal.cut or (f"{path}/{JOURNAL}", 0, "the log is incomplete")
             raise StorageDamagedError(where, line, f"{reason}; it must end at entry {log_end}")
@@ -97,39 +112,37 @@ async def _read_member(path: str, log_end: int | None) -> Inventory:
 # -- writing ---------------------------------------------------------------------------------------
 
 
-def write_file(path: Path, blocks: Iterable[bytes]) -> None:
-    durable.write_file(RealDisk(), str(path), blocks)
-
-
 def write_journal(
-    directory: Path, manifest: dict[str, Any], entry_format: int, blocks: Iterable[bytes]
+    world: World, directory: str, manifest: dict[str, Any], format_: int, blocks: Iterable[bytes]
+) -> str:
+    """Write the segment that continues from a manifest's position, and return its path."""
+    segment = first_segment(manifests.position_of(manifest), world.clock.now_ms(), format_)
+    path = f"{directory}/{JOURNAL}/{segment.name}"
+    write_file(world.disk, path, chain([header_line(segment)], blocks))
+    return path
+
+
+def copy_member(
+    disk: Disk, source: Inventory, world: World, target: str, progress: Progress
 ) -> None:
-    """Write the segment that continues from a manifest's position."""
-    segment = first_segment(manifests.position_of(manifest), RealClock().now_ms(), entry_format)
-    write_file(directory / JOURNAL / segment.name, chain([header_line(segment)], blocks))
-
-
-def copy_member(source: Inventory, target: Path, progress: Progress) -> None:
-    """Copy the valid bytes of a member's data files, its manifest and the log after it."""
+    """Copy a member from `disk`: the valid bytes of its data files, its manifest and its log."""
     for file in manifests.files_of(source.manifest):
-        blocks = _blocks(Path(source.dbpath, file["path"]), file["bytes"])
-        write_file(target / file["path"], counted(blocks, progress))
-    write_file(target / manifests.NAME, [manifests.line_of(source.manifest)])
+        blocks = _blocks(disk, f"{source.dbpath}/{file['path']}", file["bytes"], progress)
+        write_file(world.disk, f"{target}/{file['path']}", blocks)
+    write_file(world.disk, f"{target}/{manifests.NAME}", [manifests.line_of(source.manifest)])
     lines = (line + b"\n" for line in source.journal.lines)
-    write_journal(target, source.manifest, source.entry_format, lines)
+    write_journal(world, target, source.manifest, source.entry_format, lines)
 
 
-def _blocks(path: Path, size: int) -> Iterator[bytes]:
-    with path.open("rb") as file:
-        while block := file.read(min(size, _BLOCK_BYTES)):
-            size -= len(block)
+def _blocks(disk: Disk, path: str, size: int, progress: Progress) -> Iterator[bytes]:
+    file = disk.open(path)
+    try:
+        for offset in range(0, size, _BLOCK_BYTES):
+            block = file.read_at(offset, min(size - offset, _BLOCK_BYTES))
             yield block
-
-
-def counted(blocks: Iterable[bytes], progress: Progress) -> Iterator[bytes]:
-    for block in blocks:
-        yield block
-        progress.add(len(block))
+            progress.add(len(block))
+    finally:
+        file.close()
 
 
 def data_bytes(members: Iterable[dict[str, Any]]) -> int:
@@ -152,3 +165,20 @@ def create_empty(directory: Path) -> None:
     with suppress(FileNotFoundError):
         directory.stat()  # reports a parent that is not a directory
     make_durable_dirs(RealDisk(), str(directory))
+
+
+def clear(disk: Disk, directory: str) -> None:
+    """Remove what a backup or a restore has written to a directory, except the restore's mark."""
+    for name in disk.list(directory):
+        if name != RESTORING and name not in _SYSTEM_ENTRIES:
+            _remove(disk, f"{directory}/{name}")
+
+
+def _remove(disk: Disk, path: str) -> None:
+    if not Path(path).is_symlink():  # the link's target stays
+        for name in disk.list(path):
+            _remove(disk, f"{path}/{name}")
+    try:
+        disk.remove(path)
+    except OSError:
+        disk.remove_dir(path)

@@ -1,110 +1,236 @@
-"""`psdb journal`: the destructive operations in the retained journal, with their times."""
+"""`psdb journal`: the destructive commands in the retained journals, with their times.
+
+A command has one row, however many entries and shards it wrote to. The row has the latest time at
+which a restore has none of its effects, and does not complete it either:
+
+| Command | Its entries are recognized by | Its time |
+|---|---|---|
+| A write | `command` (see `psdb_store.log.commands`) | that of its first entry on any shard |
+| A transaction | its session and number | its commit time, which precedes the decision |
+| A coordinated drop or rename | the config server's record | that of the record |
+
+Entries before format 4 have no `command`. They are grouped by their closeness in time, and their
+rows are labeled as approximate.
+"""
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
-from psdb.cli.messages import print_error
-from psdb.launch.data_directory import DISK
-from psdb.recovery.replay import sets_in
+from psdb.cli.messages import print_error, print_line
+from psdb.recovery import catalog_log
+from psdb.recovery.catalog_log import CoordinatedChange
+from psdb.recovery.journals import Source, sources_in
 from psdb.recovery.times import cluster_text, wall_text
+from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_store.errors import StorageDamagedError
-from psdb_store.log import history
+from psdb_store.log import commands, history
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.log.history import entry_times
-from psdb_store.log.segments import is_catalog
+from psdb_store.log.segments import START, WITH_COMMANDS, Position, entry_format, is_catalog
+from psdb_world.hybrid_clock import timestamp_to_int
 
 _AUTOMATIC: Final = ("capped", "migration", "rangeDeletion", "ttl")
-_CATALOG_CHANGES: Final = ("drop", "dropDatabase", "dropIndexes", "renameCollection")
+_CATALOG_CHANGES: Final = ("dropDatabase", "renameCollection", "drop", "dropIndexes")
+"""In the order in which they name a command that has several kinds of effects."""
 _RECORD_CHANGES: Final = {"d": "delete", "u": "update"}
 _SAME_COMMAND_MS: Final = 1000
-_BATCH_MIN: Final = 100
-"""An entry with this many changes may be continued by the next one."""
 
 
-class _Operation(Struct, order=True):
-    """A destructive operation.
+class Operation(Struct):
+    """A destructive command.
 
     Attributes:
-        at, wall_ms: The times of its first entry.
-        documents: The number of documents that it changed, if it changes documents.
+        at, wall_ms: The time that stops just before it.
+        changes: The number of documents that it affected, by kind of change and namespace.
     """
 
     at: int
     wall_ms: int
-    name: str
-    ns: str
-    documents: int = 0
+    changes: Counter[tuple[str, str]] = field(default_factory=Counter)
+    is_approximate: bool = False
+
+    @property
+    def name(self) -> str:
+        names = {name for name, _ in self.changes}
+        return next((one for one in _CATALOG_CHANGES if one in names), "+".join(sorted(names)))
+
+    @property
+    def namespaces(self) -> list[str]:
+        names = self.name.split("+")
+        return sorted({ns for name, ns in self.changes if name in names})
+
+    @property
+    def documents(self) -> int:
+        return self.changes.total()
 
 
-def list_operations(dbpath: str) -> int:
+def list_operations(directories: Sequence[str]) -> int:
     """Print the operations, oldest first. Return the exit code, which is 1 after a gap."""
-    operations: list[_Operation] = []
-    code, since = 0, 0
-    for paths in sets_in(Path(dbpath)).values():
-        found, first_ms, gap = max(map(_read, paths), key=lambda read: (not read[2], len(read[0])))
-        operations += found
-        since = max(since, first_ms)
-        if gap:
-            print_error(f"later operations are not listed: {gap}", "psdb journal")
-            code = 1
-    write = sys.stdout.write
-    write(f"{'--until':<18}{'time':<26}{'operation':<18}{'documents':>9}  namespace\n")
-    for one in sorted(operations):
-        ns = one.ns if one.ns.isprintable() else ascii(one.ns)
-        write(f"{cluster_text(one.at):<18}{wall_text(one.wall_ms):<26}")
-        write(f"{one.name:<18}{one.documents or '':>9}  {ns}\n")
-    if since:
-        write(f"The journal reaches back to {wall_text(since)}.\n")
-    return code
+    logs = latest_logs(sources_in(directories))
+    print_line(f"{'--until':<18}{'time':<26}{'operation':<18}{'documents':>9}  namespace")
+    operations = operations_in(logs)
+    for one in operations:
+        names = ",".join(ns if ns.isprintable() else ascii(ns) for ns in one.namespaces)
+        print_line(
+            f"{cluster_text(one.at):<18}{wall_text(one.wall_ms):<26}{one.name:<18}"
+            f"{one.documents or '':>9}  {names}{'  (approximate)' if one.is_approximate else ''}"
+        )
+    if any(one.is_approximate for one in operations):
+        print_line(
+            "Approximate rows come from entries that do not record their command. Such a row may "
+            "be several commands, or a part of one."
+        )
+    if since := max((log.first_ms for log in logs), default=0):
+        print_line(f"The journal reaches back to {wall_text(since)}.")
+    gaps = [log.gap for log in logs if log.gap]
+    for gap in gaps:
+        print_error(f"later operations are not listed: {gap}", "psdb journal")
+    return 1 if gaps else 0
 
 
-def _read(path: Path) -> tuple[list[_Operation], int, str]:
-    """Return a member's operations, the wall time of its first entry, and any gap in its log."""
-    operations: list[_Operation] = []
-    first_ms = last_ms = 0
-    is_batch = False  # a command that changes many documents is logged in batches
-    try:
-        for line in history.entries_after(DISK, str(path), None):
-            first_ms = first_ms or entry_times(line)[1]
-            if not (is_catalog(line) or b'{"op":"d"' in line or line.count(b'{"op":"u"') > 1):
-                continue
-            for new in _operations_in(LogEntry.parse(line)):
-                old = (
-                    operations[-1]
-                    if is_batch and new.wall_ms - last_ms < _SAME_COMMAND_MS
-                    else None
+class MemberLog:
+    """The retained log of one member, which is read once here and again for its operations.
+
+    Attributes:
+        continued: The names of the commands that have more than one entry.
+        changes: The drops and renames that it coordinates, if it is a config server.
+        gap: The reason why it cannot be read to its end.
+    """
+
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self.continued: set[bytes] = set()
+        self.first_ms, self.gap = 0, ""
+        self.end: Position = START
+        self.size = 0
+        self.changes = catalog_log.coordinated_changes(self._survey())
+
+    def _survey(self) -> Iterator[bytes]:
+        line = b""
+        for line in self.lines():
+            self.first_ms = self.first_ms or entry_times(line)[1]
+            self.size += 1
+            if name := commands.command_of(line):
+                self.continued.add(name)
+            yield line
+        self.end = history.position_at(line) if line else START
+
+    def lines(self) -> Iterator[bytes]:
+        try:
+            yield from history.entries_after(self.source.disk, self.source.path, None)
+        except StorageDamagedError as error:
+            self.gap = error.message
+
+
+def latest_logs(sources: Iterable[Source]) -> list[MemberLog]:
+    """Return one log of each replica set: the most recent, which has no rolled-back entries."""
+    sets: dict[str, list[MemberLog]] = {}
+    for source in sources:
+        sets.setdefault(source.set_name or source.path, []).append(MemberLog(source))
+    return [
+        max(logs, key=lambda log: (not log.gap, log.end.term, log.end.index, log.size))
+        for logs in sets.values()
+    ]
+
+
+def operations_in(logs: Sequence[MemberLog]) -> list[Operation]:
+    """Return the destructive commands in the logs of a deployment, oldest first."""
+    listing = _Listing([change for log in logs for change in log.changes])
+    for log in logs:
+        for line in log.lines():
+            name = commands.command_of(line) or commands.local_name(entry_times(line)[0])
+            if _may_be_listed(line, is_continued=name in log.continued):
+                listing.add(
+                    LogEntry.parse(line), (log, name) if commands.is_local(name) else name, log
                 )
-                if old is not None and (old.name, old.ns) == (new.name, new.ns):
-                    old.documents += new.documents
-                else:
-                    operations.append(new)
-                is_batch = new.name in _RECORD_CHANGES.values() and new.documents >= _BATCH_MIN
-                last_ms = new.wall_ms
-    except StorageDamagedError as error:
-        return operations, first_ms, error.message
-    return operations, first_ms, ""
+    found = [
+        one for one in listing.operations.values() if one.name != "update" or one.documents > 1
+    ]
+    return sorted(found, key=lambda one: one.at)
 
 
-def _operations_in(entry: LogEntry) -> Iterator[_Operation]:
-    at, wall_ms = entry_times(entry.line)
-    effects = list(filter(_is_of_user, entry.effects)) if entry.kind != "prepare" else []
-    counts = Counter((one.op, one.ns) for one in effects if one.op in _RECORD_CHANGES)
-    for (op, ns), count in counts.items():
-        if op == "d" or count > 1:
-            yield _Operation(at, wall_ms, _RECORD_CHANGES[op], ns, count)
-    for effect in effects:
-        change = effect.document if effect.op == "c" else None
-        if change is not None and (verb := next(iter(change))) in _CATALOG_CHANGES:
-            ns = effect.ns.partition(".")[0] if verb == "dropDatabase" else effect.ns
-            yield _Operation(at, wall_ms, verb, ns, change.get("count", 0))
+def _may_be_listed(line: bytes, *, is_continued: bool) -> bool:
+    """Return False for most entries that are not destructive, without parsing them."""
+    updates = line.count(b'{"op":"u"')
+    if updates == 1:  # it counts only as a part of something larger
+        is_old = entry_format(line) < WITH_COMMANDS
+        return is_continued or is_old or b'{"op":"d"' in line or b'"commitTime"' in line
+    return updates > 1 or b'{"op":"d"' in line or is_catalog(line)
 
 
-def _is_of_user(effect: Effect) -> bool:
-    return effect.by not in _AUTOMATIC and not effect.ns.startswith(("config.", "local."))
+class _Listing:
+    """Adds up the entries of each command."""
+
+    def __init__(self, coordinated: list[CoordinatedChange]) -> None:
+        self.operations: dict[Hashable, Operation] = {}
+        self._coordinated = coordinated
+        self._recent: dict[Hashable, tuple[int, Hashable]] = {}
+        for change in coordinated:
+            if change.name != "renameCollection":  # which may yet fail
+                self._note(self._outermost(change.began + 1, change.ns) or change)
+
+    def _outermost(self, at: int, ns: str) -> CoordinatedChange | None:
+        """Return the change that an entry belongs to. The drop of a database includes others."""
+        return next((one for one in self._coordinated if one.includes(at, ns)), None)
+
+    def _note(self, change: CoordinatedChange) -> Operation:
+        operation = Operation(change.began, change.wall_ms)
+        if change.name != "renameCollection":
+            operation.changes[change.name, change.ns] = 0
+        return self.operations.setdefault(("coordinated", change.began), operation)
+
+    def add(self, entry: LogEntry, command: Hashable, log: MemberLog) -> None:
+        at, effects = timestamp_to_int(entry.commit_time), entry.effects
+        changes: Counter[tuple[str, str]] = Counter()
+        for effect in effects if entry.kind != "prepare" else ():
+            if (found := _change_of(effect)) is None:
+                continue
+            name, ns, count = found
+            is_ddl = name in _CATALOG_CHANGES and name != "dropIndexes"
+            if is_ddl and (coordinated := self._outermost(at, effect.ns)):
+                # The other shards log their parts as migrations, so that change streams skip them.
+                self._note(coordinated).changes[name, ns] += count
+            elif effect.by not in _AUTOMATIC:
+                changes[name, ns] += count
+        if not changes:
+            return
+        if entry.kind == "commit" or (entry.lsid and entry.format < WITH_COMMANDS):
+            command = entry.lsid, entry.txn_number
+        elif entry.format < WITH_COMMANDS:
+            command = self._guess_command(entry, command, log, changes)
+        operation = self.operations.setdefault(command, Operation(at, entry.wall))
+        operation.at, operation.wall_ms = min(operation.at, at), min(operation.wall_ms, entry.wall)
+        operation.changes.update(changes)
+        operation.is_approximate |= entry.format < WITH_COMMANDS
+
+    def _guess_command(
+        self, entry: LogEntry, command: Hashable, log: MemberLog, changes: Iterable[Hashable]
+    ) -> Hashable:
+        """Take an entry as continuing the last of its kind, if that was a moment ago."""
+        kind = log, *changes
+        last_ms, last = self._recent.get(kind, (0, None))
+        if entry.kind == "write" and entry.wall - last_ms < _SAME_COMMAND_MS:
+            command = last
+        self._recent[kind] = entry.wall, command
+        return command
+
+
+def _change_of(effect: Effect) -> tuple[str, str, int] | None:
+    """Return the kind, namespace and number of documents of a destructive effect."""
+    if effect.ns.startswith(("config.", "local.")) or effect.op == "i":
+        return None
+    if effect.op != "c":
+        return _RECORD_CHANGES[effect.op], effect.ns, 1
+    change = effect.document or {}
+    verb = next(iter(change))
+    if verb not in _CATALOG_CHANGES:
+        return None
+    ns = effect.ns.partition(".")[0] if verb == "dropDatabase" else effect.ns
+    if f".{OUT_PREFIX}" in ns:  # only the collection that `$out` replaces is of interest
+        return (verb, change["to"], 0) if verb == "renameCollection" else None
+    return verb, ns, change.get("count", 0)

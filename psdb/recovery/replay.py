@@ -1,176 +1,268 @@
-"""Point-in-time recovery: continuing the logs of a backup with those of the original directory.
+"""Point-in-time recovery: continuing the logs of a backup with those of the original deployment.
 
-The members of a single-process cluster share one clock, so a cut at one cluster time is a state in
-which the process could have lost power. The members of a multi-process cluster do not: the config
-server can log a drop at an earlier time than a shard logged the writes before it.
+The logs of all replica sets are cut at one cluster time. No entry precedes its causes, even those
+in other sets, so the result is a state that the cluster could have had after a power failure.
+Ordinary recovery then completes or undoes whatever was in progress.
+
+The cut is exact or refused. Each set that belongs to the cluster at that time must show that it has
+no further committed entry before it (see `journals`).
 """
 
 from __future__ import annotations
 
-import sys
-from pathlib import Path
+from collections.abc import Callable, Sequence
+from itertools import takewhile
 from typing import Final
 
-from msgspec import Struct, field
+from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb.launch import data_directory
-from psdb.launch.data_directory import CONFIG, DISK, DirectoryError
+from psdb.launch.data_directory import CONFIG, DirectoryError
+from psdb.recovery import catalog_log
+from psdb.recovery.catalog_log import END_OF_TIME
+from psdb.recovery.journals import SetLog, Source, read_tail
 from psdb.recovery.times import Limit, cluster_text, wall_text
-from psdb_store.errors import StorageDamagedError
-from psdb_store.files.inventory import LOCK_NAME, Inventory
-from psdb_store.log import history
+from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
+from psdb_store.files import manifest as manifests
+from psdb_store.files.inventory import Inventory
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times, position_at
-from psdb_store.log.segments import Position
-from psdb_world.files.file_lock import is_locked
-from psdb_world.real import RealClock
+from psdb_store.log.recovery import JournalContents
+from psdb_store.log.segments import START, WITH_CAUSAL_TIMES, is_catalog
 
-_COORDINATORS: Final = b'"ns":"config.ddlCoordinators"'
-_DESTRUCTIVE: Final = ("drop", "dropDatabase", "renameCollection")
-"""The coordinated operations that a restored cluster must not complete."""
+_EMPTY: Final = Inventory("", None, manifests.empty(), True, JournalContents(START, START))
+"""What a backup holds of a shard that was added after it."""
 
 
-class _Tail(Struct):
-    """The entries of one log between a backup and a limit.
+class _Set(Struct):
+    """A replica set or standalone server: its part of the backup, and the entries after that."""
 
-    Attributes:
-        stop: The cluster time of the first entry beyond the limit; None if the log ends before.
-    """
+    name: str
+    backup: Inventory
+    log: SetLog
+    lines: list[bytes]
 
-    end: Position
-    lines: list[bytes] = field(default_factory=list)
-    stop: int | None = None
+    @property
+    def last_times(self) -> tuple[int, int]:
+        return entry_times(self.lines[-1]) if self.lines else self.backup.last_times
 
-
-def set_of(name: str, member: Inventory) -> str:
-    """Return the name that the members of a backup share if they hold the same data."""
-    return str((member.membership or {}).get("_id", name))
-
-
-def sets_in(dbpath: Path) -> dict[str, list[Path]]:
-    """Return the directories of a deployment's members, by the name of their set."""
-    kind = data_directory.kind_of(dbpath)
-    sets = data_directory.by_set(data_directory.member_names(dbpath, kind), kind)
-    return {name: [dbpath / member for member in members] for name, members in sets.items()}
+    def before(self, cut: int) -> Inventory:
+        """Return the backup with the entries before a cluster time."""
+        lines = list(takewhile(lambda line: entry_times(line)[0] < cut, self.lines))
+        old = self.backup.journal
+        end = position_at(lines[-1]) if lines else old.end
+        return replace(self.backup, journal=replace(old, lines=old.lines + lines, end=end))
 
 
 def roll_forward(
-    members: dict[str, Inventory], old: Path, until: Limit | None
+    members: dict[str, Inventory],
+    sources: Sequence[Source],
+    until: Limit | None,
+    now_ms: int,
+    report: Callable[[str], None],
 ) -> dict[str, Inventory]:
-    """Return the members of a backup, with the entries in `old` up to a limit appended."""
-    sets = sets_in(old)
-    sources = _match(members, sets, old)
-    if until is not None and len(sets) > 1 and data_directory.kind_of(old) == "processes":
-        raise DirectoryError(
-            "a multi-process sharded cluster cannot be restored to one consistent time. Restore "
-            "the backup without --until and --replayFrom"
-        )
-    _check_limit(members, sets, until)
-    tails = {
-        name: _best_tail(sources[name], one.journal.end, until) for name, one in members.items()
-    }
-    cut = min((tail.stop for tail in tails.values() if tail.stop is not None), default=None)
-    if cut is not None and CONFIG in sets:
-        (config,) = [name for name in members if sources[name] is sets[CONFIG]]
-        cut = _before_destructive_operations(tails[config].lines, cut)
-    rolled, last = {}, 0
-    for name, member in members.items():
-        lines = [line for line in tails[name].lines if cut is None or entry_times(line)[0] < cut]
-        if cut is not None and member.last_times[0] >= cut:
-            raise DirectoryError(f"{until} is not after the backup; restore an earlier backup")
-        end = position_at(lines[-1]) if lines else member.journal.end
-        journal = replace(member.journal, lines=member.journal.lines + lines, end=end)
-        rolled[name] = replace(member, journal=journal)
-        last = max(last, rolled[name].last_times[1])
-    count = sum(rolled[name].journal.end.index - members[name].journal.end.index for name in rolled)
-    where = "to the end of the journal" if cut is None else f"until {cluster_text(cut)}"
-    sys.stdout.write(f"replaying {count} entries {where}; the last is from {wall_text(last)}\n")
+    """Return the members of a backup, with the entries of `sources` up to a limit appended.
+
+    Args:
+        members: One member of each set, by the name of its shard.
+
+    Raises DirectoryError if the limit cannot be reached exactly.
+    """
+    if until is not None and any(until.excludes(*one.last_times) for one in members.values()):
+        raise _too_early(until)
+    cut, sets = _cut(members, sources, until, now_ms)
+    rolled = {one.name: one.before(cut) for one in sets}
+    # A log that was read first may lack the cause of an entry in one that was read later.
+    while len(members) > 1 and any(source.is_running for source in sources):
+        earlier = {name: one.journal.end for name, one in rolled.items()}
+        cut, sets = _cut(members, sources, until, now_ms)
+        rolled = {one.name: one.before(cut) for one in sets}
+        if earlier == {name: one.journal.end for name, one in rolled.items()}:
+            break
+    if len(rolled) > 1 and cut < END_OF_TIME and not all(one.shares_clock for one in sources):
+        _check_causal(rolled)
+    count = sum(rolled[one.name].journal.end.index - one.backup.journal.end.index for one in sets)
+    where = "to the end of the journal" if cut == END_OF_TIME else f"until {cluster_text(cut)}"
+    last = max(one.last_times[1] for one in rolled.values())
+    report(f"replaying {count} entries {where}; the last is from {wall_text(last)}")
+    for one in sets if len(sets) > 1 and until is not None else ():
+        if one.last_times[0] + 1 < cut:
+            report(f"{one.name} has logged nothing since {wall_text(one.last_times[1])}")
     return rolled
 
 
-def _match(
-    members: dict[str, Inventory], sets: dict[str, list[Path]], old: Path
-) -> dict[str, list[Path]]:
-    """Return the directories whose logs continue each member of the backup."""
-    if len(members) == len(sets) == 1:
-        return dict(zip(members, sets.values(), strict=True))
-    if len(sets) > len(members):
-        raise DirectoryError(
-            f"{old} has members that the backup lacks; use a backup of all of them"
-        )
-    sources = {}
-    for name, member in members.items():
-        if (paths := sets.get(set_of(name, member))) is None:
+def _too_early(until: Limit) -> DirectoryError:
+    return DirectoryError(f"{until} is not after the backup; restore an earlier backup")
+
+
+# -- reading ---------------------------------------------------------------------------------------
+
+
+def _read_sets(members: dict[str, Inventory], sources: Sequence[Source]) -> dict[str, _Set]:
+    """Read the log of each member of the backup, and that of each shard that was added later.
+
+    A directory belongs to the set whose hash chain it continues, whatever its name.
+    """
+    unused = {source.path: source for source in sources}
+    sets: dict[str, _Set] = {}
+    reasons: dict[str, dict[str, str]] = {name: {} for name in members}
+    for name, backup in members.items():
+        log = SetLog(backup.journal.end, backup.membership)
+        set_name = backup.membership["_id"] if backup.membership and len(members) > 1 else None
+        for source in list(unused.values()):
+            if set_name is None or source.set_name in (None, set_name):
+                tail = read_tail(source, log.base)
+                if tail.continues:
+                    log.add(unused.pop(source.path), tail)
+                else:
+                    reasons[name][source.path] = tail.gap
+        sets[name] = _Set(name, backup, log, log.proven())
+    for name, one in sets.items():
+        one.log.gaps += [gap for path, gap in reasons[name].items() if path in unused]
+    changes = catalog_log.shard_changes(sets[CONFIG].lines) if CONFIG in sets else []
+    for name in dict.fromkeys(name for _, name, is_added in changes if is_added):
+        if name not in sets or not sets[name].log.sources:
+            sets[name] = _read_new_shard(name, list(unused.values()))
+    return sets
+
+
+def _read_new_shard(name: str, sources: list[Source]) -> _Set:
+    """Read the log of a shard that the backup lacks, from its first entry."""
+    log = SetLog(START, None)
+    for source in sources:
+        tail = read_tail(source, START)
+        identities = catalog_log.effects_on(f"admin.{VERSION_COLLECTION}", tail.lines)
+        if any((effect.document or {}).get("shardName") == name for _, effect in identities):
+            log.add(source, tail)
+        elif tail.gap and source.set_name in (None, name):
+            log.gaps.append(f"{name} was added after the backup, and {tail.gap}")
+    return _Set(name, _EMPTY, log, log.proven())
+
+
+# -- choosing the cut ------------------------------------------------------------------------------
+
+
+def _cut(
+    members: dict[str, Inventory], sources: Sequence[Source], until: Limit | None, now_ms: int
+) -> tuple[int, list[_Set]]:
+    """Return the first cluster time that is not restored, and the sets that exist at that time."""
+    sets = _read_sets(members, sources)
+    if len(sets) > 1:
+        _check_passed(list(sets.values()), until, now_ms)
+    if until is None:
+        cut = _common_end(_registered(sets, members, END_OF_TIME))
+        return cut, _registered(sets, members, cut)
+    cut = _cluster_time(until, list(sets.values())) if until.is_wall else until.value
+    cut = min(cut, _start_of_named_change(sets, until))
+    present = _registered(sets, members, cut)
+    for one in present:
+        if one.backup.last_times[0] >= cut:
+            raise _too_early(until)
+        last = one.last_times
+        has_passed = until.excludes(last[0] + 1, last[1]) and last[0] + 1 >= cut
+        if not one.log.sources or not (one.log.is_complete or has_passed):
+            raise _unproven(one, f"before {until}")
+    return cut, present
+
+
+def _registered(sets: dict[str, _Set], members: dict[str, Inventory], cut: int) -> list[_Set]:
+    """Return the config server and the shards of the cluster at a time."""
+    changes = catalog_log.shard_changes(sets[CONFIG].lines if CONFIG in sets else ())
+    is_present = {name: name in members for name in sets}
+    is_present |= {name: is_added for at, name, is_added in changes if at < cut and name != CONFIG}
+    return [one for name, one in sets.items() if is_present[name]]
+
+
+def _check_passed(sets: list[_Set], until: Limit | None, now_ms: int) -> None:
+    """Refuse a limit that a running cluster has not reached."""
+    now = max(now_ms // 1000 << 32, *(one.last_times[0] + 1 for one in sets))
+    for source in (source for one in sets for source in one.log.sources):
+        if source.is_running and (until is None or not until.excludes(now, now_ms)):
             raise DirectoryError(
-                f"{old} has no journal of {name}, so the backup cannot be rolled forward to one "
-                "consistent time. --replayFrom needs the directory with all of its members"
+                f"{source.path} is in use, so the journals of the cluster have no common end. "
+                "Stop it, or give --until a time that has passed"
             )
-        sources[name] = paths
-    return sources
 
 
-def _check_limit(
-    members: dict[str, Inventory], sets: dict[str, list[Path]], until: Limit | None
-) -> None:
-    if until is not None and any(until.excludes(*one.last_times) for one in members.values()):
-        raise DirectoryError(f"{until} is not after the backup; restore an earlier backup")
-    now_ms = RealClock().now_ms()
-    if len(sets) > 1 and (until is None or not until.excludes((now_ms // 1000 + 1) << 32, now_ms)):
-        for path in (path for paths in sets.values() for path in paths):
-            if is_locked(str(path / LOCK_NAME)):
-                raise DirectoryError(
-                    f"{path} is in use, so the journals of the cluster have no common end. Stop "
-                    "it, or give --until a time that has passed"
-                )
+def _common_end(sets: list[_Set]) -> int:
+    """Return the time up to which all logs are known."""
+    ends = [END_OF_TIME]
+    for one in sets:
+        if not one.log.is_complete and (one.log.gaps or not one.log.sources):
+            raise _unproven(one, "")
+        if len(sets) == 1:  # nothing has to agree with it, so even uncommitted entries will do
+            one.lines = one.log.latest
+        elif not one.log.is_complete:
+            ends.append(one.last_times[0] + 1)
+    if min(ends) <= max(one.backup.last_times[0] for one in sets):
+        raise _unproven(min(sets, key=lambda one: one.last_times), "before the backup's end")
+    return min(ends)
 
 
-def _best_tail(paths: list[Path], base: Position, until: Limit | None) -> _Tail:
-    """Return the most recent continuation among the members of a set."""
-    tails, gap = [], None
-    for path in paths:
-        try:
-            tails.append(_read_tail(path, base, until))
-        except StorageDamagedError as error:
-            gap = gap or error
-    best = max(tails, key=lambda tail: (tail.end.term, tail.end.index), default=None)
-    # A log that merely ends could lag behind the one with the gap.
-    if best is None or (gap is not None and best.stop is None and 2 * len(tails) <= len(paths)):
-        assert gap is not None
-        raise DirectoryError(
-            f"the journal does not continue the backup without a gap: {gap.message}. Use a later "
-            "backup or an earlier --until; --oplogSize and --oplogMinRetentionHours keep more"
+def _cluster_time(until: Limit, sets: list[_Set]) -> int:
+    """Return the cluster time that corresponds to a wall time.
+
+    Sets that have not exchanged a message can order their entries differently by the two times. No
+    write from after the limit is restored in any case, and as many as possible from before it are.
+    """
+    after_earlier, first_later = max(one.backup.last_times[0] for one in sets) + 1, END_OF_TIME
+    for one in sets:
+        has_passed = False
+        for line in one.lines:
+            at, wall_ms = entry_times(line)
+            has_passed = has_passed or wall_ms >= until.value
+            if not has_passed:
+                after_earlier = max(after_earlier, at + 1)
+            elif any(effect.ns != "config.mongos" for effect in LogEntry.parse(line).effects):
+                first_later = min(first_later, at)
+                break
+    return min(after_earlier, first_later)
+
+
+def _start_of_named_change(sets: dict[str, _Set], until: Limit) -> int:
+    """If the limit is the time of a shard's drop or rename, return when that operation began.
+
+    Change streams and the journal of a single shard show the shard's time. The operation has begun
+    on the config server by then, so the restored cluster would complete it.
+    """
+    changes = catalog_log.coordinated_changes(sets[CONFIG].lines if CONFIG in sets else ())
+    for line in (line for one in sets.values() for line in one.lines) if changes else ():
+        if is_catalog(line) and until.is_time_of(*entry_times(line)):
+            at, effects = entry_times(line)[0], LogEntry.parse(line).effects
+            for change in changes:
+                if any(change.includes(at, effect.ns) for effect in effects):
+                    return change.began
+    return END_OF_TIME
+
+
+# -- refusals --------------------------------------------------------------------------------------
+
+
+def _unproven(one: _Set, before: str) -> DirectoryError:
+    if one.log.gaps:
+        return DirectoryError(
+            f"the journal of {one.name} does not continue the backup without a gap: "
+            f"{one.log.gaps[0]}. Use a later backup or an earlier --until; --oplogSize and "
+            "--oplogMinRetentionHours keep more"
         )
-    return best
+    if not one.log.sources:
+        return DirectoryError(
+            f"the journal of {one.name} is missing, so the cluster cannot be restored to one "
+            "time. Give a --replayFrom for the config servers and for each shard"
+        )
+    return DirectoryError(
+        f"the journal of {one.name} is known only until {cluster_text(one.last_times[0] + 1)} "
+        f"({wall_text(one.last_times[1])}), and its other members may have entries {before}. Add "
+        "a --replayFrom for them, or use an earlier --until. A running set logs an entry at least "
+        "every 20 seconds"
+    )
 
 
-def _read_tail(path: Path, base: Position, until: Limit | None) -> _Tail:
-    tail = _Tail(base)
-    for line in history.entries_after(DISK, str(path), base):
-        at, wall_ms = entry_times(line)
-        if until is not None and until.excludes(at, wall_ms):
-            tail.stop = at if until.is_wall else until.value
-            break
-        tail.lines.append(line)
-    tail.end = position_at(tail.lines[-1]) if tail.lines else base
-    return tail
-
-
-def _before_destructive_operations(config_lines: list[bytes], cut: int) -> int:
-    """Move a cut to before the drops and renames that are in progress at it."""
-    spans: dict[int, list[int]] = {}  # the first and last time of each coordinator's record
-    for line in config_lines:
-        if _COORDINATORS not in line:
-            continue
-        at = entry_times(line)[0]
-        for effect in LogEntry.parse(line).effects:
-            if effect.ns != "config.ddlCoordinators":
-                continue
-            if effect.op == "i" and effect.body["o"].get("op") in _DESTRUCTIVE:
-                spans[effect.rid] = [at, cut]
-            elif effect.op == "d" and effect.rid in spans:
-                spans[effect.rid][1] = at
-    for began, ended in sorted(spans.values(), reverse=True):
-        if began < cut <= ended:
-            cut = began
-    return cut
+def _check_causal(rolled: dict[str, Inventory]) -> None:
+    for name, member in rolled.items():
+        if member.entry_format < WITH_CAUSAL_TIMES:
+            raise DirectoryError(
+                f"at that time {name} still logged in the format of version 0.3.0 or earlier, so "
+                "the cluster cannot be restored to one consistent time. Choose a time after the "
+                "upgrade, or restore the backup without --until"
+            )

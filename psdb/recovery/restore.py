@@ -1,5 +1,9 @@
 """`psdb restore`: a new data directory from a backup, optionally rolled forward to a later time.
 
+1. The backup is verified, and `replay` extends its logs. A refusal here has written nothing.
+2. Each member is copied and opened, which applies its log. `new_cluster` then changes its identity.
+3. Its log is restarted, and the configuration of its replica set is left for it to initiate.
+
 The directory is marked as incomplete until everything in it is durable. No server starts on a
 marked directory, and another restore may replace its content.
 """
@@ -7,39 +11,49 @@ marked directory, and another restore may replace its content.
 from __future__ import annotations
 
 import asyncio
-import shutil
-import sys
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from msgspec import Struct
+
+from psdb.cli.messages import print_line
 from psdb.cli.progress import Progress
-from psdb.launch.data_directory import DirectoryError
+from psdb.launch.data_directory import CONFIG, DISK, DirectoryError
 from psdb.recovery import backup_files, replay, restored_layout
+from psdb.recovery.journals import Source, sources_in
+from psdb.recovery.new_cluster import NewCluster, Placement
 from psdb.recovery.times import Limit
+from psdb_base.documents import order
 from psdb_base.documents.values import Document
+from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_store.engine import Engine
 from psdb_store.files import manifest as manifests
+from psdb_store.files import restored_set
 from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory
 from psdb_store.log.hard_state import HardState
 from psdb_store.options import StoreOptions
 from psdb_world.files import ownership
 from psdb_world.files.file_lock import lock_file
-from psdb_world.real import RealDisk, real_world
+from psdb_world.ports import Disk, World
+from psdb_world.real import real_world
 
 
-def restore(directory: str, dbpath: str, replay_from: str | None, until: Limit | None) -> int:
+def restore(
+    directory: str,
+    dbpath: str,
+    replay_from: Sequence[str],
+    until: Limit | None,
+    placement: Placement,
+) -> int:
     """Restore a backup into an empty data directory. Return the exit code."""
-    source, target = Path(directory), Path(dbpath).absolute()
-    if until is not None and replay_from is None:
+    target, world = Path(dbpath).absolute(), real_world()
+    if until is not None and not replay_from:
         raise ValueError("--until needs --replayFrom, the data directory whose journal is replayed")
-    index = backup_files.read_index(source)
-    members = _latest_of_each_set(
-        {name: backup_files.read_member(source, index, name) for name in index.members}
-    )
-    for other in filter(None, (directory, replay_from)):
+    for other in (directory, *replay_from):
         if Path(other).resolve().is_relative_to(target.resolve()):
             raise DirectoryError(f"{other} is inside {target}; restore into another directory")
-    if replay_from is not None:
-        members = replay.roll_forward(members, Path(replay_from), until)
+    work = Restore(world, DISK, directory, print_line)
+    asyncio.run(work.prepare(sources_in(replay_from), until, placement))
     ownership.preserve(str(target))
     if not (target / RESTORING).exists():
         backup_files.create_empty(target)
@@ -48,73 +62,124 @@ def restore(directory: str, dbpath: str, replay_from: str | None, until: Limit |
     except BlockingIOError:
         raise DirectoryError(f"another restore into {target} is running") from None
     try:
-        _clear(target)
-        _restore_all(members, target, is_cluster=index.cluster)
+        world.disk.fsync_dir(str(target))
+        backup_files.clear(world.disk, str(target))  # what an interrupted restore has left
+        try:
+            restored = asyncio.run(work.write(str(target)))
+        except DirectoryError:  # the request does not fit the restored catalog
+            backup_files.clear(world.disk, str(target))
+            (target / RESTORING).unlink()
+            raise
+        restored_layout.write(target, {Path(one.dbpath): one.config for one in restored.values()})
         (target / RESTORING).unlink()
-        RealDisk().fsync_dir(str(target))
+        world.disk.fsync_dir(str(target))
     finally:
         unlock()
     return 0
 
 
-def _latest_of_each_set(members: dict[str, Inventory]) -> dict[str, Inventory]:
-    """Return the members to restore.
+class RestoredMember(Struct, frozen=True):
+    """A restored data directory, and the configuration of its replica set, if it has one."""
 
-    The backup of a stopped deployment has every member of a set. Only the most recent one is
-    restored, because a set can be initiated only if its other members are empty.
+    dbpath: str
+    config: Document | None
+
+
+class Restore:
+    """One restore: `prepare` reads and checks, and `write` creates the members in `world`.
+
+    Args:
+        disk: The disk that has the backup in `directory`.
+        report: Prints a line for the operator.
     """
-    chosen: dict[str, str] = {}
-    for name in sorted(members, key=lambda name: members[name].recency):
-        chosen[replay.set_of(name, members[name])] = name
-    return {name: member for name, member in members.items() if name in chosen.values()}
+
+    def __init__(
+        self, world: World, disk: Disk, directory: str, report: Callable[[str], None]
+    ) -> None:
+        self._world = world
+        self._disk = disk
+        self._directory = directory
+        self._report = report
+        self._members: dict[str, Inventory] = {}
+        self._is_cluster = self._is_sharded = self._has_member_names = self._initiates = False
+        self._cluster: NewCluster
+
+    async def prepare(
+        self, sources: Sequence[Source], until: Limit | None, placement: Placement
+    ) -> None:
+        """Verify the backup, and continue its logs with those of `sources`."""
+        index = backup_files.read_index(self._directory, self._disk)
+        members: dict[str, Inventory] = {}
+        # The backup of a stopped `psdb up` has every member of a set, as `SET-N`. Only the most
+        # recent one is restored, because a set can be initiated only if the others are empty.
+        self._has_member_names = index.cluster and CONFIG not in index.members
+        for stored in index.members:
+            member = await backup_files.inspect_member(self._disk, self._directory, index, stored)
+            name = stored.rpartition("-")[0] if self._has_member_names else stored
+            if name not in members or member.recency >= members[name].recency:
+                members[name] = member
+        if sources:
+            now_ms = self._world.clock.now_ms()
+            members = replay.roll_forward(members, sources, until, now_ms, self._report)
+        self._members = dict(sorted(members.items(), key=lambda item: item[0] != CONFIG))
+        self._is_cluster, self._is_sharded = index.cluster, CONFIG in members
+        self._initiates = index.cluster or bool(placement.addresses or placement.port)
+        configs = {name: member.membership for name, member in self._members.items()}
+        self._cluster = NewCluster(self._world.random.object_id(), configs, placement, self._report)
+        if not self._is_sharded:
+            self._cluster.check_names()
+            if self._initiates and not index.cluster and not self._cluster.configs:
+                raise DirectoryError("a standalone server stores no address: start it on any")
+
+    async def write(self, target: str) -> dict[str, RestoredMember]:
+        """Restore the members into an empty directory. Return them by the name of their shard."""
+        restored: dict[str, RestoredMember] = {}
+        for name, member in self._members.items():
+            subdirectory = f"{name}-0" if self._has_member_names else name  # as in `psdb up`
+            dbpath = f"{target}/{subdirectory}" if self._is_cluster else target
+            with Progress("psdb restore", backup_files.data_bytes([member.manifest])) as progress:
+                backup_files.copy_member(self._disk, member, self._world, dbpath, progress)
+            documents = await self._apply_log(name, dbpath)
+            self._restart_log(dbpath)
+            config, host = self._cluster.configs.get(name), self._cluster.host_string(name)
+            if config is not None and self._initiates:
+                restored_set.write(self._world.disk, dbpath, config)
+            where = f", for {host}" if host and self._initiates else ""
+            self._report(f"restored {documents} documents to {dbpath}{where}")
+            restored[name] = RestoredMember(dbpath, config)
+        return restored
+
+    async def _apply_log(self, name: str, dbpath: str) -> int:
+        """Load a member, which checks it, and checkpoint its log. Return its number of documents.
+
+        The member leaves its replica set, whose other members are those of the original.
+        """
+        await HardState.create(self._world, dbpath)
+        with Progress("psdb restore", 0, "documents") as progress:
+            options = StoreOptions(background=False, leaves_set=True, on_loading=progress.update)
+            engine = await Engine.open(self._world, dbpath, options=options)
+        try:
+            if self._is_sharded:
+                await self._cluster.rewrite(name, engine)
+            elif _is_part_of_cluster(engine):
+                self._report(
+                    "this is only a part of a sharded cluster, and still belongs to it; back up "
+                    "through a router to get an independent copy"
+                )
+            await engine.checkpoint()
+            return sum(c.count for c in engine.catalog.all())
+        finally:
+            await engine.close()
+
+    def _restart_log(self, dbpath: str) -> None:
+        """Remove the checkpointed log, whose configurations new members would otherwise receive."""
+        backup_files.clear(self._world.disk, f"{dbpath}/{JOURNAL}")
+        manifest = manifests.read_manifest(self._world.disk, dbpath)
+        entry_format = manifests.entry_format_of(manifest)
+        backup_files.write_journal(self._world, dbpath, manifest, entry_format, ())
 
 
-def _clear(target: Path) -> None:
-    """Make the mark durable, and remove what an interrupted restore has left."""
-    RealDisk().fsync_dir(str(target))
-    for path in target.iterdir():
-        if path.name in (RESTORING, "lost+found"):
-            continue
-        if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
-        else:
-            path.unlink()
-
-
-def _restore_all(members: dict[str, Inventory], target: Path, *, is_cluster: bool) -> None:
-    restored: dict[Path, Document | None] = {}
-    for name, member in members.items():
-        config, into = member.membership, target / name if is_cluster else target
-        if is_cluster and config and name.rpartition("-")[0] == config["_id"]:
-            into = target / f"{config['_id']}-0"  # `psdb up` initiates a set on this member
-        with Progress("psdb restore", backup_files.data_bytes([member.manifest])) as progress:
-            backup_files.copy_member(member, into, progress)
-        documents = asyncio.run(_apply_log(str(into)))
-        _restart_log(into)
-        sys.stdout.write(f"restored {documents} documents to {into}\n")
-        restored[into] = config
-    restored_layout.write(target, restored)
-
-
-async def _apply_log(dbpath: str) -> int:
-    """Load a member, which checks it, and checkpoint its log. Return the number of documents.
-
-    The replica set configuration is not restored, so the member has to be initiated again.
-    """
-    world = real_world()
-    await HardState.create(world, dbpath)
-    with Progress("psdb restore", 0, "documents") as progress:
-        options = StoreOptions(background=False, leaves_set=True, on_loading=progress.update)
-        engine = await Engine.open(world, dbpath, options=options)
-    try:
-        await engine.checkpoint()
-        return sum(c.count for c in engine.catalog.all())
-    finally:
-        await engine.close()
-
-
-def _restart_log(dbpath: Path) -> None:
-    """Remove the checkpointed log, whose configurations new members would otherwise receive."""
-    shutil.rmtree(dbpath / JOURNAL)
-    manifest = manifests.read_manifest(RealDisk(), str(dbpath))
-    backup_files.write_journal(dbpath, manifest, manifests.entry_format_of(manifest), ())
+def _is_part_of_cluster(engine: Engine) -> bool:
+    versions = engine.collection("admin", VERSION_COLLECTION)
+    is_shard = versions is not None and versions.by_id(order.key(SHARD_IDENTITY)) is not None
+    return is_shard or engine.collection("config", "shards") is not None

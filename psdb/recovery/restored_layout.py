@@ -1,8 +1,8 @@
 """The layout of a restored multi-process deployment, so that its `psdb up` flags start it.
 
 A backup has one copy of each replica set. That copy becomes the set's first member, and the others
-start empty and synchronize from it. The shards and config servers get their original ports, because
-the restored catalog names them.
+start empty and synchronize from it. The shards and config servers get the ports that the restored
+catalog names.
 """
 
 from __future__ import annotations

@@ -11,13 +11,16 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
-from psdb_server.auth.client_login import LOGINS, client_host
+from psdb_server.auth.client_login import LOGINS, client_host, unconfirmed
 from psdb_shardsvr.core.peers import ClusterPeers
-from psdb_wire.connectors import Peer, addresses
+from psdb_wire.connectors import Peer, addresses, is_same_set
 
 _NAMES: Final = {"ferretdb": "FerretDB", "ferretdbVersion": "FerretDB", "psdb": "PSDB"}
 """Engine names, keyed by a `buildInfo` field that identifies the engine."""
 RETURNED: Final = "returnedDatabases"
+UNCONFIRMED: Final = "unconfirmed"
+"""A field of a foreign shard in a restored cluster. The original cluster may still use the shard,
+so this one does not connect to it until `addShard` is repeated."""
 SWITCHES: Final = "engineSwitches"
 """For each database that has moved between engines, the resume tokens at which streams end.
 
@@ -68,10 +71,18 @@ async def detect_engine(peers: ClusterPeers, host: str, args: Document) -> Docum
 
 
 async def store_login(store: CatalogStore, host: str, login: Document) -> None:
-    """Store a host's credentials, separately from the widely readable `config.shards`."""
+    """Store a host's credentials, separately from the widely readable `config.shards`.
+
+    This also confirms the shard at that host.
+    """
     await store.catalog.create_if_missing("config", LOGINS, {})
-    await store.ready(LOGINS)
-    store.write([(LOGINS, {"_id": host, "login": login})])
+    await store.ready(LOGINS, "shards")
+    confirmed = [
+        ("shards", {name: value for name, value in row.items() if name != UNCONFIRMED})
+        for row in store.unordered("shards")
+        if UNCONFIRMED in row and is_same_set(row["host"], host)
+    ]
+    store.write([(LOGINS, {"_id": host, "login": login}), *confirmed])
 
 
 def is_foreign(store: CatalogStore, shard: str) -> bool:
@@ -88,15 +99,18 @@ def _host(store: CatalogStore, row: Document) -> str:
 
 def shard_peer(cluster: ClusterContext, row: Document) -> Peer:
     """Return the connection to a native or foreign shard."""
+    if UNCONFIRMED in row:
+        raise unconfirmed(row)
     return cluster.peers.peer(_host(cluster.store, row))
 
 
 def for_routers(store: CatalogStore) -> Document:
     """Return the foreign shards' hosts, and the databases now or formerly placed on them."""
     hosts = {row["_id"]: _host(store, row) for row in store.unordered("shards") if "engine" in row}
+    unusable = [row["_id"] for row in store.unordered("shards") if UNCONFIRMED in row]
     databases = store.unordered("databases") if hosts else []
     return {
-        "hosts": hosts,
+        "hosts": {name: host for name, host in hosts.items() if name not in unusable},
         "away": {row["_id"]: row["primary"] for row in databases if row["primary"] in hosts},
         "switches": list(store.unordered(SWITCHES)),
         "returned": {row["_id"]: row["token"] for row in store.unordered(RETURNED)},

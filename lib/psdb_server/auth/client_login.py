@@ -15,6 +15,7 @@ from typing import Final
 from urllib.parse import parse_qsl, urlencode
 
 from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
 from psdb_server.auth import scram
 from psdb_wire.handshake import Exchange, Handshake, decode_reply, encode_command
 
@@ -27,6 +28,15 @@ _SHA_256: Final = scram.MECHANISMS[scram.SHA_256]
 def client_host(host: str, login: Document) -> str:
     """Embed a login (`user`, `pwd` and `authSource`) in a host string."""
     return f"{PREFIX}{urlencode(login)}@{host}"
+
+
+def unconfirmed(shard: Document) -> MongoError:
+    """Return the error for a foreign shard that a restored cluster may not use yet."""
+    return MongoError(
+        Code.ILLEGAL_OPERATION,
+        f"this cluster was restored, and the original may still use the external shard "
+        f"{shard['_id']}. To use it here, repeat addShard for {shard['host']}",
+    )
 
 
 def parse(host: str, secrets: Callable[[int], bytes]) -> tuple[str, Handshake]:

@@ -66,6 +66,7 @@ def _on_named_database(action: str) -> Rule:
 RULES: Final[dict[str, Rule]] = {
     "_mergeAuthzCollections": users.MERGE_COLLECTIONS,
     "_psdbBackupBegin": _on_cluster("readBackupFile"),
+    "_psdbBackupCut": _on_cluster("readBackupFile"),
     "_psdbBackupEnd": _on_cluster("readBackupFile"),
     "_psdbBackupRead": _on_cluster("readBackupFile"),
     "_psdbChanges": _on(ALL_DATABASES, "find"),

@@ -50,11 +50,28 @@ def recorded_end(disk: Disk, dbpath: str) -> int:
     return end
 
 
+def recorded_commit(disk: Disk, dbpath: str) -> int:
+    """Return the highest index that the manifest or the newest segments show to be committed."""
+    commit = 0
+    with suppress(StorageDamagedError):
+        commit = read_manifest(disk, dbpath)["index"]
+    for name in reversed(segment_names(disk, dbpath)):
+        path = f"{dbpath}/journal/{name}"
+        data = disk.read(path)
+        if (segment := parse_header(path, data[: data.find(b"\n")])) is not None:
+            scan = Scan(segment.before, segment.before)
+            scan.segment(path, segment, data)
+            if scan.commit:
+                return max(commit, scan.commit)
+    return commit
+
+
 def entries_after(disk: Disk, dbpath: str, base: Position | None) -> Iterator[bytes]:
     """Yield the entries that follow a position, or with None all that are retained.
 
     Raises StorageDamagedError on reaching a gap, or if the log does not pass through `base`.
     """
+    recorded = recorded_end(disk, dbpath)  # first, because a running server keeps raising it
     directory, names = f"{dbpath}/journal", segment_names(disk, dbpath)
     if base is not None:
         earlier = [name for name in names if int(name[:16]) <= base.index + 1]
@@ -85,7 +102,7 @@ def entries_after(disk: Disk, dbpath: str, base: Position | None) -> Iterator[by
         if scan.bad is not None:
             check_torn_tail(scan, [data[scan.bad[2] :]], 0)
     end = 0 if scan is None else scan.end.index
-    if end < (recorded := recorded_end(disk, dbpath)):
+    if end < recorded:
         raise StorageDamagedError(directory, 0, f"entries {end + 1} to {recorded} are missing")
     if scan is not None and not scan.passed_base:
         reason = f"the log ends at entry {end}, before entry {scan.base.index}"

@@ -17,6 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.servers.shards import Shard
+from psdb_server.auth.client_login import unconfirmed
 from psdb_wire.connectors import Connectors
 from psdb_wire.pool import ConnectionPool
 from psdb_world.hybrid_clock import HybridClock
@@ -107,6 +108,7 @@ class RoutingTable:
         config.gossip(clock)
         self._foreign = foreign
         self.engines: dict[str, tuple[Document, Shard]] = {}
+        self._unconfirmed: dict[str, Document] = {}
         self.foreign_databases: dict[str, str] = {}
         self.returned_databases: dict[str, str] = {}
         self.engine_switches: dict[str, Document] = {}
@@ -164,7 +166,10 @@ class RoutingTable:
         self.engines = {
             row["_id"]: (row["engine"], self._channels.to(foreign["hosts"][row["_id"]]))
             for row in rows
-            if "engine" in row
+            if row["_id"] in foreign.get("hosts", ())
+        }
+        self._unconfirmed = {
+            row["_id"]: row for row in rows if "engine" in row and row["_id"] not in self.engines
         }
         return rows
 
@@ -208,6 +213,8 @@ class RoutingTable:
             await self.refresh_shards()
         if name in self.engines:
             return self.engines[name][1]
+        if name in self._unconfirmed:
+            raise unconfirmed(self._unconfirmed[name])
         if name not in self._shards:
             raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {name} not found")
         return self._shards[name][1]

@@ -10,6 +10,7 @@ from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
 if TYPE_CHECKING:
     from psdb_store.files.snapshot import PinnedSnapshot
     from psdb_store.log.journal import Journal
+    from psdb_world.ports import Random
 
 PIECE_BYTES: Final = 8 * 1024 * 1024
 _PIECE_ENTRIES: Final = 4096
@@ -22,7 +23,7 @@ class Backup:
         self.release = pinned.release
         self._pinned = pinned
         self._journal = journal
-        self._log_end = log_end
+        self.log_end = log_end
         self._index = pinned.position.index
         self._sent = 0
         self._unsent = memoryview(b"")  # an entry can be longer than a reply
@@ -34,10 +35,8 @@ class Backup:
             return await self._pinned.read(files[number], offset, PIECE_BYTES)
         if number != len(files) or offset != self._sent:
             raise MongoError(Code.BAD_VALUE, "the backup has no such piece")
-        if not self._unsent and self._index < self._log_end:
-            lines = await self._journal.read(
-                self._index, _PIECE_ENTRIES, self._log_end, PIECE_BYTES
-            )
+        if not self._unsent and self._index < self.log_end:
+            lines = await self._journal.read(self._index, _PIECE_ENTRIES, self.log_end, PIECE_BYTES)
             self._index += len(lines)
             self._unsent = memoryview(b"\n".join([*lines, b""]))
         piece, self._unsent = bytes(self._unsent[:PIECE_BYTES]), self._unsent[PIECE_BYTES:]
@@ -50,19 +49,26 @@ class Backups:
 
     def __init__(self) -> None:
         self._open: dict[int, tuple[Backup, float]] = {}
-        self._last = 0
 
-    def add(self, backup: Backup, now: float) -> int:
-        """Register a backup and return its id."""
-        self._last += 1
-        self._open[self._last] = backup, now
-        return self._last
+    def add(self, backup: Backup, now: float, random: Random) -> int:
+        """Register a backup and return its id.
+
+        The id is random, so that a request after a failover or restart finds no other backup.
+        """
+        while (number := random.below(2**31)) in self._open:
+            pass
+        self._open[number] = backup, now
+        return number
 
     def use(self, number: int, now: float) -> Backup:
         """Return a backup. Raises KeyNotFound (211) for an unknown id."""
         found = self._open.get(number)
         if found is None:
-            raise MongoError(Code.KEY_NOT_FOUND, f"backup {number} is not in progress")
+            raise MongoError(
+                Code.KEY_NOT_FOUND,
+                f"backup {number} is not in progress: the server has restarted, or another one is "
+                "the primary now",
+            )
         self._open[number] = found[0], now
         return found[0]
 

@@ -11,6 +11,7 @@ from psdb_shardsvr.replication import (
     identity,
     incarnations,
     membership,
+    restored,
     status,
     stepdown,
     transport,
@@ -40,6 +41,7 @@ class ReplicationService:
         replica_set = self.replica_set
         replica_set.heartbeats.on_reply = self._on_heartbeat_reply
         await replica_set.start(partial(identity.check, replica_set))
+        restored.start(replica_set)
 
     async def _on_heartbeat_reply(self, host: str, view: PeerView, reply: Document) -> None:
         await incarnations.heed(self.replica_set, reply, is_request=False)

@@ -129,9 +129,6 @@ def test_a_drop_is_undone(tmp_path, flags):
     rows = [line.split() for line in good("journal", "--dbpath", old).splitlines()]
     until = next(row[0] for row in rows if row[2] == "drop" and row[-1] == "shop.o")
     replay = ("restore", copy, "--dbpath", new, "--replayFrom", old, "--until")
-    if "--shards" in flags:
-        assert "one consistent time" in tool(*replay, until)[1]
-        return
     assert "not after the backup" in tool(*replay, "2020-01-01T00:00:00Z")[1]
     good(*replay, until)
     with up(new, *flags) as uri, MongoClient(uri) as client:

@@ -1,46 +1,108 @@
-"""Internal commands through which `psdb backup` reaches the shards behind a router."""
+"""Internal commands through which `psdb backup` reaches the shards behind a router.
+
+A backup takes no lock. It begins in two rounds:
+
+1. The config server and every shard pin their last checkpoint and the log after it.
+2. The router's clock has now passed all those checkpoints. Each server cuts its log at that time.
+
+The logs then form a state that the cluster could have had after a power failure, because no entry
+precedes its causes (see `psdb_router.servers.gossip`). Ordinary recovery resolves the transactions,
+migrations and DDL operations that were in progress. A pin blocks nobody, and expires if it is not
+used, so the router keeps no state and may die at any point.
+"""
 
 from __future__ import annotations
 
-from psdb_router.commands.admin.maintenance import all_servers, fsync_unlock, lock_cluster
+import asyncio
+from collections.abc import Awaitable, Iterable
+from typing import Final
+
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
+from psdb_base.sharding.shard_versions import CONFIG_SHARD
+from psdb_router.commands.admin.maintenance import all_servers
 from psdb_router.commands.admin.settings import command_of
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
+from psdb_router.servers.shards import Shard
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 
 _MEMBER = Field("member", "string", required=True)
+_ATTEMPTS: Final = 5
+_RELEASE_SECONDS: Final = 2.0
 
 
 async def run_on_member(request: Request[Router]) -> Reply:
     """Run a backup command on the config server or shard that `member` names."""
     name = request.args["member"]
-    router = request.node
-    routing = router.routing
-    channel = routing.config if name == "config" else await routing.shard(name)
+    routing = request.node.routing
+    channel = routing.config if name == CONFIG_SHARD else await routing.shard(name)
     command = command_of(request)
     del command["member"]
     return without_times(await channel.command("admin", command))
 
 
 async def begin(request: Request[Router]) -> Reply:
-    """Pin the files of one member, or those of all members as of one moment.
-
-    The router takes the `fsync` lock itself, because the role `backup` does not include it.
-    """
+    """Pin the files of one member, or those of all members as of one cluster time."""
     if "member" in request.args:
         return await run_on_member(request)
-    rows = await request.node.routing.shard_rows()
-    skipped = {row["_id"]: row["engine"]["name"] for row in rows if "engine" in row}
-    await lock_cluster(request)
+    for _ in range(_ATTEMPTS):
+        servers = dict(await all_servers(request))
+        pinned: dict[str, Document] = {}
+        try:
+            await _each(_pin(request, name, server, pinned) for name, server in servers.items())
+            time = request.node.clock.now
+            await _each(_cut(name, servers[name], pinned[name], time) for name in servers)
+            # A shard that was added before the cut would be missing.
+            rows = await request.node.routing.shard_rows()
+            if {CONFIG_SHARD, *(row["_id"] for row in rows if "engine" not in row)} == set(servers):
+                skipped = {row["_id"]: row["engine"]["name"] for row in rows if "engine" in row}
+                members = {name: pinned.pop(name) for name in servers}
+                return {"members": members, "skipped": skipped, "time": time}
+        finally:
+            await _release(servers, pinned)
+    raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, "the list of shards keeps changing")
+
+
+async def _each(steps: Iterable[Awaitable[None]]) -> None:
+    """Run steps concurrently, and raise the first error only after all have ended."""
+    for result in await asyncio.gather(*steps, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
+
+
+async def _pin(
+    request: Request[Router], name: str, server: Shard, pinned: dict[str, Document]
+) -> None:
+    reply = await server.command("admin", {"_psdbBackupBegin": request.target})
+    pinned[name] = without_times(reply)
+
+
+async def _cut(name: str, server: Shard, pinned: Document, time: object) -> None:
     try:
-        members = {
-            name: without_times(await server.command("admin", {"_psdbBackupBegin": request.target}))
-            for name, server in await all_servers(request)
-        }
-    finally:
-        await fsync_unlock(request)
-    return {"members": members, "skipped": skipped}
+        reply = await server.command("admin", {"_psdbBackupCut": pinned["backup"], "time": time})
+    except MongoError as error:
+        if error.code != Code.COMMAND_NOT_FOUND:
+            raise
+        raise MongoError(
+            Code.INCOMPATIBLE_SERVER_VERSION,
+            f"{name} runs an older version than this router: upgrade it, or use an older router",
+        ) from error
+    pinned |= without_times(reply)
+
+
+async def _release(servers: dict[str, Shard], pinned: dict[str, Document]) -> None:
+    """End the backups of a failed attempt. Those of unreachable servers expire."""
+    await asyncio.gather(
+        *(
+            asyncio.wait_for(
+                servers[name].command("admin", {"_psdbBackupEnd": one["backup"]}), _RELEASE_SECONDS
+            )
+            for name, one in pinned.items()
+        ),
+        return_exceptions=True,
+    )
 
 
 COMMANDS = (

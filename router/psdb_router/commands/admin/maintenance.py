@@ -20,7 +20,7 @@ async def fsync(request: Request[Router]) -> Reply:
     """Flush every shard to its data files, or lock the cluster against writes."""
     router = request.node
     if request.args.get("lock"):
-        return await lock_cluster(request)
+        return await _lock_cluster(request)
     replies = dict(await router.routing.broadcast("admin", {"fsync": 1}))
     raw = {shard: {"numFiles": reply["numFiles"], "ok": 1.0} for shard, reply in replies.items()}
     return {"numFiles": 1, "all": {"raw": raw}}
@@ -31,10 +31,10 @@ async def all_servers(request: Request[Router]) -> list[tuple[str, Shard]]:
     return list(({CONFIG: routing.config} | dict(await routing.shards())).items())
 
 
-async def lock_cluster(request: Request[Router]) -> Reply:
+async def _lock_cluster(request: Request[Router]) -> Reply:
     """Lock the config server and every shard, or none."""
     command: Document = {
-        "fsync": request.target,  # the value "log" of a backup locks without a checkpoint
+        "fsync": 1,
         "lock": True,
         "fsyncLockAcquisitionTimeoutMillis": lock_timeout_ms(request),
     }

@@ -9,7 +9,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.replication import forced, identity, incarnations, membership, status, stepdown
+from psdb_shardsvr.replication import (
+    forced,
+    identity,
+    incarnations,
+    membership,
+    restored,
+    status,
+    stepdown,
+)
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.heartbeats import describe
 from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -117,7 +125,7 @@ async def heartbeat(request: Request[Member]) -> Reply:
 
 async def initiate(request: Request[Member]) -> Reply:
     document = request.target if type(request.target) is dict else None
-    await membership.initiate(replica_set_of(request), document)
+    await restored.initiate(replica_set_of(request), document)
     return {}
 
 

@@ -1,7 +1,8 @@
 """The server side of `psdb backup`, which streams the last checkpoint and the log after it.
 
-Writes are not blocked, and nothing is written. The files are pinned until the backup ends or has
-been idle for ten minutes.
+Writes are not blocked, and no file is written for it. The files are pinned until the backup ends or
+has been idle for ten minutes. The backup of a cluster also cuts each log at one cluster time; see
+`psdb_router.commands.admin.backup`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.maintenance.backups import Backup
 from psdb_shardsvr.member import Member
 from psdb_store.files import snapshot
+from psdb_world.hybrid_clock import timestamp_to_int
 
 
 async def begin(request: Request[Member]) -> Reply:
@@ -29,12 +31,33 @@ async def begin(request: Request[Member]) -> Reply:
         {"path": file["path"], "bytes": Int64(file["bytes"])} for file in pinned.files
     ]
     return {
-        "backup": member.backups.add(backup, member.world.clock.monotonic()),
+        "backup": member.backups.add(backup, member.world.clock.monotonic(), member.world.random),
         "manifest": Binary(pinned.line),
         "files": files,
         "logEnd": Int64(engine.commit_index),
         "entryFormat": engine.raft_log.log_format(),
     }
+
+
+async def cut(request: Request[Member]) -> Reply:
+    """End a backup's log with the last entry that is not later than a cluster time."""
+    member, time = request.node, request.args["time"]
+    backup = member.backups.use(request.target, member.world.clock.monotonic())
+    engine, replica_set = member.engine, member.replica_set
+    engine.clock.observe(time)
+    if replica_set is not None and replica_set.config and len(replica_set.config.members) > 1:
+        # Another member could lead, now or later, and log an earlier time. A committed entry rules
+        # that out. A server without peers needs none, because it loses its pins when it restarts.
+        engine.writer.check_writable()
+        await engine.committed(engine.writer.append_noop())
+    elif engine.writer.failure is None:
+        await engine.committed(engine.log_end)
+    unpin = engine.log_reader.pin(engine.journal.first_index - 1)
+    try:
+        backup.log_end = await engine.log_reader.index_before(timestamp_to_int(time) + 1)
+    finally:
+        unpin()
+    return {"logEnd": Int64(backup.log_end), "entryFormat": engine.raft_log.log_format()}
 
 
 async def read(request: Request[Member]) -> Reply:
@@ -52,6 +75,14 @@ async def end(request: Request[Member]) -> Reply:
 
 COMMANDS = (
     Command("_psdbBackupBegin", begin, admin_only=True, help="Internal: begin a backup."),
+    Command(
+        "_psdbBackupCut",
+        cut,
+        (Field("time", "timestamp", required=True),),
+        target="int",
+        admin_only=True,
+        help="Internal: end a backup's log at a cluster time.",
+    ),
     Command("_psdbBackupEnd", end, target="int", admin_only=True, help="Internal: end a backup."),
     Command(
         "_psdbBackupRead",

@@ -18,7 +18,7 @@ async def fsync(request: Request[Member]) -> Reply:
         return {"numFiles": 1}
     locks = await member.fsync_lock.lock(lock_timeout_ms(request))
     try:
-        if request.target != WITH_LOG:  # a backup must work on a full disk
+        if request.target != WITH_LOG:  # a backup by a 0.3.0 router needs no room
             await member.engine.checkpoint()
     except BaseException:
         member.fsync_lock.unlock()
