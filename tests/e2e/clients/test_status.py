@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from datetime import timedelta
 
 import pytest
 
+from e2e.cluster.up import Cluster
 from psdb.tools.addresses import addresses_of
-from psdb.tools.status import render
+from psdb.tools.status import _summarize, render
 from support.forking import run_psdb
 from support.servers import Server
 
@@ -128,3 +130,30 @@ chunks          a       b
 db.c            2       0
 db.longer       1      12"""
     )
+
+
+@pytest.mark.workload
+def test_a_stale_heartbeat_is_no_lag_but_a_member_that_is_behind_has_one(tmp_path) -> None:
+    with Cluster(tmp_path / "data", "--replset", "a", "--replicas", "2") as cluster:
+        client = cluster.client(w=2)
+        client.test.c.insert_one({})
+        reply = client.admin.command("replSetGetStatus")
+        primary, secondary = sorted(reply["members"], key=lambda row: row["state"])
+
+        def lag() -> float:
+            rows = _summarize("a", "", {**reply, "members": [primary, secondary]})["members"]
+            return rows[1]["lagSeconds"]
+
+        secondary["optimeDate"] = primary["optimeDate"] - timedelta(seconds=10)
+        assert lag() == 0
+        primary["optimeDate"] += timedelta(seconds=100)
+        assert 80 <= lag() <= 100
+
+
+@pytest.mark.workload
+def test_shards_that_do_not_know_the_user_show_their_roles(tmp_path) -> None:
+    with Cluster(tmp_path / "data", "--shards", "2", "--auth") as cluster:
+        cluster.client().admin.command("createUser", "root", pwd="secret", roles=["root"])
+        done = psdb_status(cluster.uri.replace("//", "//root:secret@"))
+        assert (done.returncode, done.stdout.count(" PRIMARY ")) == (0, 3), done.stdout
+        assert done.stdout.endswith("balancer on, nothing to do\n")
