@@ -22,6 +22,16 @@ GROUPS: Final = {
     "Large documents": ("large documents", "ratio"),
 }
 """The group of rows and the field behind each summary figure."""
+README_ROWS: Final = {
+    "Single requests": "Find, insert or update a few documents",
+    "Requests with settings": "The same with validators, timeouts or majority reads",
+    "Test setup": "Set up and clean up a test",
+    "Bulk writes": "Write or index thousands of documents",
+    "Analytics, first run": "Group, join or sort a collection, the first time",
+    "Analytics, repeated": "The same report again",
+    "Large documents": "Process very large documents",
+}
+"""The groups as the README names them, for a reader who has not seen the benchmark."""
 TOPOLOGIES: Final = {"single": "One member", "replicated": "Three members", "sharded": "Two shards"}
 SERVERS: Final = {"psdb": "PSDB", "mongodb": "MongoDB"}
 
@@ -50,36 +60,38 @@ def _milliseconds(value: float | None) -> str:
 
 
 def summary(results: Results, large: dict[str, float]) -> list[str]:
-    """Return the README's introduction, chart and table. `large` has the ratios of large data."""
-    run = results["runs"][0]
-    introduction = (
-        f"PSDB's time divided by that of MongoDB {results['mongodb']}, so lower is better "
-        f"({run['documents']:,} documents; "
-        "[method and all results](docs/reference/performance.md)):"
+    """Return the README's method and table. `large` has the ratios of large data."""
+    runs = {run["topology"]: run for run in results["runs"]}
+    single, sharded = runs["single"], runs["sharded"]
+    method = (
+        f"Each figure is PSDB's time divided by that of MongoDB {results['mongodb']}, so below 1 "
+        "is faster, for the same PyMongo calls on two cores, without authentication and with every "
+        "write flushed ([details](docs/reference/performance.md)):"
     )
-    rows = []
-    for title, ratios in (_ratios(run) | {"A million documents, cache of 256 MB": large}).items():
-        worst = max(ratios, key=ratios.__getitem__)
-        faster = sum(ratio < 1 for ratio in ratios.values())
-        rows.append(
-            [
-                title,
-                _ratio(_mean(ratios)),
-                f"{faster} of {len(ratios)}",
-                f"`{worst}`: {_ratio(ratios[worst])}",
-            ]
-        )
-    if "order_entry" in run:
-        ours, theirs = (run["order_entry"][server] for server in SERVERS)
-        ratio = theirs["transactions_per_second"] / ours["transactions_per_second"]
-        cpu = _ratio(ours["server_cpu_ms"] / theirs["server_cpu_ms"])
-        title = "Transactional throughput, 4 clients"
-        rows.append([title, _ratio(ratio), f"{int(ratio < 1)} of 1", f"server CPU: {cpu}"])
-    return [
-        introduction,
-        "![PSDB's time divided by MongoDB's, for each workload](docs/pictures/versus.svg)",
-        table(("Workloads", "Geometric mean", "PSDB is faster in", "Worst"), rows),
+    rows = [
+        [name, *(_spread(_ratios(run)[title]) for run in (single, sharded))]
+        for title, name in README_ROWS.items()
+        if title in _ratios(single)
     ]
+    if "order_entry" in single:
+        rows.append(["Transactions from four clients at once", *map(_slowdown, (single, sharded))])
+    rows.append(["A million documents, more than the cache holds", _spread(large), "not measured"])
+    heading = (
+        "Work: geometric mean (best to worst case)",
+        f"One server, {single['documents']:,} documents",
+        f"Sharded cluster, two shards, {sharded['documents']:,} documents",
+    )
+    return [method, table(heading, rows)]
+
+
+def _spread(ratios: Mapping[str, float]) -> str:
+    best, worst = min(ratios.values()), max(ratios.values())
+    return f"**{_ratio(_mean(ratios))}** ({_ratio(best)} to {_ratio(worst)})"
+
+
+def _slowdown(run: Results) -> str:
+    ours, theirs = (run["order_entry"][server]["transactions_per_second"] for server in SERVERS)
+    return f"**{_ratio(theirs / ours)}**"
 
 
 def sections(results: Results) -> list[str]:

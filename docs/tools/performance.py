@@ -146,25 +146,29 @@ def _large_times() -> dict[str, float]:
 
 def headline() -> str:
     """Return the README's summary of speed and compatibility."""
-    passed, ran = _driver_tests()
+    passed, ran, failed_on_both = _driver_tests()
+    share = "all" if failed_on_both == ran - passed else failed_on_both
     compatibility = (
         f"On a replica set, {passed:,} of the {ran:,} applicable tests in PyMongo's own suite "
-        "[pass](docs/reference/driver-tests.md)."
+        "[pass](docs/reference/driver-tests.md). On the same machine, MongoDB itself fails "
+        f"{share} of the other {ran - passed}."
     )
     return join([*comparison.summary(read("versus"), _large_times()), compatibility])
 
 
 def chart() -> str:
-    """Return the README's chart, as SVG."""
+    """Return the performance page's chart, as SVG."""
     return comparison.chart(read("versus"))
 
 
-def _driver_tests() -> tuple[int, int]:
-    """Return how many of PyMongo's tests passed and ran on a replica set."""
+def _driver_tests() -> tuple[int, int, int]:
+    """Return how many of PyMongo's tests passed and ran on a replica set, and failed on both."""
     text = (ROOT / "docs/reference/driver-tests.md").read_text(encoding="utf-8")
-    total = re.search(r"\*\*(\d+) of (\d+) tests", text.split("--replset rs0", 1)[1])
+    text = text.split("--replset rs0", 1)[1]
+    total = re.search(r"(?s)\*\*(\d+) of (\d+) tests.*?on MongoDB, PSDB fails (\d+)", text)
     assert total, "driver-tests.md has no total for the replica set"
-    return int(total[1]), int(total[2])
+    passed, ran, only_psdb = map(int, total.groups())
+    return passed, ran, ran - passed - only_psdb
 
 
 def with_headline(readme: str, figures: str) -> str:

@@ -101,8 +101,8 @@ def test_the_comparison_shows_losses_and_every_topology() -> None:
     runs = [run | {"topology": topology} for topology in comparison.TOPOLOGIES]
     results = {"mongodb": "7.0.34", "runs": runs}
     summary = comparison.summary(results, {"Restart": 2.0})[-1]
-    assert "| Bulk writes | 0.50 | 1 of 2 | `loss`: 2.0 |" in summary
-    assert "| 0 of 1 | `Restart`: 2.0 |" in summary
+    assert "documents | **0.50** (0.12 to 2.0) | **0.50** (0.12 to 2.0) |" in summary
+    assert "| **2.0** (2.0 to 2.0) | not measured |" in summary
     page = "\n".join(comparison.sections(results))
     assert "| Bulk writes | 0.50 | 0.50 | 0.50 |" in page
     assert "| Two shards, MongoDB | 4,321 | 1 | 9 |" in page

@@ -34,7 +34,7 @@ def shell(script: str, directory: Path, port: int = 0) -> str:
 @pytest.mark.slow
 def test_the_pytest_examples_pass(tmp_path: Path) -> None:
     sections = {
-        "README.md": "Quick start",
+        "README.md": "In tests",
         "docs/guides/pytest.md": "A first test",
         "docs/guides/migrating-from-mongomock.md": "Keep tests isolated",
     }
@@ -42,6 +42,15 @@ def test_the_pytest_examples_pass(tmp_path: Path) -> None:
         (example,) = blocks(page, "python", heading)
         (tmp_path / f"test_{number}.py").write_text(example, encoding="utf-8")
     assert "5 passed" in shell("python -m pytest -q -p no:cacheprovider", tmp_path)
+
+
+def test_the_first_example_of_the_readme(server: Server, capsys: pytest.CaptureFixture) -> None:
+    (example,) = blocks("README.md", "python", "Quick start")
+    with session() as names:
+        exec(example.replace(DEFAULT_PORT, str(server.port)).replace("shop", "readme"), names)
+        with names["orders"].database.client as client:
+            client.drop_database("readme")
+    assert "'item': 'lamp', 'price': 30}" in capsys.readouterr().out
 
 
 @pytest.mark.slow

@@ -24,7 +24,7 @@ def test_the_deployments_use_distinct_directories_and_ports() -> None:
     parser = build_parser()
     lines = [
         line
-        for block in blocks("README.md", "sh", "Quick start")
+        for block in blocks("README.md", "sh", "Install it into your own environment")
         for line in block.splitlines()
         if line.startswith("psdb up ")
     ]
