@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from psdb_base.documents.values import Document
 from psdb_configsvr.balancer.loop import Balancer
 from psdb_configsvr.catalog import routing, shard_hosts
@@ -36,6 +38,7 @@ class ConfigMember(Member):
     async def start(self) -> None:
         """Start the member and its background work, which is idle unless this is the primary."""
         await super().start()
-        self.spawn(self.balancer.run())
-        self.spawn(shard_hosts.follow(self.cluster, self.replication))
-        self.spawn(routing.prune_outcomes(self.cluster.store, self.replication))
+        cluster, role, supervise = self.cluster, self.replication, self.services.supervise
+        supervise("Balancer", self.balancer.run)
+        supervise("ShardHostsUpdater", partial(shard_hosts.follow, cluster, role))
+        supervise("OutcomePruner", partial(routing.prune_outcomes, cluster.store, role))

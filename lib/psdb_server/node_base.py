@@ -7,7 +7,6 @@ background tasks. It knows nothing of commands, so that `Request` and authorizat
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -35,6 +34,7 @@ from psdb_server.sessions.cursors import Cursors
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.rate_limit import RateLimit
 from psdb_wire.server import Server
+from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -63,6 +63,7 @@ class NodeBase:
         request_stop: Stops the process. None if the node is embedded in another program.
         rotate_log: Starts a new log file. None if the node is embedded.
         next_rejection_log: The earliest time to log another failed server authentication.
+        services: The background tasks that end as soon as the node stops serving.
 
     """
 
@@ -104,13 +105,13 @@ class NodeBase:
         self._login_secret = b""
         self.next_rejection_log = 0.0
         self.held_grants = HeldGrants()
-        self._tasks: list[asyncio.Task[None]] = []
+        self.services = BackgroundTasks(world)
 
     # -- lifecycle --------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Start the background tasks."""
-        self.spawn(self._reap())
+        self.services.supervise("Reaper", self._reap)
 
     async def stop(self) -> None:
         """Stop serving: interrupt operations, wake awaitable `hello` calls and cancel tasks."""
@@ -121,13 +122,7 @@ class NodeBase:
         self.topology_has_changed()
         if self.server is not None:
             await self.server.close()
-        tasks = list(self._tasks)  # a task may remove itself as it ends
-        for task in tasks:
-            task.cancel()
-        for task in tasks:
-            with contextlib.suppress(asyncio.CancelledError):
-                await task
-        self._tasks = []
+        await self.services.stop()
 
     @property
     def login_secret(self) -> bytes:
@@ -142,10 +137,6 @@ class NodeBase:
         if host is None or not self.options.get("security", {}).get("javascriptEnabled", True):
             return None
         return Scripts(host)
-
-    def spawn(self, work: Any) -> None:
-        """Run a coroutine in the background until `stop`."""
-        self._tasks.append(asyncio.get_running_loop().create_task(work))
 
     async def _reap(self) -> None:
         """Call `reap` periodically. A failure is logged and does not end the loop."""

@@ -16,8 +16,9 @@ from collections.abc import Awaitable, Callable, Generator
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from bson.objectid import ObjectId
-from msgspec import Struct
+from msgspec import Struct, field
 
+from psdb_world.background import TaskStatistics
 from psdb_world.network.keepalive import SILENT_SECONDS_MAX
 
 if TYPE_CHECKING:
@@ -398,6 +399,8 @@ class World(Struct, frozen=True):
     """The maximum number of connections to each other server."""
     stalls: StallMonitor | None = None
     """None in the simulator and in a server that is embedded in another program."""
+    task_statistics: TaskStatistics = field(default_factory=TaskStatistics)
+    """The counts of the process's background tasks; see `psdb_world.background`."""
 
     def application_ms(self) -> int:
         """Return the time of `$$NOW`, `$currentDate` and TTL expiry."""

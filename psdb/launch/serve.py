@@ -322,7 +322,8 @@ async def _warn_about_open_access(servers: _Servers, options: argparse.Namespace
     # Asking the router of `psdb up` would run `usersInfo`, and so import all command modules.
     node = servers.nodes[1 if options.command == "up" else 0]
     if options.command == "router" or getattr(options, "replSet", ""):
-        node.spawn(access_warning.warn_when_users_are_known(node, to_stderr=to_stderr))
+        warn = partial(access_warning.warn_when_users_are_known, node, to_stderr=to_stderr)
+        node.services.supervise("AccessWarning", warn)
     else:
         await access_warning.warn_if_users_exist(node, to_stderr=to_stderr)
 

@@ -20,6 +20,7 @@ from psdb_router.transactions.sessions import RoutedTransaction, RoutedTransacti
 from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT
+from psdb_world.background import BackgroundTasks
 
 RELEASE_SECONDS: Final = 1.0
 
@@ -34,7 +35,10 @@ class _Pinned(Struct):
 class Pins:
     """Tracks the resources of load-balanced connections and releases them on disconnect."""
 
-    def __init__(self, cursors: CursorDirectory, transactions: RoutedTransactions) -> None:
+    def __init__(
+        self, cursors: CursorDirectory, transactions: RoutedTransactions, tasks: BackgroundTasks
+    ) -> None:
+        self._tasks = tasks
         self._cursors = cursors
         self._transactions = transactions
         self._releases: list[asyncio.Task[None]] = []
@@ -65,7 +69,7 @@ class Pins:
         return [cursor for cursor in pinned.cursors.items() if self._cursors.is_open(cursor[0])]
 
     def _start_release(self, pinned: _Pinned) -> None:
-        task = asyncio.get_running_loop().create_task(self._release(pinned))
+        task = self._tasks.detach(self._release(pinned))
         self._releases.append(task)
         task.add_done_callback(self._releases.remove)
 

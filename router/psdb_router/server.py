@@ -100,7 +100,7 @@ class Router(Node):
         self.heartbeat = Heartbeat(world, config, self.sampler, lambda: self.host)
         self._all_cursors = CursorDirectory(self.cursors, self.owners)
         self._refresher = SessionRefresher(world.clock, routing, self.sessions, self._all_cursors)
-        self._pins = Pins(self._all_cursors, self.transactions)
+        self._pins = Pins(self._all_cursors, self.transactions, self.services)
         relay = Relay(
             routing,
             self.sessions,
@@ -142,7 +142,7 @@ class Router(Node):
 
     async def start(self) -> None:
         await super().start()
-        self.spawn(self.heartbeat.run())
+        self.services.supervise("RouterHeartbeat", self.heartbeat.run)
 
     async def stop(self) -> None:
         await super().stop()

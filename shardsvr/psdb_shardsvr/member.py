@@ -37,7 +37,6 @@ from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.maintenance import profiler, status, ttl
 from psdb_shardsvr.maintenance.accounting import account, account_lookup, account_plan
 from psdb_shardsvr.maintenance.backups import Backups
@@ -74,6 +73,7 @@ from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_wire.connection import Handler
 from psdb_wire.connectors import Peer
+from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -124,7 +124,7 @@ class Member(Node):
             self.clock = clock
         self.storage = Storage(dbpath)
         self.storage.on_engine.append(self._attach_engine)
-        self.tasks = BackgroundTasks()
+        self.tasks = BackgroundTasks(world)
         self.identity = ShardIdentity(self.storage, is_config_server=self.is_config_server)
         self.peers = ClusterPeers(self.clock, self.identity)
         self.contexts = QueryContexts(
@@ -302,7 +302,8 @@ class Member(Node):
         view.catalog = LocalCatalog(storage, self.tasks)
         view.write_admission = WriteAdmission(view.replication, storage, self.fsync_lock)
         view._wire_statements()  # noqa: SLF001
-        self.spawn(TtlMonitor(self.world, self.parameters, storage, view.write_admission).run())
+        monitor = TtlMonitor(self.world, self.parameters, storage, view.write_admission)
+        self.services.supervise("LocalTTLMonitor", monitor.run)
         return view
 
     def _output_stages(self) -> tuple[OutExecutor, MergeExecutor]:
@@ -444,14 +445,15 @@ class Member(Node):
         else:
             await self.on_step_up()
         await super().start()
-        self.spawn(self.ttl.run())
+        self.services.supervise("TTLMonitor", self.ttl.run)
         if service is not None:
-            self.spawn(service.write_noops())
-        self.spawn(self.range_deleter.run())
-        self.spawn(
-            config_servers.follow(
+            self.services.supervise("NoopWriter", service.write_noops)
+        self.services.supervise("RangeDeleter", self.range_deleter.run)
+        self.services.supervise(
+            "ShardIdentityUpdater",
+            lambda: config_servers.follow(
                 self.storage, self.replication, self.identity, self.peers, self.sharding.log
-            )
+            ),
         )
 
     async def _start_outside_set(self) -> None:

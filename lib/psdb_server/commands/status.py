@@ -220,6 +220,7 @@ def _transactions(node: Node) -> Document:
 
 _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
     "asserts": lambda node: node.operations.counters.asserts(),
+    "backgroundTasks": lambda node: node.world.task_statistics.document(),
     "connections": _connections,
     "extra_info": lambda _node: process_info.resources(),
     "globalLock": _global_lock,

@@ -28,6 +28,7 @@ _LABELED_PATHS: Final = {
 }
 """Paths whose children form one metric, and the label that distinguishes the children."""
 _LATENCIES: Final = "serverStatus.opLatencies"
+_FAILED_TASKS: Final = "serverStatus.backgroundTasks.failed"
 _SPECIAL: Final = re.compile(r"[^a-zA-Z0-9]+")
 
 Labels = Mapping[str, str]
@@ -57,12 +58,18 @@ def _samples(path: str, document: Document, labels: Labels) -> Iterator[tuple[st
         elif type(value) is list:
             for item in value:
                 if type(item) is dict and "name" in item:
-                    member = {"member_idx": item["name"], "member_state": item.get("stateStr", "")}
-                    yield from _samples(inner, item, {**labels, **member})
+                    yield from _samples(inner, item, {**labels, **_labels_of(inner, item)})
         else:
             number = _number(value)
             if number is not None:
                 yield inner, number, labels
+
+
+def _labels_of(path: str, item: Document) -> Labels:
+    """Return the labels of a named element of an array: a background task, or a member."""
+    if path == _FAILED_TASKS:
+        return {"task": item["name"]}
+    return {"member_idx": item["name"], "member_state": item.get("stateStr", "")}
 
 
 def _number(value: Any) -> float | None:

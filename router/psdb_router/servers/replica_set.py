@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -40,6 +41,7 @@ from psdb_wire.connectors import addresses
 from psdb_wire.frames import BODY_AT, Message, build_op_msg
 from psdb_wire.handshake import Handshake, member_handshake
 from psdb_wire.pool import ConnectionPool
+from psdb_world.background import BackgroundTasks
 from psdb_world.futures import retrieve_error, shield
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
@@ -122,6 +124,7 @@ class ReplicaSetShard:
         self._greeting = greeting or member_handshake(world)
         self.view = ReplicaSet.seeded(name, seeds)
         self._world = world
+        self._tasks = BackgroundTasks(world)
         self._selection_seconds = selection_seconds
         self._members: dict[str, _Member] = {}
         self._cursors: dict[int, str] = {}
@@ -316,7 +319,7 @@ class ReplicaSetShard:
             if self._closed:
                 raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is shutting down")
             self._members[address] = member = _Member(self._world, address, self._greeting)
-            member.task = asyncio.get_running_loop().create_task(self._monitor(member))
+            member.task = self._tasks.supervise("ReplicaSetMonitor", partial(self._monitor, member))
         return member
 
     def _sync_monitors(self) -> None:
@@ -328,9 +331,7 @@ class ReplicaSetShard:
         for address in [
             candidate for candidate in self._members if self.view.server(candidate) is None
         ]:
-            member = self._members.pop(address)
-            closing = asyncio.get_running_loop().create_task(member.close())
-            closing.add_done_callback(lambda _: None)
+            self._tasks.keep(self._members.pop(address).close())
 
     async def _monitor(self, member: _Member) -> None:
         """Monitor a member until the channel is closed."""

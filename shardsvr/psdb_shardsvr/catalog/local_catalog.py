@@ -17,10 +17,10 @@ from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
 from psdb_shardsvr.catalog.timeseries import first_index
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
-from psdb_world.futures import retrieve_error, shield
+from psdb_world.background import BackgroundTasks
+from psdb_world.futures import shield
 
 T = TypeVar("T")
 _LIMITS_SECONDS: Final = 0.1
@@ -49,7 +49,6 @@ class LocalCatalog:
             works: The change does long work, and marks its own waits with `waiting`.
         """
         task = self._tasks.detach(change)
-        task.add_done_callback(retrieve_error)
         try:
             with nullcontext() if works else waiting():
                 await yield_point()  # most changes end in their first step

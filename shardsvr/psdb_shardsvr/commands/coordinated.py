@@ -12,7 +12,6 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.command import Reply, Request
 from psdb_shardsvr.coordination.coordinator import Kind
 from psdb_shardsvr.member import Member
-from psdb_world.futures import retrieve_error
 
 _CLIENT_SECONDS: Final = 20.0
 """How long a client waits for an operation whose participants may be unreachable."""
@@ -49,7 +48,6 @@ def detached(handler: Handler[MemberT]) -> Handler[MemberT]:
 
         member = request.node
         task: asyncio.Task[Reply] = member.tasks.keep(work())
-        task.add_done_callback(retrieve_error)
         return await request.op.watch(task)
 
     return answer

@@ -13,8 +13,7 @@ from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
 from psdb_server.dispatch.operations import shutting_down
-from psdb_shardsvr.core.tasks import BackgroundTasks
-from psdb_world.futures import retrieve_error
+from psdb_world.background import BackgroundTasks
 
 T = TypeVar("T")
 _COMMIT_SECONDS: Final = 0.5
@@ -59,7 +58,6 @@ class WriteTimeout:
             raise
         if not task.done():
             task.remove_done_callback(self._end)
-            task.add_done_callback(retrieve_error)  # the client gets a write concern error
             raise WriteTimeoutError
         if task.cancelled():
             raise shutting_down()

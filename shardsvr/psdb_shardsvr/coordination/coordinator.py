@@ -49,7 +49,7 @@ from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_world.background import BackgroundTasks
 from psdb_world.futures import shield
 from psdb_world.log import Logger
 from psdb_world.ports import World
@@ -445,9 +445,8 @@ class PrimaryOnlyService:
         if task in self._tasks:
             self._tasks.remove(task)
         error = None if task.cancelled() else task.exception()
-        if error is not None:
-            log_at_level = self.log.warning if isinstance(error, MongoError) else self.log.error
-            log_at_level(7200010, "A primary-only task failed", error=repr(error))
+        if isinstance(error, MongoError):
+            self.log.warning(7200033, "A primary-only task ended early", error=str(error))
 
     def end(self) -> None:
         """Cancel all work. The next primary recovers it from the log."""
@@ -463,9 +462,25 @@ class PrimaryOnlyService:
         """Start a coordinator, or resume one that an earlier primary started."""
         change = kind.make(self, context, kind, document, is_new=is_new)
         self.running.append(change)
-
-        self.spawn(change.run())
+        self.spawn(self._supervise(change))
         return change
+
+    async def _supervise(self, change: Coordinator[Any]) -> None:
+        """Run a coordinator. If it crashes, resume it from its state document, as a primary would.
+
+        The successor is created at once, so that it inherits the critical section.
+        """
+        kind = change.kind
+        while True:
+            try:
+                return await change.run()
+            except Exception as error:  # noqa: BLE001 -- reported like that of any background task
+                self._background.report(kind.title, error)
+            if (document := change.stored()) is None:
+                return None
+            change = kind.make(self, change.context, kind, document, is_new=False)
+            self.running.append(change)
+            await self._background.before_restart(kind.title)
 
     def forget(self, change: Coordinator[Any]) -> None:
         """Unregister a coordinator, and fail any client that is still waiting for it."""

@@ -24,7 +24,7 @@ from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.core.tasks import BackgroundTasks
+from psdb_world.background import BackgroundTasks
 from psdb_world.ports import World
 
 if TYPE_CHECKING:

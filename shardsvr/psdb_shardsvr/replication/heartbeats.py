@@ -21,6 +21,7 @@ from psdb_shardsvr.replication.links import Peers
 from psdb_shardsvr.replication.peer_view import PeerView, op_time
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_store.log.segments import FORMAT
+from psdb_world.background import BackgroundTasks
 
 
 class Heartbeats:
@@ -36,18 +37,15 @@ class Heartbeats:
         self.on_reply: Callable[[str, PeerView, Document], Awaitable[None]] | None = None
         self._log = replica_set.log.bind(component="REPL_HB")
         self.views = replica_set.peer_views
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = BackgroundTasks(replica_set.world)
         self._send_now = asyncio.Event()
         self._in_flight: dict[str, asyncio.Task[PeerView]] = {}
 
     def start(self) -> None:
-        self._task = asyncio.get_running_loop().create_task(self._run())
+        self._tasks.supervise("ReplicationHeartbeats", self._run)
 
     def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-        for task in self._in_flight.values():
-            task.cancel()
+        self._tasks.cancel()
 
     def send_now(self) -> None:
         """Send heartbeats immediately, because the local state has changed."""
@@ -77,7 +75,7 @@ class Heartbeats:
 
     def _start_send(self, host: str) -> None:
         if host not in self._in_flight:
-            task = asyncio.get_running_loop().create_task(self.send(host))
+            task = self._tasks.keep(self.send(host))
             self._in_flight[host] = task
             task.add_done_callback(lambda _: self._in_flight.pop(host, None))
 

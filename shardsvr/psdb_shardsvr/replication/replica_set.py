@@ -17,7 +17,6 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.failpoints.registry import FailPoints
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.replication import log_format, seed_data, states
 from psdb_shardsvr.replication.config import ReplSetConfig, group_name, split_group
 from psdb_shardsvr.replication.consensus.driver import Driver
@@ -33,6 +32,7 @@ from psdb_store.engine import Engine
 from psdb_store.errors import disk_failure
 from psdb_store.files import departure
 from psdb_store.log.hard_state import INCARNATION
+from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 

@@ -10,11 +10,11 @@ from xxhash import xxh3_128_hexdigest
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_server.dispatch.operations import Operations
-from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.search.pages import PageCache
 from psdb_store.engine import Engine
 from psdb_store.files import derived
 from psdb_store.records.collection import Collection
+from psdb_world.background import BackgroundTasks
 from psdb_world.log import Logger
 
 

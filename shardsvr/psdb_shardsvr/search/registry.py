@@ -13,12 +13,12 @@ from psdb_base.numpy_support import has_numpy
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
-from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.search.environment import Environment
 from psdb_shardsvr.search.pages import PageCache
 from psdb_store.engine import Engine
 from psdb_store.files import derived
 from psdb_store.records.collection import Collection
+from psdb_world.background import BackgroundTasks
 
 if TYPE_CHECKING:
     from psdb_shardsvr.search.index import SearchIndex

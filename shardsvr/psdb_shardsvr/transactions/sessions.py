@@ -22,12 +22,12 @@ from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
 from psdb_server.sessions.transactions import converted_write_retried
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.core.tasks import BackgroundTasks
 from psdb_shardsvr.transactions import reporting
 from psdb_shardsvr.transactions.metrics import TransactionMetrics
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.snapshot_reads import History
 from psdb_store.transactions.prepared import OUTCOME, PreparedTransaction
+from psdb_world.background import BackgroundTasks
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
