@@ -11,6 +11,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from bson.objectid import ObjectId
+
 from psdb_base.codes import Code
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
@@ -62,7 +64,12 @@ class LocalChannel:
 
     As with a socket pool, each concurrent request has its own connection, and idle connections are
     reused. `next_id` allocates their ids.
+
+    Attributes:
+        cluster_id: The sender's cluster, which a connection over a socket names in its handshake.
     """
+
+    cluster_id: ObjectId | None = None
 
     def __init__(self, handler: Handler, next_id: Callable[[], int]) -> None:
         self._handler = handler
@@ -78,6 +85,7 @@ class LocalChannel:
             raise MongoError(Code.HOST_UNREACHABLE, "the node in this process was stopped")
         connection = self._idle.pop() if self._idle else LocalConnection(self._next_id())
         self._busy[connection.id] = connection
+        connection.cluster_id = self.cluster_id
         try:
             reply = self._handler(connection, parse(message))
             if type(reply) is not bytes and isinstance(reply, Awaitable):

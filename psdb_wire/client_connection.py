@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from psdb_base.codes import Code
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
@@ -25,6 +26,7 @@ class ClientConnection(asyncio.Protocol):
         self.address = address
         self.idle_since = 0.0
         self.generation = 0
+        self.command: Document | None = None
         self.closed = False
         self._lost = lost
         self._reader = FrameReader(MESSAGE_INTERNAL_BYTES_MAX)

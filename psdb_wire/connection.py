@@ -7,9 +7,10 @@ to replies; an unhandled exception closes the connection.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Final, TypeAlias
+
+from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.certificates import Certificate
@@ -36,6 +37,7 @@ class Connection:
         id: The connection number. It starts at 1 and is never reused within a process.
         peer: The client's address and port; ("", 0) for an in-process connection.
         kind: Whether the peer is a client or a cluster member; see `psdb_wire.states`.
+        cluster_id: The cluster that the peer has named in its handshake, if any.
         challenge: The nonces of a cluster authentication in progress.
         client: The `client` metadata document from its `hello`.
         compressors: The compressors negotiated by `hello`. Compressed messages are rejected before
@@ -60,6 +62,7 @@ class Connection:
     certificate: Certificate | None = None
     is_balanced = False
     on_lost: Callable[[], None] | None = None
+    cluster_id: ObjectId | None = None
     challenge = b""
     own_address = ""
     account: Any = None
@@ -86,11 +89,6 @@ class Connection:
         """Set the authenticated user; None after a logout."""
         self.account = account
         self.set_peer_kind(self.kind)  # the message size limit depends on the account
-
-    @property
-    def task(self) -> asyncio.Task[None] | None:
-        """The task that runs this connection's handlers; None if they run in the caller's task."""
-        return None
 
     @property
     def peer_name(self) -> str:

@@ -7,8 +7,10 @@ common with a known one gets a separate client.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Generic, Protocol, TypeVar
+
+from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_world.hybrid_clock import HybridClock
@@ -23,6 +25,14 @@ class Peer(Protocol):
 
     def gossip(self, clock: HybridClock) -> None:
         """Send a clock's time with every request, and advance it to that of every reply."""
+        ...
+
+    def introduce(self, cluster_id: ObjectId | None) -> None:
+        """Name the sender's cluster to the receiver of all later requests."""
+        ...
+
+    def statistics(self) -> Document:
+        """Return the members of a replica set as `connPoolStats` lists them, by the set's name."""
         ...
 
     def reaches_host(self, host: str) -> bool:
@@ -56,6 +66,11 @@ def is_same_set(first: str, second: str) -> bool:
     return set_name(first) == set_name(second) and set(addresses(first)) == set(addresses(second))
 
 
+def statistics_of(peers: Iterable[Peer]) -> Document:
+    """Return the `replicaSets` field of `connPoolStats`."""
+    return {name: row for peer in peers for name, row in peer.statistics().items()}
+
+
 class Connectors(Generic[PeerT]):
     """Holds one client for each replica set or server that this server contacts.
 
@@ -67,6 +82,7 @@ class Connectors(Generic[PeerT]):
     def __init__(self, connect: Callable[[str], PeerT], clock: HybridClock) -> None:
         self._connect = connect
         self._clock = clock
+        self.cluster_id: ObjectId | None = None
         self._known: dict[str, list[PeerT]] = {}
 
     def to(self, host: str) -> PeerT:
@@ -77,8 +93,16 @@ class Connectors(Generic[PeerT]):
                 return client
         client = self._connect(host)
         client.gossip(self._clock)
+        client.introduce(self.cluster_id)
         found.append(client)
         return client
+
+    def introduce(self, cluster_id: ObjectId | None) -> None:
+        """Set the cluster that all clients name as the sender's."""
+        if cluster_id != self.cluster_id:
+            self.cluster_id = cluster_id
+            for client in self.all():
+                client.introduce(cluster_id)
 
     def all(self) -> list[PeerT]:
         """Return all clients, sorted by name."""

@@ -30,6 +30,10 @@ X.509 client, and is accepted as a member if its subject has the same organizati
     ← {…}
     → authenticate {mechanism: "MONGODB-X509"}
     ← {dbname: "$external", user: "CN=…"}
+
+`internalClient` also has the sender's `clusterId`, once the sender knows it. A server of another
+cluster then refuses the connection's commands. This guards against mistakes, and is no substitute
+for a key. Earlier releases send no id and ignore it.
 """
 
 from __future__ import annotations
@@ -39,6 +43,7 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Final, TypeAlias
 
 from bson.binary import Binary
+from bson.objectid import ObjectId
 
 from psdb_base.codes import Code
 from psdb_base.documents.values import Document
@@ -67,7 +72,9 @@ def client_handshake(hello: Document) -> Handshake:
     return greet
 
 
-def member_handshake(world: World) -> Handshake:
+def member_handshake(
+    world: World, cluster_id: Callable[[], ObjectId | None] = lambda: None
+) -> Handshake:
     """Return the handshake with which one cluster member connects to another."""
 
     def greet() -> Exchange:
@@ -77,6 +84,8 @@ def member_handshake(world: World) -> Handshake:
             "internalClient": INTERNAL_CLIENT,
             "clusterNonce": Binary(nonce),
         }
+        if (cluster := cluster_id()) is not None:
+            hello["internalClient"] = {**INTERNAL_CLIENT, "clusterId": cluster}
         if keys_of(world):
             hello["clusterKey"] = True
         answer = decode_reply((yield encode_command(1, hello)))

@@ -13,7 +13,7 @@ import asyncio
 import enum
 import errno
 from collections import deque
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from psdb_base.codes import Code
@@ -117,16 +117,20 @@ class ConnectionPool:
         *,
         timeout_seconds: float | None = None,
         priority: Priority = Priority.ORDINARY,
+        command: Document | None = None,
     ) -> bytes:
         """Send a whole OP_MSG and return the whole reply, or b"" if none is expected.
 
-        Raises HostUnreachable (6) or NetworkTimeout (89).
+        `command` is the decoded request, for `abort_requests`.
+
+        Raises HostUnreachable (6) or NetworkTimeout (89). Without `timeout_seconds`, the latter
+        means that no connection could be opened, so the request has not been sent.
         """
         if timeout_seconds is None:
-            return await self._request(message, priority)
+            return await self._request(message, priority, command)
         try:
             async with asyncio.timeout(timeout_seconds):
-                return await self._request(message, priority)
+                return await self._request(message, priority, command)
         except TimeoutError as error:
             raise MongoError(
                 Code.NETWORK_TIMEOUT, f"no reply from {self.address} within {timeout_seconds} s"
@@ -147,6 +151,12 @@ class ConnectionPool:
         self._generation += 1
         while self._idle:
             self._idle.pop().abort()
+
+    def abort_requests(self, selects: Callable[[Document], bool]) -> None:
+        """Fail the running requests that a function selects with HostUnreachable (6)."""
+        for connection in list(self._open.values()):
+            if connection.command is not None and selects(connection.command):
+                connection.abort()
 
     async def close(self) -> None:
         """Close all connections. Running and waiting requests fail with HostUnreachable (6)."""
@@ -260,11 +270,13 @@ class ConnectionPool:
 
     # -- I/O ----------------------------------------------------------------------------------
 
-    async def _request(self, message: bytes, priority: Priority) -> bytes:
+    async def _request(self, message: bytes, priority: Priority, command: Document | None) -> bytes:
         connection = await self._acquire(priority)
+        connection.command = command
         try:
             return await connection.request(message)
         finally:
+            connection.command = None
             self._long_polls -= priority is Priority.LONG_POLL
             self._release(connection)
 

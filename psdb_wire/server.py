@@ -114,11 +114,6 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Whether a message is being handled."""
         return self._answering is not None
 
-    @property
-    def task(self) -> asyncio.Task[None] | None:
-        """The task that runs this connection's handlers. It is canceled on disconnect."""
-        return self._runner.task if self._runner else None
-
     def close(self) -> None:
         """Close after the buffered data has been sent."""
         self._phase = self._phase.after[CLOSE]

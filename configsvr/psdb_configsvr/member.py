@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from functools import partial
 
+from bson.int64 import Int64
+
 from psdb_base.documents.values import Document
 from psdb_configsvr.balancer.loop import Balancer
-from psdb_configsvr.catalog import routing, shard_hosts
+from psdb_configsvr.catalog import chunks, routing, shard_hosts
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_server.dispatch.command_table import CommandTable
@@ -34,6 +36,23 @@ class ConfigMember(Member):
             self.read_concern.linearize,
         )
         self.balancer = Balancer(self.cluster, self.replication)
+
+    @property
+    def config_host(self) -> str:
+        return self.host_string()
+
+    def host_string(self, configdb: str | None = None) -> str:
+        """Return the config servers' host string. `configdb` is the one a router was given."""
+        replica_set = self.replica_set
+        if replica_set is not None and replica_set.config is not None:
+            hosts = [row.host for row in replica_set.config.members if not row.hidden]
+            return f"{replica_set.name}/{','.join(hosts)}"
+        return configdb or self.identity.config_host or self.host
+
+    def status_sections(self) -> Document:
+        sections = super().status_sections()
+        sections["sharding"]["maxChunkSizeInBytes"] = Int64(chunks.chunk_bytes(self.cluster.store))
+        return sections
 
     async def start(self) -> None:
         """Start the member and its background work, which is idle unless this is the primary."""

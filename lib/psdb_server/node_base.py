@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
+from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
@@ -166,6 +167,11 @@ class NodeBase:
 
     # -- hooks that a server role may override ----------------------------------------------
 
+    @property
+    def cluster_id(self) -> ObjectId | None:
+        """The id of this server's sharded cluster, if it has stored one."""
+        return None
+
     async def close_cursor(self, cursor_id: int, body: Document) -> None:  # noqa: ARG002
         """Close an exhaust cursor whose client disconnected. `body` is its `getMore`."""
         await self.cursors.kill(cursor_id)
@@ -193,6 +199,10 @@ class NodeBase:
 
     def pool_rows(self) -> dict[str, Document]:
         """Return the `connPoolStats` counters, by remote address."""
+        return {}
+
+    def replica_set_rows(self) -> Document:
+        """Return the replica sets that this server monitors, for `connPoolStats`."""
         return {}
 
     def drop_pooled(self, hosts: list[str]) -> None:

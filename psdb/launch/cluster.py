@@ -103,7 +103,7 @@ class LocalCluster:
                 )
             command: Document = {"_configsvrAddShard": 1, "host": host_of(name), "name": name}
             await self.router.routing.config.command("admin", command)
-            await self._connect(host_of(name)).command(
+            await self.config.peers.peer(host_of(name)).command(
                 "admin",
                 {
                     "_shardsvrSetIdentity": 1,

@@ -398,6 +398,7 @@ def _create_servers(world: World, options: argparse.Namespace, document: Documen
 
     member = Member(world, MEMBER_COMMANDS, document, options.dbpath)
     member.store_options = store_options(options)
+    member.identity.has_role = not options.noClusterRole
     member.connect = lambda host: connect_over_network(world, host)
     return _Servers([member], member.start, member.stop)
 

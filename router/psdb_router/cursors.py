@@ -15,6 +15,7 @@ from psdb_base.documents.values import Document
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
 from psdb_router.servers.shards import Shard
+from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.replies import read_cursor
 from psdb_server.sessions.cursors import Cursors
 from psdb_wire.frames import BODY_AT
@@ -31,6 +32,7 @@ class CursorOwners:
     """Maps the id of each open single-shard cursor to its shard.
 
     Attributes:
+        seconds_left: What remains of the `maxTimeMS` of each cursor that has one.
         total: The number of cursors ever registered.
     """
 
@@ -38,6 +40,7 @@ class CursorOwners:
         self._clock = clock
         self._owners: dict[int, _Owner] = {}
         self._streams: dict[int, dict[str, str]] = {}
+        self.seconds_left: dict[int, float] = {}
         self.total = 0
 
     def __len__(self) -> int:
@@ -47,6 +50,14 @@ class CursorOwners:
         """Register an open cursor, or update the time of its last use."""
         self.total += cursor_id not in self._owners
         self._owners[cursor_id] = _Owner(channel, lsid, self._clock.monotonic())
+
+    def limit(self, reply: bytes, request: Request) -> None:
+        """Leave the rest of a request's time limit to the cursor that its reply keeps open."""
+        cursor, left = read_cursor(reply[BODY_AT:]), request.op.remaining_seconds()
+        if cursor is None or cursor[0] not in self._owners or left is None:
+            return
+        if not request.body.get("awaitData") and not self.is_change_stream(cursor[0]):
+            self.seconds_left[cursor[0]] = left
 
     def mark_change_stream(self, reply: bytes | None, latest_moves: dict[str, str]) -> None:
         """Mark the cursor that a reply opens as a change stream on the cluster's only shard."""
@@ -74,6 +85,7 @@ class CursorOwners:
     def forget(self, cursor_id: int) -> None:
         self._owners.pop(cursor_id, None)
         self._streams.pop(cursor_id, None)
+        self.seconds_left.pop(cursor_id, None)
 
     def sessions(self) -> set[SessionId]:
         """Return the sessions that have an open cursor."""

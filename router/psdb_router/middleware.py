@@ -1,7 +1,8 @@
-"""The router's middleware: the `maxTimeMS` limit, and the statements of transactions."""
+"""The router's middleware, which runs the statements of transactions."""
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 from psdb_base.encoding import bson_codec
@@ -18,20 +19,6 @@ from psdb_server.dispatch.middleware import Run
 from psdb_server.sessions.transactions import ENDING
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT
-
-
-def is_router_command(command: Command) -> bool:
-    """Return whether the router runs a command itself instead of forwarding it."""
-    return not command.forwarded
-
-
-def enforce_time_limit(run: Run) -> Run:
-    """Wrap a handler so that an unresponsive server cannot hold it past its deadline."""
-
-    async def limited(request: Request) -> Any:
-        return await request.op.wait(run(request))
-
-    return lambda request: run(request) if request.op.deadline is None else limited(request)
 
 
 def is_statement(command: Command) -> bool:
@@ -51,6 +38,12 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
         except MongoError as error:
             await _abort(transactions, transaction, error)
             raise
+        except asyncio.CancelledError as canceled:
+            cause = request.op.cause_of(canceled)
+            if not transaction.ended:
+                transaction.abort_cause, transaction.ended = cause, True
+                transactions.abort_soon(transaction)  # the client must not wait for a slow shard
+            raise cause from None
         # A shard aborts its own part after an error, but the other participants do not know that.
         if len(transaction.participants) > 1 and (failure := _failure_in(reply)) is not None:
             await _abort(transactions, transaction, failure)

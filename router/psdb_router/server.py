@@ -24,17 +24,12 @@ from psdb_router.fast_path.transactions import TransactionFastPath
 from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.forwarder import Forwarder
 from psdb_router.heartbeat import Heartbeat
-from psdb_router.middleware import (
-    enforce_time_limit,
-    is_router_command,
-    is_statement,
-    run_in_transaction,
-)
+from psdb_router.middleware import is_statement, run_in_transaction
 from psdb_router.pins import Pins
 from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.servers.pools import pool_counts
-from psdb_router.servers.shards import Shard
+from psdb_router.servers.shards import CONFIG_IN_PROCESS, Shard
 from psdb_router.session_refresh import SessionRefresher
 from psdb_router.transactions.history import ShardHistory
 from psdb_router.transactions.sessions import RoutedTransactions
@@ -46,6 +41,7 @@ from psdb_server.dispatch.middleware import Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_wire.connection import Connection, Stream
+from psdb_wire.connectors import statistics_of
 from psdb_wire.frames import Message
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
@@ -81,7 +77,6 @@ class Router(Node):
     ) -> None:
         super().__init__(world, table, options)
         self.clock = clock = clock or self.clock
-        self.operations.cancels_on_kill = True
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = self.routing_table(config, connect, self._foreign_database, clock)
         self.accounts = RoutedAccounts(config, world.clock, self.parameters)
@@ -89,7 +84,7 @@ class Router(Node):
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
         history = ShardHistory(routing, world.clock, clock)
-        self.transactions = RoutedTransactions(routing, clock, history)
+        self.transactions = RoutedTransactions(routing, clock, history, self.services)
         self.writer = ShardedWriter(
             routing,
             self.contexts,
@@ -112,9 +107,7 @@ class Router(Node):
         self._fast_paths = FastPathSelector(routing, relay, TransactionFastPath(self.transactions))
         in_transaction = partial(run_in_transaction, self.transactions, self._pins)
         self.compose(
-            MiddlewareStack(
-                middleware=(Middleware("time limit", enforce_time_limit, is_router_command),)
-            ),
+            MiddlewareStack(),
             MiddlewareStack(middleware=(Middleware("transaction", in_transaction, is_statement),)),
         )
 
@@ -219,6 +212,18 @@ class Router(Node):
 
     def pool_rows(self) -> dict[str, Document]:
         return pool_counts(self.routing.pools())
+
+    def replica_set_rows(self) -> Document:
+        return statistics_of(self.routing.channels())
+
+    def status_sections(self) -> Document:
+        return {"sharding": {"configsvrConnectionString": self.config_host}}
+
+    @property
+    def config_host(self) -> str:
+        """The current connection string of the config servers."""
+        given = self.options.get("sharding", {}).get("configDB")
+        return self.routing.config.follow() or given or CONFIG_IN_PROCESS
 
     def drop_pooled(self, hosts: list[str]) -> None:
         for pool in self.routing.pools():

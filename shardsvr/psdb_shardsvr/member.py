@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.session_id import SessionId
@@ -514,6 +515,18 @@ class Member(Node):
         """Whether this member accepts writes."""
         return self.replication.is_primary
 
+    @property
+    def cluster_id(self) -> ObjectId | None:
+        return self.identity.cluster_id
+
+    @property
+    def config_host(self) -> str:
+        """The connection string of the cluster's config servers, or "" outside a cluster."""
+        return self.identity.config_host or ""
+
+    def replica_set_rows(self) -> Document:
+        return self.peers.statistics()
+
     def status_sections(self) -> Document:
         """Return the `serverStatus` sections that only a member has."""
         repl = None
@@ -521,7 +534,10 @@ class Member(Node):
             role = self.describe_role("isWritablePrimary")
             repl = {"topologyVersion": self.topology_version(), **role}
         durability = self.options.get("storage", {}).get("durability", "disk")
-        return status.sections(
+        sharding: Document = {}
+        if self.identity.is_shard:
+            sharding = {"sharding": {"configsvrConnectionString": self.config_host}}
+        return sharding | status.sections(
             self.engine,
             self.ttl,
             self.fsync_lock,

@@ -7,18 +7,25 @@ replicated through the log like any write. The documents have MongoDB's format, 
 
 from __future__ import annotations
 
+import asyncio
+from collections import Counter
+from itertools import chain, count
 from typing import Final
 
 from bson.binary import Binary
-from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_wire.connectors import addresses, set_name
 
 CONFIG_SHARD: Final = "config"
 INTERNAL_DATABASES: Final = ("admin", "config", "local")
+_DATABASE_BYTES: Final = 16 * 1024
+"""The size that an empty database counts for, so that databases without data yet are spread."""
+_SIZE_SECONDS: Final = 1.0
+_FULL: Final = 2.0**60
 
 
 async def ensure_version(store: CatalogStore) -> None:
@@ -33,7 +40,8 @@ async def ensure_version(store: CatalogStore) -> None:
 def existing_shard(store: CatalogStore, host: str, name: str | None) -> Document | None:
     """Return the shard registered for this host, if any.
 
-    Raises IllegalOperation (20) if it is registered under a different name.
+    Raises IllegalOperation (20) if it is registered under a different name, or if another replica
+    set of the same name is a shard.
     """
     for row in store.documents("shards"):
         registered: str = row["host"]
@@ -44,6 +52,12 @@ def existing_shard(store: CatalogStore, host: str, name: str | None) -> Document
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
                 f"A shard already exists containing the replica set '{set_name(host) or host}'",
+            )
+        if set(addresses(host)).isdisjoint(addresses(registered)):
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                f"A shard named {row['_id']} containing the replica set '{set_name(host)}' already "
+                "exists",
             )
         return row
     return None
@@ -62,41 +76,35 @@ def check_new_servers(store: CatalogStore, host: str) -> None:
                 )
 
 
-async def register(
-    store: CatalogStore, host: str, name: str | None, engine: Document | None = None
-) -> str:
+def new_shard_name(store: CatalogStore, host: str, name: str | None) -> str:
+    """Return the name for a new shard. Raises IllegalOperation (20) if the given one is taken."""
+    taken = {row["_id"] for row in store.documents("shards")}
+    if name in taken:
+        raise MongoError(Code.ILLEGAL_OPERATION, f"A shard named {name} already exists")
+    wanted = chain([name or set_name(host)], (f"shard{number:04d}" for number in count()))
+    return next(each for each in wanted if each and each not in taken)
+
+
+def new_shard_row(store: CatalogStore, name: str, host: str, engine: Document | None) -> Document:
+    row: Document = {"_id": name, "host": host, "state": 1, "topologyTime": store.clock.tick()}
+    return row if engine is None else {**row, "engine": engine}
+
+
+async def register(store: CatalogStore, host: str, name: str | None) -> str:
+    """Register a shard that has no databases, unless it is registered."""
     await store.ready("shards")
     existing = existing_shard(store, host, name)
     if existing is not None:
         return str(existing["_id"])
-    taken = {row["_id"] for row in store.documents("shards")}
-    if name is None:
-        wanted = [set_name(host)] if set_name(host) else []
-        wanted += [f"shard{i:04d}" for i in range(10_000)]
-        name = next(n for n in wanted if n not in taken)
-    elif name in taken:
-        raise MongoError(Code.ILLEGAL_OPERATION, f"A shard named {name} already exists")
-    store.write(
-        [
-            (
-                "shards",
-                {
-                    "_id": name,
-                    "host": host,
-                    "state": 1,
-                    "topologyTime": store.clock.tick(),
-                    **({} if engine is None else {"engine": engine}),
-                },
-            )
-        ]
-    )
+    name = new_shard_name(store, host, name)
+    store.write([("shards", new_shard_row(store, name, host, None))])
     return name
 
 
 def check_databases(store: CatalogStore, host: str, names: list[str]) -> None:
     """Check that none of a new shard's databases already exists in the cluster."""
     for database in names:
-        row = store.find("databases", database)
+        row = find_database(store, database)
         if row is not None:
             raise MongoError(
                 Code.OPERATION_FAILED,
@@ -105,14 +113,34 @@ def check_databases(store: CatalogStore, host: str, names: list[str]) -> None:
             )
 
 
-async def database(store: CatalogStore, name: str, primary: str | None) -> Document:
+def find_database(store: CatalogStore, name: str) -> Document | None:
+    """Return a database's document. Raises DatabaseDifferCase (13297) for a similar name."""
+    found = store.find("databases", name)
+    for row in store.unordered("databases") if found is None else ():
+        if row["_id"].lower() == name.lower():
+            raise MongoError(
+                Code.DATABASE_DIFFER_CASE,
+                f"db already exists with different case already have: [{row['_id']}] trying to "
+                f"create [{name}]",
+            )
+    return found
+
+
+def new_database_row(store: CatalogStore, name: str, primary: str) -> Document:
+    uuid = Binary(store.world.random.uuid(), 4)
+    version = {"uuid": uuid, "timestamp": store.clock.tick(), "lastMod": 1}
+    return {"_id": name, "primary": primary, "version": version}
+
+
+async def database(cluster: ClusterContext, name: str, primary: str | None) -> Document:
     """Return a database's catalog document, creating the database if necessary."""
+    store = cluster.store
     row = store.find("databases", name)
     if primary is not None and store.find("shards", primary) is None:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {primary} not found")
     if row is None:
-        row = await create_database(store, name, primary)
-    elif primary is not None and row["primary"] != primary:
+        row = await create_database(cluster, name, primary)
+    if primary is not None and row["primary"] != primary:
         raise MongoError(
             Code.NAMESPACE_EXISTS,
             f"database {name} already exists with primary shard {row['primary']}",
@@ -120,42 +148,44 @@ async def database(store: CatalogStore, name: str, primary: str | None) -> Docum
     return row
 
 
-async def create_database(store: CatalogStore, name: str, primary: str | None) -> Document:
-    """Create a database. Its primary shard defaults to the one with the fewest databases."""
+async def create_database(cluster: ClusterContext, name: str, primary: str | None) -> Document:
+    """Create a database. Its primary shard defaults to the one with the least data."""
+    store = cluster.store
     if name in INTERNAL_DATABASES:
         raise MongoError(Code.INVALID_OPTIONS, f"Cannot manually create database '{name}'")
+    sizes = await _data_sizes(cluster) if primary is None else {}
     await store.ready("databases")
-    existing = store.documents("databases")
-    for row in existing:
-        if row["_id"] == name:
-            return row  # created concurrently
-        if row["_id"].lower() == name.lower():
-            raise MongoError(
-                Code.DATABASE_DIFFER_CASE,
-                f"db already exists with different case already have: [{row['_id']}] trying to "
-                f"create [{name}]",
-            )
+    if (row := find_database(store, name)) is not None:
+        return row  # created concurrently
     rows = store.shards() if primary is None else store.documents("shards")
     shards = [shard["_id"] for shard in rows if not shard.get("draining")]
     if not shards:
         raise MongoError(Code.SHARD_NOT_FOUND, "No non-draining shard found")
     if primary is None:
-        load = dict.fromkeys(shards, 0)
-        for row in existing:
-            if row["primary"] in load:
-                load[row["primary"]] += 1
-        primary = min(shards, key=lambda shard: load[shard])
+        counts = Counter(row["primary"] for row in store.unordered("databases"))
+        primary = min(shards, key=lambda one: sizes.get(one, 0) + counts[one] * _DATABASE_BYTES)
     elif primary not in shards:
         raise MongoError(Code.SHARD_NOT_FOUND, f"Shard {primary} not found")
-    timestamp: Timestamp = store.clock.tick()
-    row = {
-        "_id": name,
-        "primary": primary,
-        "version": {
-            "uuid": Binary(store.world.random.uuid(), 4),
-            "timestamp": timestamp,
-            "lastMod": 1,
-        },
-    }
+    row = new_database_row(store, name, primary)
     store.write([("databases", row)])
     return row
+
+
+async def _data_sizes(cluster: ClusterContext) -> dict[str, float]:
+    """Return the data size of each shard, if there is a choice. A silent shard counts as full."""
+
+    async def size_of(row: Document) -> float:
+        try:
+            async with asyncio.timeout(_SIZE_SECONDS):
+                reply = await cluster.peers.hand_over(row["host"], {"_shardsvrDataSize": 1})
+        except TimeoutError:
+            return _FULL
+        except MongoError as error:
+            return 0 if error.code == Code.COMMAND_NOT_FOUND else _FULL  # not upgraded yet
+        return float(reply["size"])
+
+    rows = [row for row in cluster.store.shards() if not row.get("draining")]
+    if len(rows) < 2:
+        return {}
+    sizes = await asyncio.gather(*map(size_of, rows))
+    return {row["_id"]: size for row, size in zip(rows, sizes, strict=True)}

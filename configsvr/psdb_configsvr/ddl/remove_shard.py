@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
@@ -14,6 +16,9 @@ from psdb_configsvr.shards.participants import shard_row
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_world.hybrid_clock import timestamp_to_int
+
+TOPOLOGY: Final = "$shards"
+"""The lock under which a shard is added or removed."""
 
 
 async def drain(cluster: ClusterContext, name: str) -> Document:
@@ -96,6 +101,12 @@ async def _is_drained(cluster: ClusterContext, row: Document) -> bool:
 
 async def _remove(cluster: ClusterContext, row: Document) -> bool:
     """Unregister a shard, unless it has received data or stopped draining in the meantime."""
+    async with cluster.coordinators.lock(TOPOLOGY):
+        current = cluster.store.find("shards", row["_id"])
+        return current is None or await _unregister(cluster, current)
+
+
+async def _unregister(cluster: ClusterContext, row: Document) -> bool:
     is_native = "engine" not in row
     last = await _last_event(cluster, row["host"]) if is_native else ""
     await cluster.store.ready("removedShards", "shards")
@@ -109,11 +120,12 @@ async def _remove(cluster: ClusterContext, row: Document) -> bool:
     await cluster.store.settled()
     await cluster.store.note("removeShard", "", {"shard": row["_id"]})
     if is_native:
-        await _clear_identity(cluster, row["host"])
+        await clear_identity(cluster, row["host"])
     return True
 
 
-async def _clear_identity(cluster: ClusterContext, host: str) -> None:
+async def clear_identity(cluster: ClusterContext, host: str) -> None:
+    """Have an unregistered shard forget this cluster. If it is unreachable, `addShard` does."""
     try:
         await cluster.peers.peer(host).command("admin", {"_shardsvrClearIdentity": 1})
     except MongoError as error:

@@ -135,7 +135,7 @@ def _compile_function(spec: Any, ctx: CompileContext) -> Expr:
 OPERATORS: Final[dict[str, Operator]] = {
     "$binarySize": unary("$binarySize", _binary_size),
     "$bsonSize": unary("$bsonSize", _bson_size),
-    "$function": Operator(_compile_function, folds=False, api_v1=False),
+    "$function": Operator(_compile_function, folds=False),
     "$meta": Operator(_compile_meta, folds=False),
     "$sampleRate": Operator(_reject_sample_rate, folds=False),
 }

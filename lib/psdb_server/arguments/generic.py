@@ -386,6 +386,7 @@ def _raw_data(generic: Generic, value: Any, command: Command) -> None:
 _PARSERS: Final = {
     "$attempt": _internal_field("$attempt"),
     "$clusterTime": _cluster_time,
+    "$execution": _internal_field("$execution"),
     "$namespaceVersions": _internal_field("$namespaceVersions", versions=True),
     "$readPreference": _read_preference,
     "$shardRanges": _internal_field("$shardRanges"),

@@ -36,7 +36,7 @@ _LOCALHOST: Final = Account(
         {
             ("admin", ""): frozenset({"createUser", "grantRole"}),
             (EXTERNAL, ""): frozenset({"createUser"}),
-            CLUSTER: frozenset({"replSetConfigure", "replSetGetStatus"}),
+            CLUSTER: frozenset({"addShard", "replSetConfigure", "replSetGetStatus"}),
         },
         [],
     ),

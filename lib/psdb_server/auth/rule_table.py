@@ -225,7 +225,7 @@ RULES: Final[dict[str, Rule]] = {
     "setQuerySettings": _on_cluster("querySettings"),
     "setUserWriteBlockMode": _on_cluster("setUserWriteBlockMode"),
     "shardCollection": _on_namespace("enableSharding"),
-    "shardDrainingStatus": _on_cluster("listShards"),
+    "shardDrainingStatus": _on_cluster("shardDrainingStatus"),
     "shardingState": _on_cluster("shardingState"),
     "shutdown": _on_cluster("shutdown"),
     "split": _on_namespace("splitChunk"),

@@ -71,7 +71,7 @@ async def conn_pool_stats(request: Request) -> Reply:
         "totalRefreshing": total["refreshing"],
         "pools": {"global": {**_pool(total), **hosts}} if hosts else {},
         "hosts": hosts,
-        "replicaSets": {},
+        "replicaSets": request.node.replica_set_rows(),
     }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from bson.binary import Binary
+from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -19,6 +20,8 @@ _LOG_INTERVAL_SECONDS: Final = 60.0
 def challenge_peer(request: Request) -> Document:
     """Handle a `hello` with `internalClient`, and return the challenge fields for its reply."""
     world, connection = request.node.world, request.connection
+    claimed = request.args["internalClient"].get("clusterId")
+    connection.cluster_id = claimed if type(claimed) is ObjectId else None
     if not keys_of(world):
         by_certificate = world.tls is not None and world.tls.accepts_x509
         # With access control on, an unverified claim would bypass all authorization.

@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections.abc import AsyncIterator, Coroutine
-from typing import Any
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import as_large_request, retain
 from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
 from psdb_server.arguments.generic_values import Generic
@@ -36,6 +36,9 @@ from psdb_wire.frames import EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, Message, b
 from psdb_wire.states import PeerKind
 from psdb_world.collector import release_later
 from psdb_world.ports import World
+
+_HANDSHAKE: Final = frozenset({"_psdbLogin", "authenticate", "hello"})
+"""Another cluster may connect, so that its first command gets an error that says what is wrong."""
 
 
 class CommandNode(NodeBase):
@@ -136,10 +139,11 @@ class CommandNode(NodeBase):
         except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
             failure = error
             return self.error_message(labeled(error, body), message)
-        except asyncio.CancelledError:
-            if op is None or op.killed is None or connection.closed:
+        except asyncio.CancelledError as canceled:
+            if op is None:
                 raise
-            return self.error_message(op.killed, message)
+            failure = op.cause_of(canceled)
+            return self.error_message(labeled(failure, body), message)
         finally:
             if op is None:
                 pass
@@ -159,6 +163,8 @@ class CommandNode(NodeBase):
         if overrides is not None:
             message.overrides, message.decoded = overrides, body
         message.generic = generic
+        if connection.cluster_id is not None:
+            self._check_cluster(connection, command)
         if generic.internal_field and not from_server:
             field = f"{command.name}.{generic.internal_field}"
             raise MongoError(40415, f"BSON field '{field}' is an unknown field.")
@@ -174,6 +180,16 @@ class CommandNode(NodeBase):
             self, command, name, db, target, args, generic, body, sequences, message, connection, op
         )
 
+    def _check_cluster(self, connection: Connection, command: Command) -> None:
+        """Raise InconsistentShardIdentity (154) if the sender is a server of another cluster."""
+        own = self.cluster_id
+        if own not in (None, connection.cluster_id) and command.name not in _HANDSHAKE:
+            raise MongoError(
+                Code.INCONSISTENT_SHARD_IDENTITY,
+                f"{self.host} belongs to cluster {own}, and refuses commands from cluster "
+                f"{connection.cluster_id}",
+            )
+
     def _begin(
         self, connection: Connection, command: Command, db: str, generic: Generic
     ) -> Operation:
@@ -182,6 +198,7 @@ class CommandNode(NodeBase):
         # Nothing may raise from here on, or the operation would never end.
         op = self.operations.begin(connection, command.name, db)
         op.lsid, op.forwarded, op.moment = generic.lsid, command.forwarded, generic.moment
+        op.task = asyncio.current_task()
         if generic.max_time_ms:
             op.limit(generic.max_time_ms)
         return op

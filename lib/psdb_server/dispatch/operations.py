@@ -3,6 +3,11 @@
 Every command runs as an `Operation`. Long-running work calls `yield_point`, which yields to the
 event loop and applies `maxTimeMS`, `killOp` and client disconnects. It yields after a count of
 steps, never after elapsed time, because CPU work takes no time in the simulator.
+
+An operation that waits for another server calls nothing, so a watchdog backs up the checks. If an
+operation is still running `GRACE_SECONDS` after its deadline or after `killOp`, its task is
+canceled, as on a disconnect. No wait therefore needs a time limit of its own, and work that must
+outlive its client runs in another task.
 """
 
 from __future__ import annotations
@@ -54,6 +59,8 @@ else:  # `typing.TypeVar` takes a default only from Python 3.13 on
 T = TypeVar("T")
 
 _CHECK_SECONDS: Final = 0.1
+GRACE_SECONDS: Final = 0.15
+"""The time in which an interrupted operation may end by itself. It exceeds `_CHECK_SECONDS`."""
 
 
 class Statement(Struct):
@@ -104,6 +111,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         off_loop: It is currently evaluating on a thread other than the event loop's.
         has_paused: It has yielded at a pause point, so its admission checks may be stale.
         deadline: The monotonic time at which `maxTimeMS` expires, or None.
+        task: The task that the watchdog cancels, or None for the server's own operations.
         progress: `{msg, done, total}` of a long task such as an index build, for `currentOp`.
         waiting: It is waiting for a lock.
         idle_seconds: The time it spent in `idle`, which is not part of its reported duration.
@@ -134,6 +142,9 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     lsid: SessionId | None = None
     grants: Grants | None = None
     deadline: float | None = None
+    task: asyncio.Task[Any] | None = None
+    _watchdog: asyncio.TimerHandle | None = None
+    _is_canceling = False
     progress: Document | None = None
     waiting = False
     execution: ExecutionT | None = None
@@ -177,7 +188,55 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     def limit(self, max_time_ms: int) -> None:
         """Set the deadline to `max_time_ms` after the start. 0 means no limit."""
         if max_time_ms:
-            self.deadline = self.started + max_time_ms / 1000
+            self.limit_seconds(max_time_ms / 1000)
+
+    def limit_seconds(self, seconds: float) -> None:
+        """Set the deadline. It may be postponed or cleared later, by assigning `deadline`."""
+        self.deadline = self.started + seconds
+        self._set_watchdog(self.deadline - self._clock.monotonic(), self._on_deadline)
+
+    def _set_watchdog(self, seconds: float, action: Callable[[], None]) -> None:
+        if self._watchdog is not None:
+            self._watchdog.cancel()
+        if self.task is not None:
+            self._watchdog = self.task.get_loop().call_later(seconds, action)
+
+    def _on_deadline(self) -> None:
+        # The grace period starts only now, since a busy event loop may have fired this timer late.
+        if left := self.remaining_seconds():
+            self._set_watchdog(max(left, 0.001), self._on_deadline)
+        elif left is not None:
+            self.grant_grace()
+
+    def grant_grace(self) -> None:
+        """Start or restart the grace period of an operation that has been interrupted."""
+        self._set_watchdog(GRACE_SECONDS, self._cancel)
+
+    def _cancel(self) -> None:
+        if self._killed is None and self.remaining_seconds() != 0:
+            self._on_deadline()  # the deadline has changed
+        elif self.task is not None:
+            self.kill(_time_limit_error())
+            self._is_canceling = True
+            self.task.cancel()
+            self.grant_grace()  # its cleanup may wait for the same server
+
+    def cause_of(self, canceled: asyncio.CancelledError) -> MongoError:
+        """Return the error for which the watchdog canceled the task, or else raise `canceled`."""
+        if not self._is_canceling or (self.connection is not None and self.connection.closed):
+            raise canceled
+        assert self.task is not None
+        assert self._killed is not None
+        self._is_canceling = False
+        self.task.uncancel()
+        return self._killed.copy()
+
+    def release_task(self) -> None:
+        """Stop the watchdog, because the task goes on to other work."""
+        self.task = None
+        if self._watchdog is not None:
+            self._watchdog.cancel()
+            self._watchdog = None
 
     def kill(self, error: MongoError | None = None) -> None:
         """Make the next `check` raise `error`, by default Interrupted (11601)."""
@@ -196,7 +255,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         if self._killed is not None:
             raise self._killed.copy()
         if self.deadline is not None and self._clock.monotonic() >= self.deadline:
-            raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")
+            raise _time_limit_error()
         if self.connection is not None and self.connection.closed:
             raise MongoError(Code.CLIENT_DISCONNECT, "operation was interrupted")
 
@@ -364,6 +423,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         return row
 
 
+def _time_limit_error() -> MongoError:
+    return MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")
+
+
 _OP_KINDS = {
     "aggregate": "command",
     "delete": "remove",
@@ -384,15 +447,12 @@ class Operations:
 
     Attributes:
         counters: Operation counters since startup.
-        cancels_on_kill: Killing an operation also cancels its task. A router needs this because its
-            operations mostly wait for shards and do not call `check`.
     """
 
     def __init__(self, clock: Clock, optimizations: Optimizations) -> None:
         self._optimizations = optimizations
         self._clock = clock
         self._next = 0
-        self.cancels_on_kill = False
         self.running: dict[int, Operation] = {}
         self.counters = Counters()
 
@@ -417,6 +477,7 @@ class Operations:
         their context.
         """
         self.running.pop(op.opid, None)
+        op.release_task()
         if op.connection is not None:
             if micros is None:
                 micros = int((self._clock.monotonic() - op.started) * 1_000_000)
@@ -434,9 +495,7 @@ class Operations:
 
     def _interrupt(self, op: Operation) -> None:
         op.kill()
-        task = None if op.connection is None else op.connection.task
-        if self.cancels_on_kill and task is not None:
-            task.cancel()
+        op.grant_grace()
 
     def kill_all(self, error: MongoError) -> None:
         """Make every running operation fail with this error at its next yield point."""

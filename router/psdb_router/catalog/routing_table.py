@@ -141,16 +141,12 @@ class RoutingTable:
 
     async def shard_rows(self) -> list[Document]:
         """Return the documents of `config.shards`, from a secondary if there is no primary."""
-        command: Document = {"_configsvrGetShards": 1}
-        limit = (
-            _NO_PRIMARY_TIMEOUT_MS if self.config.lacks_primary() else _PRIMARY_TIMEOUT_MS
-        )  # The primary may have failed without the monitor having noticed, so always set a limit.
-        try:
-            reply = await self.config.command("admin", {**command, "maxTimeMS": limit})
-        except MongoError as error:
-            if error.code not in _NO_PRIMARY_CODES:
-                raise
-            reply = await self.config.command("admin", {**command, **_ANY_MEMBER})
+        reply = await self._fetch_shards()
+        if (cluster_id := reply.get("clusterId")) not in (None, self._channels.cluster_id):
+            # A router stores nothing, so it belongs to whichever cluster its config servers do.
+            if self._channels.cluster_id is not None:
+                self.forget_all()
+            self._channels.introduce(cluster_id)
         rows: list[Document] = reply["shards"]
         self.events_lost_up_to = reply.get("lostUpTo", "")
         foreign: Document = reply.get("foreign", {})
@@ -173,6 +169,26 @@ class RoutingTable:
         }
         return rows
 
+    async def _fetch_shards(self) -> Document:
+        command: Document = {"_configsvrGetShards": 1}
+        # The primary may have failed without the monitor having noticed, so always set a limit.
+        limit = _NO_PRIMARY_TIMEOUT_MS if self.config.lacks_primary() else _PRIMARY_TIMEOUT_MS
+        options: Document = {"maxTimeMS": limit}
+        while True:
+            try:
+                return await self.config.command("admin", command | options)
+            except MongoError as error:
+                is_last = options is _ANY_MEMBER and not self.config.is_slow()
+                if error.code not in _NO_PRIMARY_CODES:
+                    raise
+                if is_last:
+                    raise MongoError(
+                        Code.FAILED_TO_SATISFY_READ_PREFERENCE,
+                        'Could not find host matching read preference { mode: "primaryPreferred" } '
+                        "for the config servers",
+                    ) from error
+            options = _ANY_MEMBER
+
     async def shards(self) -> list[tuple[str, Shard]]:
         """Return the name and channel of each PSDB shard, sorted by name.
 
@@ -190,8 +206,10 @@ class RoutingTable:
 
     def pools(self) -> list[ConnectionPool]:
         """Return the connection pools of the config server and of the shards known so far."""
-        channels = [self.config, *(self._shards[name][1] for name in sorted(self._shards))]
-        return [pool for channel in channels for pool in channel.pools()]
+        return [pool for channel in self.channels() for pool in channel.pools()]
+
+    def channels(self) -> list[Shard]:
+        return [self.config, *(self._shards[name][1] for name in sorted(self._shards))]
 
     async def broadcast(self, db: str, command: Document) -> list[tuple[str, Document]]:
         """Run a command on every shard; return the replies by name, or raise the first error."""

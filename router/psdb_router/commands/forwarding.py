@@ -23,13 +23,12 @@ from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed import views
 from psdb_router.commands.routed.writes import retry_rejected_statements
 from psdb_router.server import Router
-from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS
+from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS, interrupted_write
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, append_fields
 
-GRACE_SECONDS: Final = 0.5
 _FLAGS_AT: Final = 16
 
 CustomHandler: TypeAlias = Callable[[Request[Router]], Awaitable[Any]]
@@ -47,7 +46,15 @@ async def forward(request: Request[Router]) -> Any:
         router.operations.counters.attempted(route.name, count)
     if router.sampler.analyzers:
         router.sampler.sample(request)
-    return await _answer(request, route)
+    try:
+        reply = await _answer(request, route)
+    except asyncio.CancelledError as canceled:
+        if not route.batch_write or request.op.transaction is not None:
+            raise
+        return interrupted_write(route.name, request.op.cause_of(canceled))
+    if request.op.deadline is not None and route.opens_cursor and type(reply) is bytes:
+        router.owners.limit(reply, request)
+    return reply
 
 
 class Route(Command, frozen=True):
@@ -95,9 +102,7 @@ async def _answer(request: Request[Router], route: Route) -> Any:
     """Run a command; if it reads a view on sharded collections, run the equivalent pipeline."""
     reply: Any = None
     try:
-        if request.generic.max_time_ms and route.name != "getMore":
-            reply = await _with_time_limit(request, route)
-        elif route.direct and request.op.transaction is None:
+        if route.direct and request.op.transaction is None:
             reply = await _forward_direct(request, route)
         if reply is None:
             reply = await _by_route(request, route)
@@ -125,18 +130,6 @@ def acknowledged(message: Message) -> Message:
     flags = raw[_FLAGS_AT] & ~MORE_TO_COME
     raw = raw[:_FLAGS_AT] + bytes((flags,)) + raw[_FLAGS_AT + 1 :]
     return replace(message, raw=raw, flags=message.flags & ~(MORE_TO_COME | CHECKSUM_PRESENT))
-
-
-async def _with_time_limit(request: Request[Router], route: Route) -> Any:
-    """Run a command that has `maxTimeMS`.
-
-    A responsive shard enforces the limit itself; this timeout covers shards that do not answer.
-    """
-    try:
-        async with asyncio.timeout(request.generic.max_time_ms / 1000 + GRACE_SECONDS):
-            return await _by_route(request, route)
-    except TimeoutError:
-        raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
 
 
 async def _forward_direct(request: Request[Router], route: Route) -> Any:

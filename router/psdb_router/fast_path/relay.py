@@ -16,11 +16,12 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable, Target
 from psdb_router.query_sampler import QuerySampler
-from psdb_router.servers.messages import NOT_OK
+from psdb_router.servers.messages import NOT_OK, interrupted_write
 from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import REROUTE_WRITE_CODES
 from psdb_server.dispatch.error_labels import labeled
 from psdb_server.dispatch.operations import Operations
+from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.connection import Connection
@@ -101,14 +102,18 @@ class Relay:
         operations = self._operations
         op = operations.begin(connection, template.name, template.db)
         op.ns, op.command, op.lsid, op.forwarded = template.ns, template.body, template.lsid, True
+        op.task = asyncio.current_task()
+        op.limit(template.body.get("maxTimeMS") or 0)
         try:
             reply = await target.channel.forward(connection, message)
         except MongoError as error:
             return self._error_message(labeled(error, template.body), message)
-        except asyncio.CancelledError:
-            if op.killed is None or connection.closed:
-                raise
-            return self._error_message(op.killed, message)
+        except asyncio.CancelledError as canceled:
+            cause = op.cause_of(canceled)
+            if template.name not in _WRITES:
+                return self._error_message(cause, message)
+            elements = document_elements(interrupted_write(template.name, cause))
+            return template.node.success(template.request_id, elements)
         finally:
             operations.end(op)
         assert reply is not None, "the command expects a reply"

@@ -79,7 +79,7 @@ async def next_batch(cursors: Cursors, request: Request) -> RawReply:
                 Code.BAD_VALUE, "cannot set maxTimeMS on getMore command for a non-awaitData cursor"
             )
         if cursor.seconds_left is not None:
-            op.deadline = op.started + cursor.seconds_left
+            op.limit_seconds(cursor.seconds_left)
         batch = await cursor.batch(op, int(size))
         op.check()
         cursor.seconds_left = op.remaining_seconds()

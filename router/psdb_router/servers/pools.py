@@ -9,6 +9,8 @@ from psdb_wire.pool import ConnectionPool
 
 IDLE_SECONDS_MAX: Final = 60.0
 """A pooled connection is closed after being idle this long."""
+SILENCE_SECONDS_MAX: Final = 15.0
+"""How long requests wait for a server that does not answer, if no other can take them."""
 
 
 def pool_counts(pools: list[ConnectionPool]) -> dict[str, Document]:

@@ -1,7 +1,11 @@
 """The channel to a replica set: selects a member for each command and retries where that is safe.
 
 Each member has a connection pool and a monitor, which long-polls `hello`. When a request fails, the
-member is marked unknown and its monitor is woken; a failed check also drops the pool.
+member is marked unknown and its monitor is woken. A failed check also drops the pool.
+
+A member whose check merely times out is *silent*: it may be dead, or only slow. It gets no new
+requests. A running request is given up as soon as another member can take it, and otherwise after
+`SILENCE_SECONDS_MAX`.
 
 Errors are those of mongos: FailedToSatisfyReadPreference (133) if no member qualifies within the
 selection timeout, or the member's own error and labels if the command cannot be retried.
@@ -15,6 +19,7 @@ from functools import partial
 from typing import Any, Final
 
 from bson.int64 import Int64
+from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -23,7 +28,7 @@ from psdb_base.identifiers.addresses import split_address
 from psdb_router.servers import topology
 from psdb_router.servers.gossip import Gossip
 from psdb_router.servers.messages import NOT_OK, as_forwarded
-from psdb_router.servers.pools import IDLE_SECONDS_MAX
+from psdb_router.servers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
 from psdb_router.servers.priorities import RequestPriorities
 from psdb_router.servers.selection import (
     Preference,
@@ -46,11 +51,11 @@ from psdb_world.futures import retrieve_error, shield
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
-SELECTION_SECONDS: Final = 15.0
+SELECTION_SECONDS: Final = SILENCE_SECONDS_MAX
 AWAIT_SECONDS: Final = 2.0
 """The `maxAwaitTimeMS` of a monitor's `hello`, in seconds."""
 HELLO_SECONDS_MAX: Final = 2.0
-"""A member is considered down if `hello` takes this much longer than its allowed wait."""
+"""A member is silent if `hello` takes this much longer than its allowed wait."""
 CONNECT_SECONDS: Final = 3.0
 PAUSE_SECONDS: Final = 0.1
 """The pause between checks of a member that is down."""
@@ -70,7 +75,15 @@ _REFUSED: Final = frozenset(
 
 
 class _Member:
-    """The connection pools and the monitor task of one member."""
+    """The connection pools and the monitor task of one member.
+
+    Attributes:
+        silent_since: The monotonic time at which it became silent, or None if it is not.
+        process: The `processId` of its latest reply.
+    """
+
+    silent_since: float | None = None
+    process: ObjectId | None = None
 
     def __init__(self, world: World, address: str, greeting: Handshake) -> None:
         self._make: Callable[..., ConnectionPool] = lambda **options: ConnectionPool(
@@ -121,7 +134,8 @@ class ReplicaSetShard:
         gossip: Gossip | None = None,
     ) -> None:
         self._gossip = gossip or Gossip()
-        self._greeting = greeting or member_handshake(world)
+        self._cluster_id: ObjectId | None = None
+        self._greeting = greeting or member_handshake(world, lambda: self._cluster_id)
         self.view = ReplicaSet.seeded(name, seeds)
         self._world = world
         self._tasks = BackgroundTasks(world)
@@ -153,6 +167,25 @@ class ReplicaSetShard:
     def gossip(self, clock: HybridClock) -> None:
         self._gossip.use(clock)
 
+    def introduce(self, cluster_id: ObjectId | None) -> None:
+        self._cluster_id = cluster_id
+        for pool in self.pools():
+            pool.clear()
+
+    def statistics(self) -> Document:
+        hosts = [
+            {
+                "addr": server.address,
+                "ok": server.kind != topology.UNKNOWN,
+                "ismaster": server.kind == topology.PRIMARY,
+                "hidden": False,  # the primary does not list hidden members
+                "secondary": server.kind == topology.SECONDARY,
+                "pingTimeMillis": round(server.round_trip * 1000, 3),
+            }
+            for server in self.view.servers
+        ]
+        return {self.view.name: {"hosts": hosts}}
+
     def pools(self) -> list[ConnectionPool]:
         return [member.pool for _address, member in sorted(self._members.items())]
 
@@ -182,6 +215,14 @@ class ReplicaSetShard:
         """Return whether the set is being monitored and has no known primary."""
         return bool(self._members) and self.view.primary is None
 
+    def is_slow(self) -> bool:
+        """Return whether a member is silent, and still within the time in which it may answer."""
+        return any(map(self._may_answer, self._members.values()))
+
+    def _may_answer(self, member: _Member) -> bool:
+        since = member.silent_since
+        return since is not None and self._world.clock.monotonic() < since + SILENCE_SECONDS_MAX
+
     async def close(self) -> None:
         """Stop the monitors and close all connections."""
         self._closed = True
@@ -201,12 +242,17 @@ class ReplicaSetShard:
         while True:
             attempts -= 1
             address = self._cursor_owner(body) or await self._select(preference, body)
+            member = self._member(address)
             try:
-                reply = await self._member(address).pool.request(
-                    raw, priority=self._priorities.of(body)
+                reply = await member.pool.request(
+                    raw, priority=self._priorities.of(body), command=body
                 )
             except MongoError as error:
                 self._mark_unknown(address, str(error))
+                if error.code == Code.NETWORK_TIMEOUT:  # the request has not been sent
+                    attempts += self._may_answer(member)
+                    if attempts:
+                        continue
                 if retry and attempts and error.code in _UNREACHABLE and not _is_bound(body):
                     continue
                 raise
@@ -225,12 +271,16 @@ class ReplicaSetShard:
         """Return a suitable member's address, or raise FailedToSatisfyReadPreference (133)."""
         found = allowed(self.view, preference, AWAIT_SECONDS)
         if not found:
-            seconds = self._selection_seconds
             # In a getMore, `maxTimeMS` limits only the wait for new data.
             limit: Any = None if "getMore" in body else body.get("maxTimeMS")
-            if type(limit) in (int, Int64) and limit > 0:
-                seconds = min(seconds, limit / 1000)
-            found = await self._wait_for(preference, seconds)
+            is_limited = type(limit) in (int, Int64) and limit > 0
+            try:
+                async with asyncio.timeout(limit / 1000 if is_limited else None):
+                    found = await self._wait_for(preference, self._selection_seconds)
+            except TimeoutError:
+                raise MongoError(
+                    Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit"
+                ) from None
         if len(found) == 1:
             return found[0].address
         return found[self._world.random.below(len(found))].address
@@ -299,7 +349,14 @@ class ReplicaSetShard:
             if previous.kind == topology.PRIMARY and (now is None or now.kind != topology.PRIMARY):
                 self._wake(previous.address)  # a deposed primary may be hung, so check it now
         self._sync_monitors()
+        for member in self._members.values():
+            if member.silent_since is not None:
+                member.pool.abort_requests(self._has_other_member)
         self._notify()
+
+    def _has_other_member(self, body: Document) -> bool:
+        """Return whether a request that waits for a silent member could run elsewhere."""
+        return not _is_bound(body) and bool(allowed(self.view, preference_of(body), AWAIT_SECONDS))
 
     def _notify(self) -> None:
         changed, self._changed = self._changed, None
@@ -343,8 +400,14 @@ class ReplicaSetShard:
                 known = None
                 await member.monitor.close()
                 member.monitor = member._make(size_max=1)
-                await member.drop()
+                if error.code != Code.NETWORK_TIMEOUT:
+                    member.silent_since = None
+                elif member.silent_since is None:
+                    member.silent_since = self._world.clock.monotonic()
+                if not self._may_answer(member):
+                    await member.drop()
                 self._update(topology.unknown(member.address, str(error)))
+                member.pool.abort_requests(self._has_other_member)
                 await asyncio.sleep(PAUSE_SECONDS)
 
     async def _check_member(self, member: _Member, known: Document | None) -> Document | None:
@@ -360,6 +423,10 @@ class ReplicaSetShard:
         reply = await _unless_woken(member.wake, request) if known is not None else await request
         if reply is None:
             return None  # woken: repeat the check without waiting
+        process = reply.get("topologyVersion", {}).get("processId")
+        if member.silent_since is not None and process != member.process:
+            await member.drop()  # its machine has restarted without closing the connections
+        member.silent_since, member.process = None, process
         now = clock.monotonic()
         if known is None:
             sample = now - start

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final, Protocol
+
+from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode
@@ -12,7 +15,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_router.servers.gossip import Gossip
 from psdb_router.servers.messages import as_forwarded
-from psdb_router.servers.pools import IDLE_SECONDS_MAX
+from psdb_router.servers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
 from psdb_router.servers.priorities import RequestPriorities
 from psdb_router.servers.replica_set import ReplicaSetShard
 from psdb_server.auth import client_login
@@ -20,15 +23,14 @@ from psdb_server.node import Node
 from psdb_wire.channel import LocalChannel, run_command
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message
-from psdb_wire.handshake import member_handshake
+from psdb_wire.handshake import Handshake, member_handshake
 from psdb_wire.pool import ConnectionPool
+from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 PROBE_AFTER_SECONDS: Final = 2.0
 """A request that has waited this long triggers a liveness probe."""
-PROBE_TIMEOUT_SECONDS: Final = 10.0
-"""A standalone server that does not answer the probe within this time is considered down."""
 CONFIG_IN_PROCESS: Final = "config/in-process:0"
 """The `host` of a config server in the router's own process."""
 
@@ -48,6 +50,14 @@ class Shard(Protocol):
         """Send a clock's time with every request, and advance it to that of every reply."""
         ...
 
+    def introduce(self, cluster_id: ObjectId | None) -> None:
+        """Name the sender's cluster to the receiver of all later requests."""
+        ...
+
+    def statistics(self) -> Document:
+        """Return the members of a replica set as `connPoolStats` lists them, by the set's name."""
+        ...
+
     def pools(self) -> list[ConnectionPool]: ...
 
     def reaches_host(self, host: str) -> bool:
@@ -60,6 +70,10 @@ class Shard(Protocol):
 
     def lacks_primary(self) -> bool:
         """Return whether the server is known to have no primary at present."""
+        ...
+
+    def is_slow(self) -> bool:
+        """Return whether a member has stopped answering, and is still being waited for."""
         ...
 
     async def close(self) -> None: ...
@@ -83,6 +97,15 @@ class StandaloneServer:
     def gossip(self, clock: HybridClock) -> None:
         """Do nothing, which suits a server in this process and another engine."""
 
+    def introduce(self, cluster_id: ObjectId | None) -> None:
+        """Do nothing, which suits another engine."""
+
+    def is_slow(self) -> bool:
+        return False
+
+    def statistics(self) -> Document:
+        return {}
+
 
 class RemoteShard(StandaloneServer):
     """A standalone server in another process.
@@ -92,13 +115,25 @@ class RemoteShard(StandaloneServer):
     loss): all requests in flight fail, and later ones reconnect.
 
     Args:
-        make: Creates a connection pool for the server.
+        greeting: The handshake of new connections; by default that of a cluster member.
     """
 
-    def __init__(self, make: Callable[[], ConnectionPool], gossip: Gossip | None = None) -> None:
-        self._gossip = gossip or Gossip()
-        self._make = make
-        self._pool = make()
+    def __init__(
+        self, world: World, address: str, *, greeting: Handshake | None, gossip: Gossip
+    ) -> None:
+        self._gossip = gossip
+        self._cluster_id: ObjectId | None = None
+        self._make = partial(
+            ConnectionPool,
+            world.network,
+            *split_address(address),
+            greeting or member_handshake(world, lambda: self._cluster_id),
+            size_max=world.connections_max,
+            idle_seconds_max=IDLE_SECONDS_MAX,
+            connect_seconds=SILENCE_SECONDS_MAX,
+        )
+        self._pool = self._make()
+        self._tasks = BackgroundTasks(world)
         self._waiting: dict[int, None] = {}
         self._last_request = 0
         self._watch: asyncio.Task[None] | None = None
@@ -121,13 +156,17 @@ class RemoteShard(StandaloneServer):
     def gossip(self, clock: HybridClock) -> None:
         self._gossip.use(clock)
 
+    def introduce(self, cluster_id: ObjectId | None) -> None:
+        self._cluster_id = cluster_id
+        self._pool.clear()
+
     async def _request(self, raw: bytes, body: Document) -> bytes:
         raw = self._gossip.stamp(raw, body)
         self._last_request += 1
         number = self._last_request
         self._waiting[number] = None
         if self._watch is None:
-            self._watch = asyncio.get_running_loop().create_task(self._watch_liveness())
+            self._watch = self._tasks.keep(self._watch_liveness())
         try:
             reply = await self._pool.request(raw, priority=self._priorities.of(body))
             self._priorities.note(body, reply)
@@ -147,9 +186,7 @@ class RemoteShard(StandaloneServer):
                 if oldest is None or oldest > latest:
                     continue
                 try:
-                    await probe.command(
-                        "admin", {"hello": 1}, timeout_seconds=PROBE_TIMEOUT_SECONDS
-                    )
+                    await probe.command("admin", {"hello": 1}, timeout_seconds=SILENCE_SECONDS_MAX)
                 except MongoError:
                     await probe.close()
                     probe = self._make()
@@ -192,6 +229,9 @@ class LocalShard(StandaloneServer):
     async def command(self, db: str, command: Document) -> Document:
         return await self._channel.command(db, command)
 
+    def introduce(self, cluster_id: ObjectId | None) -> None:
+        self._channel.cluster_id = cluster_id
+
     def pools(self) -> list[ConnectionPool]:
         return []
 
@@ -201,7 +241,7 @@ class LocalShard(StandaloneServer):
 
 def connect_over_network(world: World, host: str) -> Shard:
     """Open a channel to `host:port`, or to a replica set `name/host:port[,host:port...]`."""
-    greeting, gossip = member_handshake(world), Gossip()
+    greeting, gossip = None, Gossip()
     if host.startswith(client_login.PREFIX) and "@" in host:
         host, greeting = client_login.parse(host, world.secrets)
         gossip = Gossip(is_foreign=True)
@@ -210,13 +250,4 @@ def connect_over_network(world: World, host: str) -> Shard:
         return ReplicaSetShard(
             world, set_name, addresses.split(","), greeting=greeting, gossip=gossip
         )
-    return RemoteShard(
-        lambda: ConnectionPool(
-            world.network,
-            *split_address(addresses),
-            greeting,
-            size_max=world.connections_max,
-            idle_seconds_max=IDLE_SECONDS_MAX,
-        ),
-        gossip,
-    )
+    return RemoteShard(world, addresses, greeting=greeting, gossip=gossip)

@@ -28,6 +28,7 @@ from psdb_router.transactions.history import ShardHistory
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
+from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
 
 _TRANSACTION_FIELDS: Final = frozenset(
@@ -266,12 +267,18 @@ def with_body(message: Message, body: Document) -> Message:
 class RoutedTransactions:
     """The latest transaction of each session that has used this router."""
 
-    def __init__(self, routing: RoutingTable, clock: HybridClock, history: ShardHistory) -> None:
+    def __init__(
+        self,
+        routing: RoutingTable,
+        clock: HybridClock,
+        history: ShardHistory,
+        tasks: BackgroundTasks,
+    ) -> None:
         self._history = history
         self._routing = routing
         self._clock = clock
         self.latest: dict[SessionId, RoutedTransaction] = {}
-        self._aborting: list[asyncio.Task[bool]] = []
+        self._tasks = tasks
 
     def create(self, session: Document, number: int, read_concern: Document) -> RoutedTransaction:
         """Create a transaction without registering it as the session's latest."""
@@ -333,9 +340,7 @@ class RoutedTransactions:
 
     def abort_soon(self, transaction: RoutedTransaction) -> None:
         """Abort an abandoned transaction in the background, since it may block other writes."""
-        task = asyncio.get_running_loop().create_task(abort_participants(transaction))
-        self._aborting.append(task)
-        task.add_done_callback(self._aborting.remove)
+        self._tasks.keep(abort_participants(transaction))
 
     def forget(self, lsid: SessionId) -> None:
         """Drop the state of an ended session; `endSessions` notifies the shards separately."""

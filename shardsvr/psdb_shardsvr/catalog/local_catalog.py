@@ -59,7 +59,11 @@ class LocalCatalog:
             del task  # break the cycle: task, error, traceback, this frame
 
     async def _watch(self, change: asyncio.Task[Any], op: Operation) -> None:
-        """Wait for a change, canceling it if `op` is interrupted before the change has started."""
+        """Wait for a change, canceling it if `op` is interrupted before the change has started.
+
+        Once it has started, the client learns its outcome, unless the log has stopped committing.
+        """
+        committed = -1
         while not change.done():
             try:
                 await op.watch(change)
@@ -68,6 +72,10 @@ class LocalCatalog:
                     change.cancel()
                     await asyncio.gather(change, return_exceptions=True)
                     raise
+                engine = self._storage.engine
+                if engine.commit_index > committed or engine.commit_index == engine.log_end:
+                    op.grant_grace()
+                committed = engine.commit_index
                 with suppress(TimeoutError, MongoError):
                     async with asyncio.timeout(_LIMITS_SECONDS):
                         await shield(change)

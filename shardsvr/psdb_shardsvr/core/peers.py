@@ -7,7 +7,7 @@ from collections.abc import Callable
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.core.shard_identity import ShardIdentity
-from psdb_wire.connectors import Connectors, Peer
+from psdb_wire.connectors import Connectors, Peer, statistics_of
 from psdb_world.hybrid_clock import HybridClock
 
 
@@ -26,7 +26,11 @@ class ClusterPeers:
 
     def peer(self, host: str) -> Peer:
         """Return the client for a shard or the config servers."""
+        self._peers.introduce(self._identity.cluster_id)
         return self._peers.to(host)
+
+    def statistics(self) -> Document:
+        return statistics_of(self._peers.all())
 
     async def hand_over(self, host: str, command: Document) -> Document:
         """Run a command on another shard.

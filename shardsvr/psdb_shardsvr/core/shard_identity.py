@@ -1,17 +1,35 @@
-"""The shard identity: the shard's name and the address of its config servers."""
+"""The shard identity: the shard's name, its cluster's id and the address of its config servers."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from bson.objectid import ObjectId
+
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.record import Record
+from psdb_wire.connectors import addresses
 
 VERSION_COLLECTION: Final = "system.version"
 SHARD_IDENTITY: Final = "shardIdentity"
 _KEY: Final = order.key(SHARD_IDENTITY)
+_VERSION_KEY: Final = order.key(1)
+
+
+def is_of_cluster(
+    shard_id: ObjectId | None, recorded: str | None, cluster_id: ObjectId | None, config: str | None
+) -> bool:
+    """Return whether a shard with this cluster id and `recorded` config servers is of a cluster.
+
+    If either side is of a release without ids, they must have a config server in common.
+    """
+    if shard_id is not None and cluster_id is not None:
+        return shard_id == cluster_id
+    if recorded is None or config is None:
+        return True
+    return not set(addresses(recorded)).isdisjoint(addresses(config))
 
 
 class ShardIdentity:
@@ -19,19 +37,29 @@ class ShardIdentity:
 
     Attributes:
         given_config_host: The address of the config servers if the document has none.
-
+        has_role: The server may be added as a shard. A `mongod` needs `--shardsvr` for that.
     """
 
     def __init__(self, storage: Storage, *, is_config_server: bool = False) -> None:
         self._is_config_server = is_config_server
         self._storage = storage
         self.given_config_host: str | None = None
+        self.has_role = True
         self._cached: tuple[Record | None, Document] = (None, {})
 
     @property
     def shard_name(self) -> str | None:
         """The shard that this member belongs to; None outside a cluster."""
         return self._document().get("shardName")
+
+    @property
+    def cluster_id(self) -> ObjectId | None:
+        """The id of the cluster; None outside one, and until an upgraded shard has adopted it."""
+        if not self._is_config_server:
+            return self._document().get("clusterId")
+        version = self._storage.engine.collection("config", "version")
+        record = None if version is None else version.by_id(_VERSION_KEY)
+        return None if record is None else record.document().get("clusterId")
 
     @property
     def is_shard(self) -> bool:

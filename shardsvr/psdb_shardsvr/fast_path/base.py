@@ -12,6 +12,7 @@ fast path writes none of those. Its checks of them are therefore valid for a `Me
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any, ClassVar
 
 from msgspec import Struct
@@ -34,6 +35,7 @@ from psdb_shardsvr.middleware.no_op import DeclaredStack
 from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.replication.replica_set import ReplicaSet
+from psdb_shardsvr.replication.write_concern import interrupted
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -207,7 +209,11 @@ class FastPathCommand:
         earlier = transactions.latest.get(lsid)
         if not starts:
             current = transactions.open_and_plain(lsid, number)
-        elif transactions.active(lsid) < number and (earlier is None or not earlier.is_open):
+        elif (
+            transactions.active(lsid) < number
+            and transactions.begun_writes.get(lsid, -1) < number
+            and (earlier is None or not earlier.is_open)
+        ):
             current = transactions.begin(lsid, number, template.read_concern)
         else:
             current = None
@@ -244,6 +250,8 @@ class FastPathCommand:
         journal = engine.journal
         if not self._is_plain_write(template, engine):
             return None
+        if template.lsid is not None and template.txn_number is not None:
+            context.transactions.begun_writes[template.lsid] = template.txn_number
         journal.hold(connection.id)
         try:
             elements = self.execute(collection, template, None)
@@ -324,8 +332,10 @@ class FastPathCommand:
         if lsid is None or number is None:
             return True
         last, ran = engine.sessions.get(lsid), context.transactions.latest.get(lsid)
-        return (last is None or last.txn_number < number) and (
-            ran is None or (ran.number < number and not ran.is_open)
+        return (
+            (last is None or last.txn_number < number)
+            and (ran is None or (ran.number < number and not ran.is_open))
+            and context.transactions.begun_writes.get(lsid, -1) <= number
         )
 
     def _count(
@@ -367,11 +377,12 @@ class FastPathCommand:
         context, node = self.context, self.context.node
         op = node.operations.show(connection, template.name, template.db)
         op.ns, op.command, op.lsid, op.write_time = template.ns, template.body, template.lsid, at
+        op.task, concern = asyncio.current_task(), template.generic.write_concern
+        op.limit(template.body.get("maxTimeMS") or 0)
         try:
             if context.replica_set is None:
                 await context.storage.engine.committed(context.storage.engine.log_end)
             else:
-                concern = template.generic.write_concern
                 failure = await replicated_writes.settle(
                     context.replica_set,
                     concern,
@@ -383,6 +394,10 @@ class FastPathCommand:
                     elements += document_elements({"writeConcernError": failure})
         except MongoError as error:
             reply = self._failure(template, error)
+        except asyncio.CancelledError as canceled:
+            failure = interrupted(concern, op.cause_of(canceled))
+            elements += document_elements({"writeConcernError": failure})
+            reply = node.success(template.request_id, elements, op)
         else:
             reply = node.success(template.request_id, elements, op)
         finally:

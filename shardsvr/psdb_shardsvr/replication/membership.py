@@ -72,6 +72,8 @@ def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
             f"Configuration used to initiate a replica set must  have version 1, but found "
             f"{config.version}"
         )
+    if replica_set.server.is_config_server and "configsvr" not in document:
+        config = msgspec.structs.replace(config, configsvr=True)
     check_role(replica_set, config)
     set_id = replica_set.world.random.object_id()
     return msgspec.structs.replace(config, version=1, term=1, set_id=set_id, fork=None)

@@ -48,12 +48,24 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
         failed = error
     except WriteTimeoutError:
         return _unfinished(replica_set, request, concern, term)
+    except asyncio.CancelledError as canceled:
+        engine = replica_set.storage.engine
+        if request.name not in _DEFERRED or engine.commit_index == engine.log_end:
+            raise
+        cause = request.op.cause_of(canceled)
+        return with_failure(_nothing_done(request), concerns.interrupted(concern, cause))
     has_proof = (
         replica_set.storage.engine.log_end > log_end
     )  # checked now, since entries appended later are not awaited
-    failure = await settle(replica_set, concern, term, limit, lone=lone)
-    if failure is None and not has_proof and _is_final(request.command.name):
-        failure = await _confirm_leadership(replica_set, concern, limit)
+    try:
+        failure = await settle(replica_set, concern, term, limit, lone=lone)
+        if failure is None and not has_proof and _is_final(request.command.name):
+            failure = await _confirm_leadership(replica_set, concern, limit)
+    except asyncio.CancelledError as canceled:
+        # A server that sent an internal command would overlook a `writeConcernError`.
+        if failed is not None or not request.command.write_concern:
+            raise
+        failure = concerns.interrupted(concern, request.op.cause_of(canceled))
     if failed is not None:
         raise failed if failure is None else _with_both(failed, failure)
     return with_failure(answer(request, reply, concern), failure)
@@ -116,6 +128,10 @@ _NOTHING_DONE: Final[dict[str, Document]] = {
     "delete": {"n": 0},
     "findAndModify": {"lastErrorObject": {"n": 0, "updatedExisting": False}, "value": None},
 }
+_DEFERRED: Final = frozenset(
+    {*_NOTHING_DONE, "collMod", "create", "createIndexes", "drop", "dropIndexes"}
+)
+"""Commands that MongoDB runs before it waits for replication, but that here may wait midway."""
 
 
 def _with_both(error: MongoError, failure: Document) -> MongoError:

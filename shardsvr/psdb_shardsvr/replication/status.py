@@ -53,6 +53,8 @@ def describe(replica_set: ReplicaSet, primary: str) -> Document:
     if replica_set.is_primary:
         document["electionId"] = election_id(replica_set.term)
     document["lastWrite"] = _last_write(replica_set)
+    if config.configsvr:
+        document["configsvr"] = 2
     return document
 
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code
+from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import is_number
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
@@ -77,3 +77,8 @@ def timed_out(concern: Document) -> Document:
     error = failure(Code.WRITE_CONCERN_FAILED, "waiting for replication timed out", concern)
     error["errInfo"] = {"wtimeout": True, **error["errInfo"]}
     return error
+
+
+def interrupted(concern: Document, cause: MongoError) -> Document:
+    """Return the `writeConcernError` of a wait that `maxTimeMS` or `killOp` has ended."""
+    return failure(cause.code, cause.message, concern)

@@ -39,7 +39,7 @@ def answer(request: Request, reply: Reply, concern: Document) -> Reply:
     return dict(_UNACKNOWLEDGED[name])
 
 
-def failure(code: Code, message: str, concern: Document) -> Document:
+def failure(code: int, message: str, concern: Document) -> Document:
     """Return a `writeConcernError`."""
     shown = {
         "w": concern.get("w", 1),

@@ -1,6 +1,7 @@
-"""Keeps the config servers' connection string in the shard identity document up to date.
+"""Keeps the shard identity document up to date with the config servers that it names.
 
-A restarted shard can then find the config servers even if all their original members are gone.
+A restarted shard can then find the config servers even if all their original members are gone. A
+shard that was added before version 0.4.0 adopts their `clusterId`.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import asyncio
 from typing import Final
 
 from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.role import ReplicationRole
@@ -28,27 +30,36 @@ async def follow(
     peers: ClusterPeers,
     log: Logger,
 ) -> None:
-    """Persist each membership change of the config server replica set, until canceled."""
+    """Persist each change, until canceled."""
     while True:
         await asyncio.sleep(_POLL_SECONDS)
         if not role.is_primary or identity.shard_name is None or identity.config_host is None:
             continue
         try:
-            host = peers.config.follow()
-            if host is not None and not is_same_set(host, identity.config_host):
-                _write(storage.engine, log, host)
+            await _update(storage, identity, peers, log)
         except MongoError as error:
-            log.warning(
-                7200014, "Failed to store the config server connection string", error=str(error)
-            )
+            log.warning(7200014, "Failed to update the shard identity", error=str(error))
 
 
-def _write(engine: Engine, log: Logger, host: str) -> None:
+async def _update(
+    storage: Storage, identity: ShardIdentity, peers: ClusterPeers, log: Logger
+) -> None:
+    host, recorded = peers.config.follow(), identity.config_host
+    if host is not None and recorded is not None and not is_same_set(host, recorded):
+        _write(storage.engine, {"configsvrConnectionString": host})
+        log.info(22740, "Updating config server connection string", connectionString=host)
+    elif identity.cluster_id is None:
+        reply = await peers.config.command("config", {"find": "version"})
+        for row in reply["cursor"]["firstBatch"]:
+            if identity.config_host == recorded and identity.cluster_id is None:
+                _write(storage.engine, {"clusterId": row["clusterId"]})
+                log.info(7200034, "Adopted the cluster id", clusterId=str(row["clusterId"]))
+
+
+def _write(engine: Engine, fields: Document) -> None:
     collection = engine.collection("admin", VERSION_COLLECTION)
     record = None if collection is None else collection.by_id(order.key(SHARD_IDENTITY))
-    if collection is None or record is None:
-        return
-    with engine.unit() as unit:
-        unit.put(collection, {**record.document(), "configsvrConnectionString": host})
-        unit.commit()
-    log.info(22740, "Updating config server connection string", connectionString=host)
+    if collection is not None and record is not None:
+        with engine.unit() as unit:
+            unit.put(collection, {**record.document(), **fields})
+            unit.commit()

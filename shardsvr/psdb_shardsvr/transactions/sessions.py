@@ -64,6 +64,7 @@ class Transactions:
         self._slow_ms = slow_ms
         self._log = world.log.bind(component="TXN")
         self.latest: dict[SessionId, SessionTransaction] = {}
+        self.begun_writes: dict[SessionId, int] = {}
         self.committing: dict[tuple[SessionId, int], Coordinator[Any]] = {}
         self.metrics = TransactionMetrics()
 
@@ -177,7 +178,8 @@ class Transactions:
 
     def check_number(self, lsid: SessionId, number: int) -> None:
         """Raise TransactionTooOld (225) if the session has already used a higher number."""
-        active, known = self.active(lsid), self.latest.get(lsid)
+        active = max(self.active(lsid), self.begun_writes.get(lsid, -1))
+        known = self.latest.get(lsid)
         if number < active:
             is_write = known is None or known.number < active
             raise MongoError(
@@ -244,6 +246,16 @@ class Transactions:
             or self._storage.engine.state.prepared.get(lsid, number) is not None
         ):
             raise converted_write_retried()
+        record = self._storage.engine.sessions.get(lsid)
+        newest = max(self.begun_writes.get(lsid, -1), -1 if record is None else record.txn_number)
+        if number < newest:
+            raise MongoError(
+                Code.TRANSACTION_TOO_OLD,
+                f"Retryable write with txnNumber {number} is prohibited on session {shown(lsid)} "
+                f"because a newer retryable write with txnNumber {newest} has already started on "
+                "this session.",
+            )
+        self.begun_writes[lsid] = number
         if known is not None:
             known.work.end()
 
@@ -309,6 +321,7 @@ class Transactions:
         """Abort the transaction of an ended session and remove it from the table."""
         self.end_session(lsid)
         self.latest.pop(lsid, None)
+        self.begun_writes.pop(lsid, None)
 
     def forget_all(self) -> None:
         """Abort all open transactions and clear the table, on step-down."""

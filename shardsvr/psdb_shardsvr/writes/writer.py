@@ -15,8 +15,6 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import TypeAlias
 
-from bson.binary import Binary
-
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
@@ -131,16 +129,7 @@ class RetryableWriter(Writer):
         self._history: dict[int, Document] = {}
         transactions.enter_write(session, txn_number)
         known = engine.sessions.get(session)
-        if known is None:
-            return
-        if txn_number < known.txn_number:
-            raise MongoError(
-                Code.TRANSACTION_TOO_OLD,
-                f"Retryable write with txnNumber {txn_number} is prohibited on session "
-                f"{Binary(session.id, 4).as_uuid()} because a newer retryable write with "
-                f"txnNumber {known.txn_number} has already started on this session.",
-            )
-        if txn_number == known.txn_number:
+        if known is not None and txn_number == known.txn_number:
             numbers = self._numbers or (0, inf)
             self._history = known.results_in_range(min(numbers), max(numbers))
 

@@ -16,7 +16,6 @@ from psdb_router.commands.admin.settings import copy_settings_to
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
-from psdb_router.servers.shards import CONFIG_IN_PROCESS
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
 from psdb_server.arguments.numbers import shortest
@@ -36,7 +35,7 @@ async def on_config(request: Request[Router]) -> Document:
     if adds and config is not None:
         command["configdb"] = config
     try:
-        reply = await request.op.wait(router.run_ddl(command))
+        reply = await router.run_ddl(command)
     finally:
         target = request.target
         if type(target) is str:
@@ -94,8 +93,9 @@ async def shard_map(request: Request[Router]) -> Reply:
     """`getShardMap`: return the hosts of each shard and the shard of each host."""
     router = request.node
     shards = await router.routing.shards()
-    config = router.routing.config.follow() or config_address(router) or CONFIG_IN_PROCESS
-    hosts = {"config": config} | {name: router.routing.host_of(name) for name, _ in shards}
+    hosts = {"config": router.config_host} | {
+        name: router.routing.host_of(name) for name, _ in shards
+    }
     by_host: dict[str, str] = {}
     for name, host in hosts.items():
         for item in host.rpartition("/")[2].split(","):

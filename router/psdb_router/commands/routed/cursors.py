@@ -58,6 +58,9 @@ async def get_more(request: Request[Router]) -> Any:
             if follows:
                 raise with_stream_label(error) from error
             raise
+    request.op.deadline = None  # the `maxTimeMS` of a getMore limits only the wait for new data
+    if (left := router.owners.seconds_left.get(cursor_id)) is not None:
+        request.op.limit_seconds(left)
     reply = await router.forwarder.forward(request, owner)
     if reply is not None and router.owners.is_change_stream(cursor_id):
         reply = await routed.change_streams.check_single_shard(router, cursor_id, body, reply)
@@ -69,6 +72,7 @@ async def get_more(request: Request[Router]) -> Any:
                 router.owners.forget(cursor_id)
         else:
             router.owners.remember(cursor_id, owner, request.generic.lsid)
+            router.owners.limit(reply, request)
     return reply
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from bson.int64 import Int64
+
+from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
@@ -9,32 +12,65 @@ from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.change_streams.events import changes_of
 from psdb_shardsvr.change_streams.feed import READ_ENTRIES
-from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
+from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION, is_of_cluster
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
+from psdb_store.engine import Engine
+from psdb_store.write_unit import WriteUnit
 from psdb_world.hybrid_clock import timestamp_to_int
 
 
 async def set_identity(request: Request[Member]) -> Reply:
-    """Store the shard's name and config servers. An existing name cannot be changed."""
-    member = request.node
+    """Make this replica set a shard of the sender's cluster, or update the config servers' address.
+
+    Raises IllegalOperation (20) if the server lacks the role or belongs to another cluster.
+    """
+    member, sender = request.node, request.connection.cluster_id
     name, config = request.args["shardName"], request.args.get("configsvrConnectionString")
-    if member.identity.shard_name is not None and member.identity.shard_name != name:
-        raise MongoError(
-            Code.INCONSISTENT_SHARD_IDENTITY,
-            f"this server is shard {member.identity.shard_name} already and cannot become {name}",
-        )
-    if member.identity.shard_name == name and member.identity.config_host == config:
+    identity = member.identity
+    if (identity.shard_name, identity.config_host, identity.cluster_id) == (name, config, sender):
         return {}
     collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
+    if identity.shard_name is None:
+        if not identity.has_role:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION, f"{member.host} was not started with --shardsvr"
+            )
+    elif identity.shard_name != name or not is_of_cluster(
+        identity.cluster_id, identity.config_host, sender, config
+    ):
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"{member.host} is shard {identity.shard_name} of the cluster with the config servers "
+            f"{identity.config_host}",
+        )
     document: Document = {"_id": SHARD_IDENTITY, "shardName": name}
+    if (cluster_id := sender or identity.cluster_id) is not None:
+        document["clusterId"] = cluster_id
     if config is not None:
         document["configsvrConnectionString"] = config
     with member.engine.unit() as unit:
+        if identity.shard_name is None:  # an operator may have deleted only its former identity
+            _delete_metadata(member.engine, unit)
         unit.put(collection, document)
         unit.commit()
     return {}
+
+
+def _delete_metadata(engine: Engine, unit: WriteUnit) -> None:
+    for name in documents.ALL:
+        collection = engine.collection("config", name)
+        if collection is not None:
+            for record in collection.scan(None, collection.count):
+                unit.delete(collection, record)
+
+
+async def data_size(request: Request[Member]) -> Reply:
+    """Return the size of the users' documents on this shard."""
+    collections = request.node.engine.catalog.all()
+    sizes = [each.data_size_bytes for each in collections if each.db not in INTERNAL_DATABASES]
+    return {"size": Int64(sum(sizes))}
 
 
 async def may_leave(request: Request[Member]) -> Reply:
@@ -64,11 +100,7 @@ async def clear_identity(request: Request[Member]) -> Reply:
     collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
     with member.engine.unit() as unit:
         unit.remove(collection, SHARD_IDENTITY)
-        for name in documents.ALL:
-            owned = member.engine.collection("config", name)
-            if owned is not None:
-                for record in owned.scan(None, owned.count):
-                    unit.delete(owned, record)
+        _delete_metadata(member.engine, unit)
         unit.commit()
     return {}
 
@@ -94,6 +126,12 @@ async def last_event(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
+    Command(
+        "_shardsvrDataSize",
+        data_size,
+        admin_only=True,
+        help="Internal: return the size of this shard's data.",
+    ),
     Command(
         "_shardsvrLastEvent",
         last_event,

@@ -373,6 +373,7 @@ async def sharding_state(request: Request[Member]) -> Reply:
         "enabled": True,
         "configServer": member.identity.config_host or "",
         "shardName": member.identity.shard_name,
+        **({} if member.cluster_id is None else {"clusterId": member.cluster_id}),
         "versions": versions,
     }
 

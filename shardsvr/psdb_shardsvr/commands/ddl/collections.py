@@ -326,6 +326,9 @@ async def list_collections(request: Request[Member]) -> Reply:
     is_chosen = _listing_filter(request)
     found = member.collections.of_database(request.op, request.db)
     name_only = bool(args.get("nameOnly"))
+    wanted = args.get("filter", {}).get("name")
+    if type(wanted) is str and not wanted.startswith("system."):  # drivers ask for one collection
+        found = [collection for collection in found if collection.name == wanted]
     rows = [
         describe_collection(collection, name_only=name_only)
         for collection in sorted(found, key=lambda c: c.name)

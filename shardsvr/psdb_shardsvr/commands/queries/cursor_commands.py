@@ -73,7 +73,7 @@ async def _next_batch(request: Request[Member], cursor: Cursor) -> list[bytes]:
     op, size = request.op, request.args.get("batchSize", 0)
     if not cursor.await_data:
         if cursor.seconds_left is not None:
-            op.deadline = op.started + cursor.seconds_left
+            op.limit_seconds(cursor.seconds_left)
         batch = await cursor.batch(op, size)
         cursor.seconds_left = op.remaining_seconds()
         return batch
