@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.documents.values import Document
-from psdb_configsvr.catalog import sharding_catalog
+from psdb_configsvr.catalog import settings, sharding_catalog
 from psdb_configsvr.commands.table import CONFIG_COMMANDS
 from psdb_configsvr.ddl import (
+    alter_collection,
     drop_collection,
     drop_database,
     move_primary,
@@ -18,9 +19,11 @@ from psdb_configsvr.ddl import (
 from psdb_configsvr.foreign.move import FOREIGN_MOVE
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.resharding.coordinator import RESHARD
+from psdb_configsvr.shards import leftovers
 from psdb_world.ports import World
 
 COORDINATED: Final = (
+    alter_collection.ALTER,
     drop_collection.DROP,
     drop_database.DROP_DATABASE,
     FOREIGN_MOVE,
@@ -44,4 +47,6 @@ class ConfigServer(ConfigMember):
         await super().on_step_up()
         await sharding_catalog.ensure_version(self.cluster.store)
         await self.cluster.store.ready("chunks")  # creates the indexes that reads rely on
+        await settings.ensure_validator(self.cluster.store)
         self.coordinators.resume(COORDINATED, self.cluster)
+        self.coordinators.spawn(leftovers.remove(self.cluster))

@@ -218,7 +218,9 @@ def _normalized_options(definition: Definition) -> Document:
     return options
 
 
-def _changed_fields(source: Document, target: Document) -> list[str]:
+def changed_fields(source: Document, target: Document) -> list[str]:
+    """Return the fields in which two sets of options, or two index specifications, differ."""
+
     def comparable(document: Document, name: str) -> bytes | None:
         if name not in document:
             return None
@@ -236,7 +238,7 @@ def _describe(subject: str, source: Document, target: Document) -> list[str]:
     return [
         f"{subject} {name} is {text(source, name)} on the source and {text(target, name)} on the "
         "target"
-        for name in _changed_fields(source, target)
+        for name in changed_fields(source, target)
     ]
 
 
@@ -258,7 +260,7 @@ def create_command(definition: Definition) -> Document:
 
 def can_alter(source: Definition, target: Definition) -> bool:
     """Return whether `alter_commands` can make the target equal. If not, it must be recreated."""
-    changed = _changed_fields(_normalized_options(source), _normalized_options(target))
+    changed = changed_fields(_normalized_options(source), _normalized_options(target))
     return all(name in _COLLMOD_FIELDS for name in changed)
 
 
@@ -268,7 +270,7 @@ def alter_commands(source: Definition, target: Definition) -> list[Document]:
     unset = {**_OPTION_DEFAULTS, "expireAfterSeconds": "off"}
     changes = {
         _COLLMOD_FIELDS[name]: options.get(name, unset.get(name))
-        for name in _changed_fields(options, _normalized_options(target))
+        for name in changed_fields(options, _normalized_options(target))
     }
     commands: list[Document] = [{"collMod": collection, **changes}] if changes else []
     kept = set()
@@ -299,7 +301,7 @@ def _search_commands(source: Definition, target: Definition) -> list[Document]:
     for name, present in (target.search_indexes or {}).items():
         if name not in missing or missing[name]["type"] != present["type"]:
             commands.append({"dropSearchIndex": source.name, "name": name})
-        elif _changed_fields(wanted := missing.pop(name), present):
+        elif changed_fields(wanted := missing.pop(name), present):
             change: Document = {"name": name, "definition": wanted["definition"]}
             commands.append({"updateSearchIndex": source.name, **change})
     return commands + [
@@ -320,7 +322,7 @@ def _index_changes(source: Document | None, target: Document) -> Document | None
     if source is None:
         return None
     changes = {}
-    for field in _changed_fields(source, target):
+    for field in changed_fields(source, target):
         if field in ("hidden", "prepareUnique"):
             changes[field] = field in source
         elif field == "expireAfterSeconds" and field in source and field in target:

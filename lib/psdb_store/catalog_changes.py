@@ -270,7 +270,7 @@ class CatalogChanges:
             await self._log(changes, busy, by=by)
 
     async def set_options(
-        self, c: Collection, ns: str, old: Document, options: Document, requested: Document
+        self, c: Collection, ns: str, old: Document, options: Document, requested: Document, by: str
     ) -> bool:
         """Replace a collection's options; return False if they are no longer `old`.
 
@@ -286,7 +286,7 @@ class CatalogChanges:
                 "before": old,
                 "asked": requested,
             }
-            await self._log([(c, change)], [c])
+            await self._log([(c, change)], [c], by=by)
         return True
 
     async def set_search_indexes(
@@ -428,7 +428,7 @@ class CatalogChanges:
             self._clock.tick()  # the oplog shows the build's start just before its commit
         return self._append([(c, change)], block, attach)
 
-    async def drop_index(self, c: Collection, ns: str, name: str) -> None:
+    async def drop_index(self, c: Collection, ns: str, name: str, by: str) -> None:
         """Drop an index, or abort its build.
 
         Raises IndexNotFound (27), or InvalidOptions (72) for the `_id_` index.
@@ -444,7 +444,7 @@ class CatalogChanges:
             if isinstance(c.indexes[name], IdIndex):
                 raise MongoError(Code.INVALID_OPTIONS, "cannot drop _id index")
             change: Document = {"dropIndexes": c.name, "index": name, "spec": c.indexes[name].spec}
-            await self._log([(c, change)], [c])
+            await self._log([(c, change)], [c], by=by)
 
     async def rollback_index(self, c: Collection, index: Index) -> None:
         """Release one command's reference to an index; drop the index if it was the last."""

@@ -322,10 +322,10 @@ class Engine:
         return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check)
 
     def set_options(
-        self, c: Collection, options: Document, requested: Document | None = None
+        self, c: Collection, options: Document, requested: Document | None = None, by: str = ""
     ) -> Coroutine[Any, Any, bool]:
         """Replace a collection's options (`collMod`); return False if they changed meanwhile."""
-        return self._changes.set_options(c, c.ns, c.options, options, requested or {})
+        return self._changes.set_options(c, c.ns, c.options, options, requested or {}, by)
 
     def set_search_indexes(
         self, c: Collection, edit: Callable[[Document | None], Document | None]
@@ -357,9 +357,9 @@ class Engine:
         """Build indexes without blocking writes; see `CatalogChanges.create_indexes`."""
         return self._changes.create_indexes(c, c.ns, specs, progress, waiting)
 
-    def drop_index(self, c: Collection, name: str) -> Change:
+    def drop_index(self, c: Collection, name: str, by: str = "") -> Change:
         """Drop an index. A build in progress fails with IndexBuildAborted (276)."""
-        return self._changes.drop_index(c, c.ns, name)
+        return self._changes.drop_index(c, c.ns, name, by)
 
     def rollback_index(self, c: Collection, index: Index) -> Change:
         """Drop an index created by a failed command, unless another command relies on it."""

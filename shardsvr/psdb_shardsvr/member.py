@@ -194,7 +194,9 @@ class Member(Node):
             self.clock,
             world,
         )
-        self.range_deleter = RangeDeleter(self.migrations, self.replication, self.operations)
+        self.range_deleter = RangeDeleter(
+            self.migrations, self.replication, self.operations, self.parameters
+        )
 
     def _wire_transactions(self) -> None:
         world = self.world
@@ -230,7 +232,9 @@ class Member(Node):
             self.history,
             self.backups,
         )
-        self.ttl = TtlMonitor(world, self.parameters, self.storage, self.write_admission)
+        self.ttl = TtlMonitor(
+            world, self.parameters, self.storage, self.write_admission, self.sharding.is_orphan
+        )
         self._profile_writer = ProfileWriter(
             world,
             self.profiler,

@@ -444,11 +444,18 @@ class ShardedScenario(ReplicaScenario):
     def copied(self, source: str, target: str) -> None:
         """Do nothing, because no invariant checker observes these logs."""
 
+    def parameters(self) -> Document:
+        """Return the server parameters of the members."""
+        return {"orphanCleanupDelaySecs": 2 if self.plan.seed % 3 == 2 else 0}
+
     def _set(self, name: str, count: int, seed: int) -> list[SimNode]:
         make: Any = ConfigServer if name == CONFIG else None
 
         def build(world: World) -> Member:
-            options: Document = {"replication": {"replSetName": name}}
+            options: Document = {
+                "replication": {"replSetName": name},
+                "setParameter": self.parameters(),
+            }
             if make is not None:
                 return ConfigServer(world, options, "/data")
             return Member(world, MEMBER_COMMANDS, options, "/data")

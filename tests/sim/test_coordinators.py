@@ -357,6 +357,7 @@ def test_a_shard_completes_work_started_by_an_earlier_release(
         await cluster.shard.start()
         state = cluster.shard.member.sharding
         await until(cluster, lambda: not state.records.all("migrationCoordinators"))
+        cluster.shard.member.parameters.values["orphanCleanupDelaySecs"] = 0
         await until(cluster, lambda: not state.sections.closed and not state.tasks(f"{DB}.s"))
         decided = config.cluster.store.find(routing.OUTCOMES, document["_id"])
         assert decided is not None

@@ -111,7 +111,7 @@ def test_a_drop_resumes_after_a_crash(monkeypatch: pytest.MonkeyPatch, lost: str
         assert await names_of(cluster) == []
         member = cluster.shard.member
         assert member.engine.collections(DB) == []
-        assert (await cluster.client().command(DB, insert(3)))["n"] == 1
+        assert (await cluster.client().write(DB, insert(3)))["n"] == 1
         assert not member.sharding.sections.closed
 
     play(script)

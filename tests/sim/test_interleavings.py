@@ -20,6 +20,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_shardsvr.replication import replicated_writes
+from psdb_shardsvr.transactions.two_phase_commit import vote_of
 from psdb_store.engine import Engine
 from psdb_store.transactions.prepared import PreparedTransaction
 from sim.client import SimClient
@@ -124,7 +125,7 @@ def test_a_read_view_waits_for_earlier_prepared_transactions() -> None:
         reading = asyncio.ensure_future(one.send({"find": "items", "filter": {"k": NEAR}}))
         await asyncio.sleep(1)
         assert not reading.done()
-        engine.transactions.commit_prepared(found, engine.clock.now, "")
+        engine.transactions.commit_prepared(found, vote_of(found)["prepareTimestamp"], "")
         assert (await reading)["cursor"]["firstBatch"][0]["n"] == 1
         await one.add(NEAR)  # no update is lost
         await one.commit()

@@ -9,6 +9,8 @@ import pytest
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
+from psdb_router.servers.pools import SILENCE_SECONDS_MAX
+from psdb_router.servers.shards import PROBE_AFTER_SECONDS
 from psdb_wire.frames import CHECKSUM_PRESENT, MORE_TO_COME, build_op_msg
 from sim.cluster import SimCluster
 from sim.script import play
@@ -71,7 +73,7 @@ def test_a_partition_fails_pending_requests_and_then_heals() -> None:
         client = cluster.client()
         await client.command("db", {"insert": "c", "documents": [{"_id": 1}]})
         cluster.fabric.cut(cluster.router.name, cluster.shard.name)
-        async with asyncio.timeout(15):  # how long a router waits for a member of a set
+        async with asyncio.timeout(SILENCE_SECONDS_MAX + 2 * PROBE_AFTER_SECONDS):
             with pytest.raises(MongoError) as caught:
                 await client.command("db", {"find": "c"})
             assert caught.value.code == 6

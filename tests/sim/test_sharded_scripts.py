@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError
 from psdb_configsvr import server
 from psdb_configsvr.catalog import routing, store
@@ -295,6 +296,7 @@ def test_unreachable_shards_and_config_servers() -> None:
     """Requests succeed where possible, and otherwise fail in time with MongoDB's errors."""
 
     async def script(trial: Scripted) -> None:
+        trial.plan.timeout_seconds = 30  # a cursor waits 15 seconds for its member
         client = trial.router_client().inner
         router = client._address[0]
         far = [node.name for node in trial.groups["shard1"]]
@@ -303,9 +305,8 @@ def test_unreachable_shards_and_config_servers() -> None:
 
         async def fails(db: str, command: Document, *codes: int) -> None:
             before = trial.loop.time()
-            with pytest.raises(MongoError) as caught:
-                await client.command(db, {**command, "maxTimeMS": 1000})
-            assert caught.value.code in codes, caught.value
+            reply = decode(await client.reply_to(db, {**command, "maxTimeMS": 1000}))
+            assert reply.get("writeErrors", [reply])[0]["code"] in codes, reply
             assert trial.loop.time() - before < 2  # of virtual time
 
         find: Document = {"find": "items", "batchSize": 4, "allowPartialResults": True}
@@ -313,10 +314,10 @@ def test_unreachable_shards_and_config_servers() -> None:
         assert "partialResultsReturned" not in opened
         for name in far:
             trial.fabric.cut(router, name)
-        await fails(DB, {"find": "items", "filter": {"k": 1}}, 50, 133)
-        await fails(DB, {"count": "items"}, 50, 133)
+        await fails(DB, {"find": "items", "filter": {"k": 1}}, 50)
+        await fails(DB, {"count": "items"}, 50)
         await fails(
-            DB, {"update": "items", "updates": [{"q": {"k": 1}, "u": {"$inc": {"n": 1}}}]}, 50, 133
+            DB, {"update": "items", "updates": [{"q": {"k": 1}, "u": {"$inc": {"n": 1}}}]}, 50
         )
         near = list(range(ITEMS // 2, ITEMS))
         more: Document = {"getMore": opened["id"], "collection": "items"}

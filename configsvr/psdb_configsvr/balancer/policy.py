@@ -1,25 +1,37 @@
-"""The balancer's policy, which chooses the next migration of a collection.
+"""The balancer's policy: what is wrong with a collection's placement, and what to do about it.
 
-In order of priority, it empties draining shards, fixes zone violations, and evens out shards whose
-data sizes differ by at least three times the chunk size.
+A chunk must leave its shard if that is draining, if it is outside the chunk's zone, or if it has
+three chunk sizes of data more than another shard that may take the chunk. `violations` lists these
+chunks, each with the shard to move it to or the reason why it cannot move. The balancer and the
+status commands read the same list, so the status cannot disagree with what the balancer does.
+
+A chunk that has failed to move is set aside for a while (`Setbacks`), so that the others get their
+turn. Each move lowers either the number of misplaced chunks or the difference in size, so a
+collection ends up with only the violations that have a reason.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final, TypeAlias
+from collections.abc import Container, Iterator
+from typing import Final
+
+from msgspec import Struct
 
 from psdb_base.documents.values import Document
+from psdb_configsvr.balancer.setbacks import Setbacks
 from psdb_configsvr.catalog import chunks, zones
 from psdb_configsvr.catalog.store import CatalogStore
 
+DRAINING: Final = "draining"
+ZONE: Final = "zoneViolation"
+IMBALANCE: Final = "chunksImbalance"
+KINDS: Final = (DRAINING, ZONE, IMBALANCE)
+"""The violations as `balancerCollectionStatus` names them, most urgent first."""
 _IMBALANCE_CHUNKS: Final = 3
-Move: TypeAlias = tuple[str, Document, str, str]
-"""A planned migration: namespace, chunk document, donor and recipient."""
 
 
 class Placement:
-    """A snapshot of a collection's chunks and zones, for one balancer round.
+    """A snapshot of a collection's chunks and zones.
 
     Attributes:
         version: The collection's timestamp and version, which change whenever a chunk does.
@@ -30,6 +42,7 @@ class Placement:
         self, store: CatalogStore, chunk_map: chunks.ChunkMap, previous: Placement | None = None
     ) -> None:
         self.chunk_map = chunk_map
+        self.chunk_bytes = chunk_map.chunk_bytes
         self.zones = zones.Zones(store, chunk_map)
         self.version = (chunk_map.row["timestamp"], chunk_map.version)
         self.chunks: list[Document] = (
@@ -39,96 +52,95 @@ class Placement:
         )
 
 
-def _emptiest(names: list[str], sizes: dict[str, int], busy: set[str]) -> str | None:
-    free = [name for name in names if name not in busy]
-    return min(free, key=lambda name: (sizes.get(name, 0), name), default=None)
+class Shards(Struct, frozen=True):
+    """The shards at the start of a round.
 
+    Attributes:
+        rows: The documents of `config.shards`, by name.
+        sizes: The bytes that each shard owns, by namespace and shard.
+        silent: The shards that did not report their sizes.
+    """
 
-def _eligible_shards(by_name: dict[str, Document], zone: str | None) -> list[str]:
-    """Return the shards that may receive a chunk of this zone, or of no zone if it is None."""
-    return [
-        name
-        for name, row in by_name.items()
-        if not row.get("draining") and (zone is None or zone in row.get("tags", []))
-    ]
+    rows: dict[str, Document]
+    sizes: dict[str, dict[str, int]]
+    silent: frozenset[str]
 
-
-def off_draining(
-    placement: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
-) -> Move | None:
-    """Move a chunk off a draining shard."""
-    for chunk in placement.chunks:
-        donor = chunk["shard"]
-        if donor in busy or not by_name.get(donor, {}).get("draining"):
-            continue
-        names = _eligible_shards(by_name, placement.zones.of(chunk))
-        target = _emptiest(names, sizes, busy)
-        if target is not None:
-            return placement.chunk_map.ns, chunk, donor, target
-    return None
-
-
-def into_zone(
-    placement: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
-) -> Move | None:
-    """Move a chunk that violates its zone to a shard of that zone."""
-    if not placement.zones.rows:
-        return None
-    for chunk in placement.chunks:
-        zone = placement.zones.of(chunk)
-        donor = chunk["shard"]
-        if zone is None or donor in busy or zone in by_name[donor].get("tags", []):
-            continue
-        target = _emptiest(_eligible_shards(by_name, zone), sizes, busy)
-        if target is not None:
-            return placement.chunk_map.ns, chunk, donor, target
-    return None
-
-
-def even_out(
-    placement: Placement, by_name: dict[str, Document], sizes: dict[str, int], busy: set[str]
-) -> Move | None:
-    """Move a chunk from the fullest shard to the emptiest, considering each zone separately."""
-    limit = _IMBALANCE_CHUNKS * placement.chunk_map.chunk_bytes
-    of_zone: dict[str | None, list[Document]] = {}
-    for chunk in placement.chunks:
-        of_zone.setdefault(placement.zones.of(chunk), []).append(chunk)
-    for zone, parts in of_zone.items():
-        names = _eligible_shards(by_name, zone)
-        target = _emptiest(names, sizes, busy)
-        donors = [
+    def allowed(self, zone: str | None) -> list[str]:
+        """Return the shards that may hold a chunk of this zone, or of no zone if it is None."""
+        return [
             name
-            for name in names
-            if name not in busy
-            and any(chunk["shard"] == name and not chunk.get("jumbo") for chunk in parts)
+            for name, row in self.rows.items()
+            if not row.get("draining") and (zone is None or zone in row.get("tags", []))
         ]
-        donor = max(donors, key=lambda name: (sizes.get(name, 0), name), default=None)
-        if donor is None or target is None or donor == target:
-            continue
-        if sizes.get(donor, 0) - sizes.get(target, 0) < limit:
-            continue
-        for chunk in parts:
-            if chunk["shard"] == donor and not chunk.get("jumbo"):
-                return placement.chunk_map.ns, chunk, donor, target
-    return None
 
 
-Rule: TypeAlias = Callable[[Placement, dict[str, Document], dict[str, int], set[str]], Move | None]
-RULES: Final[dict[str, Rule]] = {
-    "draining": off_draining,
-    "zoneViolation": into_zone,
-    "chunksImbalance": even_out,
-}
-"""The rules in priority order, keyed by the violation that `balancerCollectionStatus` reports."""
+class Violation(Struct, frozen=True):
+    """A chunk that should leave its shard.
+
+    Attributes:
+        kind: One of `KINDS`.
+        recipient: The shard to try next, or None if there is none for now.
+        reason: Why the chunk cannot move, or did not at the last attempt. Empty if nothing is known
+            to prevent it.
+        due: When that attempt may be repeated, as a monotonic time.
+        surplus: For an imbalance, how many bytes the chunk's shard has more than the recipient.
+    """
+
+    kind: str
+    chunk: Document
+    recipient: str | None
+    reason: str = ""
+    due: float = 0.0
+    surplus: int | None = None
 
 
-def plan(
-    placement: Placement, shards: list[Document], sizes: dict[str, int], busy: set[str]
-) -> Move | None:
-    """Choose a collection's next migration. Returns None if the collection is balanced."""
-    by_name = {row["_id"]: row for row in shards}
-    for rule in RULES.values():
-        move = rule(placement, by_name, sizes, busy)
-        if move is not None:
-            return move
-    return None
+def violations(
+    placement: Placement, shards: Shards, setbacks: Setbacks, busy: Container[str] = ()
+) -> Iterator[Violation]:
+    """Yield a collection's violations, most urgent first, leaving out the `busy` shards."""
+    sizes = shards.sizes.get(placement.chunk_map.ns, {})
+    emptiest_first = sorted(shards.rows, key=lambda name: (sizes.get(name, 0), name))
+    allowed: dict[str | None, list[str]] = {}
+    misplaced: list[tuple[str, Document, str | None]] = []
+    placed: dict[str, list[tuple[Document, str | None]]] = {name: [] for name in shards.rows}
+    for chunk in placement.chunks:
+        zone, donor = placement.zones.of(chunk), chunk["shard"]
+        if zone not in allowed:
+            allowed[zone] = sorted(shards.allowed(zone), key=emptiest_first.index)
+        if donor in allowed[zone]:
+            placed[donor].append((chunk, zone))
+        elif donor in shards.rows and donor not in busy:
+            misplaced.append(
+                (DRAINING if shards.rows[donor].get("draining") else ZONE, chunk, zone)
+            )
+    for kind, chunk, zone in sorted(misplaced, key=lambda row: KINDS.index(row[0])):
+        if not allowed[zone]:
+            where = "" if zone is None else f" of zone {zone}"
+            yield Violation(kind, chunk, None, f"Every shard{where} is draining or removed")
+        elif recipients := [name for name in allowed[zone] if name not in busy]:
+            yield Violation(kind, chunk, *_choose(placement, chunk, recipients, shards, setbacks))
+    for donor in reversed(emptiest_first):
+        most = sizes.get(donor, 0) - _IMBALANCE_CHUNKS * placement.chunk_bytes
+        for chunk, zone in placed[donor] if donor not in busy and most >= 0 else ():
+            recipients = [n for n in allowed[zone] if n not in busy and sizes.get(n, 0) <= most]
+            if recipients:
+                recipient, reason, due = _choose(placement, chunk, recipients, shards, setbacks)
+                surplus = sizes[donor] - sizes.get(recipient or donor, 0)
+                yield Violation(IMBALANCE, chunk, recipient, reason, due, surplus)
+
+
+def _choose(
+    placement: Placement, chunk: Document, recipients: list[str], shards: Shards, setbacks: Setbacks
+) -> tuple[str | None, str, float]:
+    """Return the `recipient`, `reason` and `due` of a violation."""
+    reachable = [name for name in recipients if name not in shards.silent]
+    if chunk["shard"] in shards.silent or not reachable:
+        name = chunk["shard"] if chunk["shard"] in shards.silent else recipients[0]
+        return None, f"Shard {name} does not answer", 0.0
+    found = [(name, setbacks.of(chunk, name, placement.chunk_bytes)) for name in reachable]
+    for name, setback in found:
+        if setback is None:
+            return name, "", 0.0
+    name, setback = min(found, key=lambda pair: pair[1].retry_at if pair[1] else 0.0)
+    assert setback is not None
+    return name if setbacks.is_due(setback) else None, setback.reason, setback.retry_at

@@ -18,9 +18,9 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_configsvr.catalog.settings import Settings
 from psdb_configsvr.catalog.store import CatalogStore, Changes
 
-CHUNK_BYTES_DEFAULT: Final = 128 * 2**20
 _HISTORY_MAX: Final = 5
 PERMITTED: Final = "permitMigrations"
 _BY_BOUNDS: Final = "uuid_1_min_1"
@@ -313,7 +313,7 @@ def _remainders(
         if chunk_map.key(low) < chunk_map.key(high):
             parts.append(
                 {
-                    **chunk,
+                    **{name: value for name, value in chunk.items() if name != "jumbo"},
                     "_id": store.world.random.object_id(),
                     "min": low,
                     "max": high,
@@ -328,6 +328,10 @@ def chunk_bytes(store: CatalogStore, row: Document | None = None) -> int:
     configured: Any = None if row is None else row.get("maxChunkSizeBytes")
     if configured:
         return int(configured)
-    setting = store.find("settings", "chunksize")
-    value = 0 if setting is None else setting.get("value", 0)
-    return int(value * 2**20) if value else CHUNK_BYTES_DEFAULT
+    return Settings(store).chunk_bytes
+
+
+def mark_jumbo(store: CatalogStore, chunk_map: ChunkMap, chunk: Document) -> None:
+    """Flag a chunk as too large to move. The caller must await `store.ready` first."""
+    version = Timestamp(chunk_map.version.time, chunk_map.version.inc + 1)
+    store.write([("chunks", {**chunk, "jumbo": True, "lastmod": version})])

@@ -13,7 +13,7 @@ from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_server.auth.client_login import LOGINS, client_host, unconfirmed
 from psdb_shardsvr.core.peers import ClusterPeers
-from psdb_wire.connectors import Peer, addresses, is_same_set
+from psdb_wire.connectors import Peer, addresses
 
 _NAMES: Final = {"ferretdb": "FerretDB", "ferretdbVersion": "FerretDB", "psdb": "PSDB"}
 """Engine names, keyed by a `buildInfo` field that identifies the engine."""
@@ -68,21 +68,6 @@ async def detect_engine(peers: ClusterPeers, host: str, args: Document) -> Docum
             Code.OPERATION_FAILED, f"Could not connect to shard {host} :: caused by :: {failure}"
         )
     return None
-
-
-async def store_login(store: CatalogStore, host: str, login: Document) -> None:
-    """Store a host's credentials, separately from the widely readable `config.shards`.
-
-    This also confirms the shard at that host.
-    """
-    await store.catalog.create_if_missing("config", LOGINS, {})
-    await store.ready(LOGINS, "shards")
-    confirmed = [
-        ("shards", {name: value for name, value in row.items() if name != UNCONFIRMED})
-        for row in store.unordered("shards")
-        if UNCONFIRMED in row and is_same_set(row["host"], host)
-    ]
-    store.write([(LOGINS, {"_id": host, "login": login}), *confirmed])
 
 
 def is_foreign(store: CatalogStore, shard: str) -> bool:

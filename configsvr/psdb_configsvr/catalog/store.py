@@ -154,7 +154,13 @@ class CatalogStore:
         return None if record is None else record.document()
 
     async def note(
-        self, what: str, ns: str, details: Document, *, collection: str = "changelog"
+        self,
+        what: str,
+        ns: str,
+        details: Document,
+        *,
+        collection: str = "changelog",
+        shard: str = "config",
     ) -> None:
         """Record a past event in `config.changelog` or `config.actionlog`."""
         now = self.world.clock.now_ms()
@@ -166,7 +172,7 @@ class CatalogStore:
                     {
                         "_id": f"{self._host()}-{now}-{self.world.random.object_id()}",
                         "server": self._host(),
-                        "shard": "config",
+                        "shard": shard,
                         "clientAddr": "",
                         "time": DatetimeMS(now),
                         "what": what,

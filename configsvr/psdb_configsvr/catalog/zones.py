@@ -32,12 +32,26 @@ def with_chunks(store: CatalogStore, ns: str) -> list[tuple[str, Any]]:
 
 
 class Zones:
-    """A snapshot of a collection's zone ranges. `rows` holds their documents in key order."""
+    """A snapshot of a collection's zone ranges.
+
+    Attributes:
+        rows: Their documents, in key order.
+        unusable: Those whose fields are not the shard key's, which only a direct write produces.
+    """
 
     def __init__(self, store: CatalogStore, chunk_map: chunks.ChunkMap) -> None:
         self._key = chunk_map.key
-        self.rows = sorted(zones_of(store, chunk_map.ns), key=lambda row: chunk_map.key(row["min"]))
+        self._chunk_map = chunk_map
+        self.rows: list[Document] = []
+        self.unusable: list[Document] = []
+        for row in zones_of(store, chunk_map.ns):
+            fits = all(tuple(row[side]) == chunk_map.pattern.names for side in ("min", "max"))
+            (self.rows if fits else self.unusable).append(row)
+        self.rows.sort(key=lambda row: chunk_map.key(row["min"]))
         self._lows = [chunk_map.key(row["min"]) for row in self.rows]
+        self._bounds = {
+            self._key(row[side]): row[side] for row in self.rows for side in ("min", "max")
+        }
 
     def of(self, chunk: Document) -> str | None:
         """Return the zone that contains the whole chunk, or None."""
@@ -48,6 +62,19 @@ class Zones:
             return None
         tag: str = self.rows[at]["tag"]
         return tag
+
+    def is_bound(self, bound: Document) -> bool:
+        """Return whether a zone range begins or ends here, so that a chunk must too."""
+        return self._key(bound) in self._bounds
+
+    def crossed_bounds(self) -> list[Document]:
+        """Return the bounds of zone ranges that lie inside a chunk."""
+        found = []
+        for key, bound in self._bounds.items():
+            chunk = self._chunk_map.at(bound)
+            if self._key(chunk["min"]) < key < self._key(chunk["max"]):
+                found.append(bound)
+        return found
 
 
 def required_shard(store: CatalogStore, name: str) -> Document:
@@ -92,8 +119,5 @@ def check_overlap(
 def split_at_zones(store: CatalogStore, ns: str) -> None:
     """Split the chunks that cross a zone boundary. The caller must await `store.ready` first."""
     chunk_map = chunks.map_of(store, ns)
-    for row in Zones(store, chunk_map).rows:
-        for bound in (row["min"], row["max"]):
-            chunk = chunk_map.at(bound)
-            if chunk_map.key(chunk["min"]) < chunk_map.key(bound) < chunk_map.key(chunk["max"]):
-                chunks.split(store, chunk_map, chunk, [bound])
+    for bound in Zones(store, chunk_map).crossed_bounds():
+        chunks.split(store, chunk_map, chunk_map.at(bound), [bound])

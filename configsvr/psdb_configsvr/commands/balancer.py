@@ -7,10 +7,8 @@ import asyncio
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_configsvr.balancer.loop import owned_sizes
-from psdb_configsvr.balancer.policy import RULES, Placement
+from psdb_configsvr.balancer.status import of_collection
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.member import ConfigMember
@@ -19,22 +17,23 @@ from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 
 
-async def _set(store: CatalogStore, change: Document) -> None:
+async def _switch(store: CatalogStore, *, on: bool) -> None:
     await store.ready("settings")
     row = store.find("settings", "balancer") or {"_id": "balancer"}
-    store.write([("settings", {**row, **change})])
+    store.write([("settings", {**row, "mode": "full" if on else "off", "stopped": not on})])
+    await store.note("balancer.start" if on else "balancer.stop", "", {}, collection="actionlog")
     await store.settled()
 
 
 async def start(request: Request[ConfigMember]) -> Reply:
-    await _set(request.node.cluster.store, {"mode": "full", "stopped": False})
+    await _switch(request.node.cluster.store, on=True)
     request.node.balancer.wake.set()
     return {}
 
 
 async def stop(request: Request[ConfigMember]) -> Reply:
     """Disable the balancer and wait for the current round to end."""
-    await _set(request.node.cluster.store, {"mode": "off", "stopped": True})
+    await _switch(request.node.cluster.store, on=False)
     balancer = request.node.balancer
     while balancer.in_round:
         await asyncio.sleep(0.02)
@@ -44,31 +43,19 @@ async def stop(request: Request[ConfigMember]) -> Reply:
 
 async def status(request: Request[ConfigMember]) -> Reply:
     balancer = request.node.balancer
-    setting = request.node.cluster.store.find("settings", "balancer") or {}
-    off = setting.get("stopped") or setting.get("mode") == "off"
+    settings = balancer.settings()
     return {
-        "mode": "off" if off else "full",
+        "mode": "full" if settings.is_on else "off",
         "inBalancerRound": balancer.in_round,
         "numBalancerRounds": Int64(balancer.rounds),
         "term": Int64(1),
-    }
+    } | ({"warnings": settings.warnings} if settings.warnings else {})
 
 
 async def collection_status(request: Request[ConfigMember]) -> Reply:
-    """Report whether a collection is balanced, and otherwise the first rule that it violates."""
-    cluster, ns = request.node.cluster, str(request.target)
-    split_namespace(ns)
-    chunk_map = chunks.map_of(cluster.store, ns)
-    size = chunk_map.chunk_bytes
-    by_name = {row["_id"]: row for row in cluster.store.shards()}
-    sizes = (await owned_sizes(cluster)).get(ns, {})
-    placed = Placement(cluster.store, chunks.map_of(cluster.store, ns))
-    reply: Document = {"chunkSize": size / 2**20, "balancerCompliant": True}
-    for name, rule in RULES.items():
-        if rule(placed, by_name, sizes, set()) is not None:
-            reply |= {"balancerCompliant": False, "firstComplianceViolation": name, "details": {}}
-            break
-    return reply
+    """Report whether a collection is balanced, and otherwise what is left and why."""
+    split_namespace(str(request.target))
+    return await of_collection(request.node.balancer, str(request.target))
 
 
 async def configure(request: Request[ConfigMember]) -> Reply:

@@ -9,7 +9,6 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import chunks
-from psdb_configsvr.catalog.zones import Zones
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.migration.coordinator import CHUNKS_MAX, chunk_by, merge_runs, move, open_ended
 from psdb_configsvr.shards.participants import command_on, shard_row
@@ -29,11 +28,11 @@ async def move_chunk(request: Request[ConfigMember]) -> Reply:
     recipient = shard_row(cluster.store, args["to"])["_id"]
     chunk = chunk_by(chunk_map, args)
     size = args.get("maxChunkSizeBytes") or 2 * chunks.chunk_bytes(cluster.store, chunk_map.row)
-    await _move_checked(request, chunk_map, chunk, recipient, size)
+    await _move(request, chunk_map, chunk, recipient, size)
     return {"millis": int((cluster.store.world.clock.monotonic() - began) * 1000)}
 
 
-async def _move_checked(
+async def _move(
     request: Request[ConfigMember],
     chunk_map: chunks.ChunkMap,
     chunk: Document,
@@ -41,15 +40,6 @@ async def _move_checked(
     size: int,
 ) -> None:
     cluster, args = request.node.cluster, request.args
-    zone = Zones(cluster.store, chunk_map).of(chunk)
-    row = shard_row(cluster.store, recipient)
-    if zone is not None and zone not in row.get("tags", []):
-        raise MongoError(
-            Code.ILLEGAL_OPERATION,
-            f"the chunk belongs to zone {zone}, to which shard {recipient} does not",
-        )
-    if row.get("draining"):
-        raise MongoError(Code.ILLEGAL_OPERATION, f"Shard {recipient} is currently draining")
     bounds = {"min": chunk["min"], "max": chunk["max"]}
     await move(
         cluster,
@@ -87,7 +77,7 @@ async def move_range(request: Request[ConfigMember]) -> Reply:
         chunk["min"]
     ):
         raise MongoError(Code.BAD_VALUE, "the range must lie within one chunk")
-    await _move_checked(request, chunk_map, part, recipient, 2 * size)
+    await _move(request, chunk_map, part, recipient, 2 * size)
     return {}
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from bson.binary import Binary
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import check_pattern
 from psdb_configsvr.catalog import engines, routing
+from psdb_configsvr.ddl.alter_collection import ALTER
 from psdb_configsvr.ddl.drop_collection import DROP
 from psdb_configsvr.ddl.drop_database import DROP_DATABASE
 from psdb_configsvr.ddl.move_primary import MOVE_PRIMARY
@@ -20,6 +23,25 @@ from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import check_new_collection_name, split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.coordinated import run_coordinator
+from psdb_world.futures import shield
+
+
+async def alter_collection(request: Request[ConfigMember]) -> Reply:
+    """Run `collMod` or `dropIndexes` on a collection's shards, and return their `replies`."""
+    args = request.args
+    # The command is stored as BSON, because a validator has `$` names.
+    document = {"_id": str(request.target), "command": bson_codec.encode(args["command"])}
+    document |= {name: args[name] for name in ("uuid", "partial") if name in args}
+    return await run_coordinator(request, ALTER, request.node.cluster, document)
+
+
+async def join_alterations(request: Request[ConfigMember]) -> Reply:
+    """Wait for the running `collMod` or `dropIndexes` of a collection, if any."""
+    for change in list(request.node.coordinators.running):
+        if change.kind is ALTER and change.ns == request.target and change.stored() is not None:
+            with suppress(MongoError):
+                await shield(change.answer)
+    return {}
 
 
 async def drop_collection(request: Request[ConfigMember]) -> Reply:
@@ -95,6 +117,27 @@ async def rename(request: Request[ConfigMember]) -> Reply:
 
 
 COMMANDS = (
+    Command(
+        "_configsvrAlterCollection",
+        alter_collection,
+        (
+            Field("uuid", "uuid", required=True),
+            Field("command", "object", required=True),
+            Field("partial", "bool"),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Internal: change the options or indexes of a collection on all shards.",
+    ),
+    Command(
+        "_configsvrJoinAlterations",
+        join_alterations,
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Internal: wait for a change of a collection's options or indexes.",
+    ),
     Command(
         "_configsvrDropCollection",
         drop_collection,

@@ -32,9 +32,7 @@ async def enable_sharding(request: Request[ConfigMember]) -> Reply:
         raise MongoError(
             Code.INVALID_OPTIONS, f"Enabling sharding on the {name} database is not allowed"
         )
-    await sharding_catalog.database(
-        request.node.cluster.store, name, request.args.get("primaryShard")
-    )
+    await sharding_catalog.database(request.node.cluster, name, request.args.get("primaryShard"))
     return {}
 
 
@@ -44,7 +42,7 @@ async def shard_collection(request: Request[ConfigMember]) -> Reply:
     if db in _INTERNAL or name.startswith("system."):
         raise MongoError(Code.ILLEGAL_OPERATION, f"can't shard internal namespace {ns}")
     _check_options(args, check_pattern(args["key"]))
-    await sharding_catalog.database(request.node.cluster.store, db, None)
+    await sharding_catalog.database(request.node.cluster, db, None)
     options = {field.name: args[field.name] for field in _OPTIONS if field.name in args}
     row = request.node.cluster.store.find("collections", ns)
     if row is None or chunks.is_sharded(row):

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_configsvr.balancer.status import of_draining
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.sharding_catalog import CONFIG_SHARD
 from psdb_configsvr.ddl import remove_shard
@@ -16,7 +17,17 @@ from psdb_server.dispatch.command import Command, Reply, Request
 
 async def become_dedicated(request: Request[ConfigMember]) -> Reply:
     """`transitionToDedicatedConfigServer`: drain and remove the config shard."""
-    return await remove_shard.drain(request.node.cluster, CONFIG_SHARD)
+    reply = await remove_shard.drain(request.node.cluster, CONFIG_SHARD)
+    return await _with_reasons(request.node, CONFIG_SHARD, reply)
+
+
+async def _with_reasons(node: ConfigMember, shard: str, reply: Document) -> Document:
+    """Wake the balancer for a drain, and add to a progress report what keeps chunks in place."""
+    if not reply.get("remaining", {}).get("chunks"):
+        node.balancer.wake.set()
+        return reply
+    name = shard_row(node.cluster.store, shard)["_id"]
+    return reply | await of_draining(node.balancer, name)
 
 
 def _is_config_shard(cluster: ClusterContext, name: str) -> bool:
@@ -38,7 +49,7 @@ def _command(
                 "config shard to a dedicated config server use the "
                 "transitionToDedicatedConfigServer command.",
             )
-        return await step(cluster, shard)
+        return await _with_reasons(request.node, shard, await step(cluster, shard))
 
     return Command(
         name, run, target="string", admin_only=True, writes=True, write_concern=True, help=text

@@ -67,27 +67,18 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     major = chunk_map.version.time + 1  # versions have a unique index, so avoid all current ones
     for at, chunk in enumerate(chunk_map.chunks):
         changes.append(
-            (
-                "chunks",
-                {**chunk, **_extended(chunk, pattern, chunk_map), "lastmod": Timestamp(major, at)},
-            )
+            ("chunks", {**chunk, **_extended(chunk, pattern), "lastmod": Timestamp(major, at)})
         )
     removals: list[tuple[str, Any]] = []
     for row in zones.zones_of(cluster.store, ns):
-        bounds = _extended(row, pattern, chunk_map)
+        bounds = _extended(row, pattern)
         removals.append(("tags", row["_id"]))
         changes.append(("tags", {**row, "_id": {"ns": ns, "min": bounds["min"]}, **bounds}))
     change.end_phase(changes, removals)
 
 
-def _extended(row: Document, pattern: KeyPattern, chunk_map: chunks.ChunkMap) -> Document:
-    """Extend a range's bounds with MinKey in the new fields, or MaxKey at the global maximum."""
-    added = [name for name in pattern.names if name not in chunk_map.pattern.names]
-    bounds: Document = {}
-    for side in ("min", "max"):
-        source = pattern.highest if row[side] == chunk_map.pattern.highest else pattern.lowest
-        bounds[side] = {**row[side], **{name: source[name] for name in added}}
-    return bounds
+def _extended(row: Document, pattern: KeyPattern) -> Document:
+    return {side: pattern.extended(row[side]) for side in ("min", "max")}
 
 
 REFINE = Kind(

@@ -183,7 +183,9 @@ def _check_zones(store: CatalogStore, row: Document) -> None:
     used = {tag["tag"] for tag in store.unordered("tags")}
     for zone in row.get("tags", []):
         if zone in used and not any(
-            other["_id"] != row["_id"] and zone in other.get("tags", [])
+            other["_id"] != row["_id"]
+            and zone in other.get("tags", [])
+            and not other.get("draining")
             for other in store.documents("shards")
         ):
             raise MongoError(

@@ -45,7 +45,7 @@ async def _is_new(change: Coordinator[ClusterContext]) -> bool:
     if existing is not None:
         _check_same(existing, pattern, args)
         return False
-    row = await sharding_catalog.database(cluster.store, split_namespace(ns)[0], None)
+    row = await sharding_catalog.database(cluster, split_namespace(ns)[0], None)
     await cluster.store.note(
         "shardCollection.start",
         ns,
@@ -117,9 +117,7 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     """Create the collection on the shards that receive chunks, and commit its metadata."""
     cluster, ns, args = change.context, change.ns, change.document
     pattern = KeyPattern(args["key"])
-    primary = (await sharding_catalog.database(cluster.store, split_namespace(ns)[0], None))[
-        "primary"
-    ]
+    primary = (await sharding_catalog.database(cluster, split_namespace(ns)[0], None))["primary"]
     await prepare(cluster, ns, pattern, args, primary)
     identifier = await block(change, [primary])
     part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})

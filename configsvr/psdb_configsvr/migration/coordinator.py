@@ -10,6 +10,7 @@ import asyncio
 from typing import Any, Final
 
 from bson.binary import Binary
+from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -35,10 +36,12 @@ async def move(
     force_jumbo: bool = False,
     wait_for_delete: bool = False,
     bytes_max: int | None = None,
+    planned: tuple[Timestamp, str] | None = None,
 ) -> None:
     """Have the owning shard migrate a range, and record the migration in `config.changelog`.
 
-    The range must lie within one chunk.
+    The range must lie within one chunk. `planned` has the collection's timestamp and the donor
+    that the balancer assumed, which a change that held the lock first may have outdated.
     """
     if "provenance" in (cluster.store.find(COORDINATORS, ns) or {}):
         raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being resharded")
@@ -46,10 +49,14 @@ async def move(
         chunk_map = chunks.map_of(cluster.store, ns)
         chunk = chunk_map.at(bounds["min"])
         donor = chunk["shard"]
+        if planned not in (None, (chunk_map.row["timestamp"], donor)):
+            raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} has changed meanwhile")
         if donor == recipient:
             return
         chunks.check_may_migrate(chunk_map.row)
         target = shard_row(cluster.store, recipient)
+        if target.get("draining"):
+            raise MongoError(Code.ILLEGAL_OPERATION, f"Shard {recipient} is currently draining")
         command: Document = {
             "_shardsvrMoveRange": 1,
             "id": Binary(cluster.store.world.random.uuid(), 4),
@@ -70,10 +77,18 @@ async def move(
             reply = await _run_migration(cluster, donor, command)
         except MongoError as error:
             await cluster.store.note("moveChunk.error", ns, {**details, "errmsg": error.message})
+            await _note_sides(cluster.store, ns, {**details, "note": "aborted"})
             raise
         await cluster.store.note(
             "moveChunk.commit", ns, {**details, "counts": reply.get("counts", {})}
         )
+        await _note_sides(cluster.store, ns, {**details, "note": "success"})
+
+
+async def _note_sides(store: CatalogStore, ns: str, details: Document) -> None:
+    """Write the entries from which `sh.status()` and exporters count migrations."""
+    for side in ("to", "from"):
+        await store.note(f"moveChunk.{side}", ns, details, shard=details[side])
 
 
 async def _run_migration(cluster: ClusterContext, donor: str, command: Document) -> Document:
@@ -209,13 +224,13 @@ async def cut_end(
 
 
 def runs_of(owned: list[Document], zones: Zones) -> list[list[Document]]:
-    """Return the runs of adjacent chunks that share a zone, excluding jumbo chunks."""
+    """Return the runs of adjacent chunks within zone bounds, excluding jumbo chunks."""
     runs: list[list[Document]] = []
     for chunk in owned:
         if chunk.get("jumbo"):
             continue
         last = runs[-1][-1] if runs else None
-        if last is not None and last["max"] == chunk["min"] and (zones.of(last) == zones.of(chunk)):
+        if last is not None and last["max"] == chunk["min"] and not zones.is_bound(chunk["min"]):
             runs[-1].append(chunk)
         else:
             runs.append([chunk])

@@ -82,6 +82,7 @@ class Resharding(Coordinator[ClusterContext]):
                 raise MongoError(Code.BAD_VALUE, "Must specify value for zones field")
         if row is not None:
             chunks.check_may_migrate(row)
+        await self.context.store.note(f"{args['provenance']}.start", self.ns, {"key": args["key"]})
         return True
 
     async def clone(self) -> None:

@@ -127,6 +127,16 @@ class KeyPattern:
         key = b"".join([order.key(bound[name]) for name in self.names])
         return key + _PAST_ALL_KEYS if self.is_highest(bound) else key
 
+    def extended(self, bound: Document) -> Document:
+        """Extend the bound of a key that this one refines: with MaxKey at the top, else MinKey."""
+        is_top = all(type(value) is MaxKey for value in bound.values())
+        return {**(self.highest if is_top else self.lowest), **bound}
+
+    def range_of(self, bounds: Document) -> Range:
+        """Return the encoded `min` and `max` of a range, which may predate a refinement."""
+        low, high = (self.bound_key(self.extended(bounds[side])) for side in ("min", "max"))
+        return low, high
+
     def is_highest(self, bound: Document) -> bool:
         """Return whether a bound is the upper bound of the last chunk, where no split can be."""
         return all(type(bound[name]) is MaxKey for name in self.names)

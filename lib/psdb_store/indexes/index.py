@@ -282,8 +282,14 @@ class Index:
         """Count the entries in the range [low, high). Both bounds are key prefixes."""
         return self._ordered().between(low, high)
 
-    def expired(self, now_ms: int, limit: int, seconds: float | None = None) -> list[int]:
-        """Return the ids of up to `limit` records that have expired under a TTL index.
+    def expired(
+        self,
+        now_ms: int,
+        limit: int,
+        seconds: float | None = None,
+        after: tuple[bytes, int] | None = None,
+    ) -> list[tuple[bytes, int]]:
+        """Return up to `limit` entries that have expired under a TTL index, like `scan`.
 
         Args:
             seconds: The lifetime, if it is set on the collection rather than on the index.
@@ -296,8 +302,7 @@ class Index:
         low, high = _DATE_LOW, order.key(DatetimeMS(max(horizon, -(1 << 63))))
         if is_descending(direction):
             low, high = order.descending(high), order.descending(low)
-        found = self.scan(low, high + PREFIX_END, limit=limit)
-        return list(dict.fromkeys(rid for _, rid in found))
+        return self.scan(low, high + PREFIX_END, after=after, limit=limit)
 
     # -- write interface -------------------------------------------------------------------------
 

@@ -27,6 +27,12 @@ async def list_indexes(channel: Shard, db: str, name: str) -> list[Document]:
     return found
 
 
+async def describe_parts(routing: RoutingTable, ns: str, shards: list[str]) -> dict[str, Document]:
+    """Return the UUID, options and indexes that each of these shards has of a collection."""
+    command = {"_shardsvrDescribePart": 1, "ns": ns}
+    return {name: await (await routing.shard(name)).command("admin", command) for name in shards}
+
+
 class IndexCache:
     """The indexes of the collections that one pipeline uses; each is fetched once."""
 

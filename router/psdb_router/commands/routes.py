@@ -10,6 +10,7 @@ from psdb_router.commands.routed import (
     catalog,
     cursors,
     gridfs,
+    indexes,
     reads,
     search_indexes,
     writes,
@@ -37,9 +38,7 @@ COMMANDS: Final = (
         api_v1=True,
         retryable=True,
     ),
-    Route(
-        "collMod", sharded=catalog.coll_mod, write_concern=True, api_v1=True, alters_metadata=True
-    ),
+    Route("collMod", sharded=indexes.alter, write_concern=True, api_v1=True, alters_metadata=True),
     Route("collStats", custom=catalog.coll_stats, sharded=catalog.coll_stats_sharded),
     Route(
         "convertToCapped",
@@ -58,7 +57,7 @@ COMMANDS: Final = (
     Route("create", sharded=catalog.on_any_shard, creates=True, write_concern=True, api_v1=True),
     Route(
         "createIndexes",
-        sharded=catalog.create_indexes,
+        sharded=indexes.create_indexes,
         creates=True,
         write_concern=True,
         api_v1=True,
@@ -75,7 +74,7 @@ COMMANDS: Final = (
         api_v1=True,
         retryable=True,
     ),
-    Route("deleteIndexes", sharded=catalog.drop_indexes, write_concern=True, alters_metadata=True),
+    Route("deleteIndexes", sharded=indexes.alter, write_concern=True, alters_metadata=True),
     Route("distinct", sharded=reads.distinct, collated=True, read_concern=True),
     Route(
         "drop",
@@ -94,11 +93,7 @@ COMMANDS: Final = (
         api_v1=True,
     ),
     Route(
-        "dropIndexes",
-        sharded=catalog.drop_indexes,
-        write_concern=True,
-        api_v1=True,
-        alters_metadata=True,
+        "dropIndexes", sharded=indexes.alter, write_concern=True, api_v1=True, alters_metadata=True
     ),
     Route("dropSearchIndex", sharded=search_indexes.change, alters_metadata=True),
     Route("explain", custom=catalog.explain, database_level=True, api_v1=True),

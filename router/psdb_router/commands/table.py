@@ -23,6 +23,7 @@ _FORWARDED: Final = modules(_PACKAGE, "routes", "transactions")
 _OTHERS: Final = modules(
     _PACKAGE,
     "admin.backup",
+    "admin.consistency",
     "admin.key_analysis",
     "admin.maintenance",
     "admin.sharding",

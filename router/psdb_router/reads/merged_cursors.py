@@ -34,6 +34,7 @@ _UNREACHABLE: Final = frozenset(
     {
         int(Code.HOST_UNREACHABLE),
         int(Code.HOST_NOT_FOUND),
+        int(Code.MAX_TIME_MS_EXPIRED),
         int(Code.NETWORK_TIMEOUT),
         int(Code.FAILED_TO_SATISFY_READ_PREFERENCE),
     }
@@ -134,10 +135,15 @@ async def open_shard_cursors(
         The cursors in the order of the targets, and whether any shard was skipped.
     """
     loop = asyncio.get_running_loop()
-    requests = [
-        loop.create_task(passthrough.send(channel, db, command, routed))
-        for channel, routed in targets
-    ]
+
+    async def send(channel: Shard, routed: RoutingMetadata | None) -> bytes:
+        try:
+            async with asyncio.timeout(passthrough.op.remaining_seconds() if partial else None):
+                return await passthrough.send(channel, db, command, routed)
+        except TimeoutError:
+            raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
+
+    requests = [loop.create_task(send(*target)) for target in targets]
     try:
         bodies = await asyncio.gather(*requests, return_exceptions=True)
     except asyncio.CancelledError:

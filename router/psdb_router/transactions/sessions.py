@@ -119,6 +119,7 @@ class RoutedTransaction:
             participant = self.participants[channel] = Participant(channel, shard)
         participant.writes = participant.writes or next(iter(body)) in _WRITING
         message = self._message(message, body, participant)
+        message.internal = message.internal or self.execution is not None  # no client may send it
         if participant.begun:
             reply = await channel.forward(connection, message)
         else:

@@ -3,11 +3,14 @@
 It runs on the primary every `ttlMonitorSleepSecs` (60) while `ttlMonitorEnabled` is set. The
 deletes are logged as ordinary effects, so secondaries never consult their own clocks. A pass
 deletes in small write units and yields to the event loop between them.
+
+Orphans never expire. Their owner decides that, and reports it to change streams.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Final
 
 from bson.datetime_ms import DatetimeMS
@@ -21,6 +24,7 @@ from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 from psdb_world.ports import World
 
 SLEEP: Final = "ttlMonitorSleepSecs"
@@ -42,8 +46,14 @@ class TtlMonitor:
     """
 
     def __init__(
-        self, world: World, parameters: Parameters, storage: Storage, admission: WriteAdmission
+        self,
+        world: World,
+        parameters: Parameters,
+        storage: Storage,
+        admission: WriteAdmission,
+        is_orphan: Callable[[Collection, Record], bool] = lambda _collection, _record: False,
     ) -> None:
+        self._is_orphan = is_orphan
         self._world = world
         self._parameters = parameters
         self._storage = storage
@@ -121,7 +131,11 @@ class TtlMonitor:
             unit = self._storage.engine.unit("ttl")
             for record in records:
                 time = record.peek().get(name)
-                if type(time) is DatetimeMS and int(time) <= horizon:
+                if (
+                    type(time) is DatetimeMS
+                    and int(time) <= horizon
+                    and not self._is_orphan(collection, record)
+                ):
                     unit.delete(collection, record)
                     self.deleted += 1
             unit.commit()
@@ -130,6 +144,7 @@ class TtlMonitor:
     async def _sweep_index(
         self, collection: Collection, index: Index, seconds: float | None = None
     ) -> None:
+        after: tuple[bytes, int] | None = None
         while True:
             while collection.busy is not None:
                 await collection.busy
@@ -140,20 +155,19 @@ class TtlMonitor:
             now_ms = self._now_ms(collection)
             if collection.is_timeseries and index.expire_after_seconds is not None:
                 horizon = last_expired_ms(collection, index.expire_after_seconds, now_ms)
-                rids = index.expired(horizon, UNIT_DOCUMENTS, 0)
+                found = index.expired(horizon, UNIT_DOCUMENTS, 0, after)
             else:
-                rids = index.expired(now_ms, UNIT_DOCUMENTS, seconds)
-            if not rids or collection.indexes.get(index.name) is not index:
+                found = index.expired(now_ms, UNIT_DOCUMENTS, seconds, after)
+            if not found or collection.indexes.get(index.name) is not index:
                 return
             unit = self._storage.engine.unit("ttl")
-            deleted = 0
-            for rid in rids:
+            for rid in dict.fromkeys(rid for _key, rid in found):
                 record = collection.get(rid)
-                if record is not None and not _has_write_intent(collection, rid):
+                if record is None or _has_write_intent(collection, rid):
+                    continue
+                if not self._is_orphan(collection, record):
                     unit.delete(collection, record)
-                    deleted += 1
+                    self.deleted += 1
             unit.commit()
-            self.deleted += deleted
-            if not deleted:
-                return
+            after = found[-1]
             await yield_point()

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
+from operator import itemgetter
 from typing import Any
 
+from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_base.sharding.shard_keys import KeyPattern, Ranges
 from psdb_shardsvr.writes import units
@@ -114,24 +117,52 @@ async def split_points(
     points_max: int | None,
     pause: Callable[[int], Any],
 ) -> list[Any]:
-    """Return split points that divide a range into chunks within the size and count limits."""
+    """Return split points that divide a range into chunks within the size and count limits.
+
+    Documents with the same key cannot be separated. If they overfill a chunk, they start their own.
+    """
     points: list[Any] = []
-    size = count = 0
+    size = count = size_before = count_before = 0  # of the chunk, and without its latest key
     last: bytes | None = None
-    async for records in records_in(collection, pattern, low, high, pause):
-        for record in records:
-            document = record.document()
-            key = pattern.key(document)
-            full = size >= bytes_max or (documents_max is not None and count >= documents_max)
-            if full and key != last and not pattern.is_highest(pattern.bound(document)):
-                points.append(pattern.bound(document))
-                size = count = 0
+    async for rows in _keys_in(collection, pattern, low, high, pause):
+        for key, bound, length in rows:
+            if key != last:
+                size_before, count_before, last = size, count, key
+            is_overfilled = size >= bytes_max
+            is_full = documents_max is not None and count_before == count >= documents_max
+            if (is_overfilled or is_full) and count_before and not pattern.is_highest(bound):
+                points.append(bound)
                 if points_max is not None and len(points) >= points_max:
                     return points
-            size += len(record.raw)
+                size, count = size - size_before, count - count_before
+                size_before = count_before = 0
+            size += length
             count += 1
-            last = key
     return points
+
+
+async def _keys_in(
+    collection: Collection,
+    pattern: KeyPattern,
+    low: bytes,
+    high: bytes,
+    pause: Callable[[int], Any],
+) -> AsyncIterator[list[tuple[bytes, Document, int]]]:
+    """Yield the key, the bound and the size of each document of a range, in key order."""
+    unordered: list[tuple[bytes, Document, int]] = []
+    is_ordered = shard_index(collection, pattern) is not None
+    async for records in records_in(collection, pattern, low, high, pause):
+        documents = [record.document() for record in records]
+        rows = [
+            (pattern.key(document), pattern.bound(document), len(record.raw))
+            for record, document in zip(records, documents, strict=True)
+        ]
+        if is_ordered:
+            yield rows
+        else:
+            unordered += rows
+    if unordered:
+        yield paced_sorted(unordered, key=itemgetter(0))
 
 
 async def size_of(

@@ -86,8 +86,9 @@ class Migrations:
         incoming: The chunk migrations to this shard that are in progress, by id.
         arrivals: The databases that are moving to this shard.
         successors: The collections that a resharding is filling on this shard, by UUID.
+        orphan_sizes: The size and count of each range whose deletion is delayed, by the id of its
+            task. None until it has been measured.
         wake: Set to make the range deleter run at once.
-
     """
 
     def __init__(
@@ -114,12 +115,14 @@ class Migrations:
         self.incoming: dict[bytes, IncomingMigration] = {}
         self.arrivals = IncomingDatabases()
         self.successors: dict[bytes, ReshardingTarget] = {}
+        self.orphan_sizes: dict[bytes, tuple[int, int] | None] = {}
         self.wake = asyncio.Event()
 
     def reset(self) -> None:
         """Discard the state of this term as primary. The next primary recovers from the log."""
         self.sharding.sections.open_all()
         self.incoming = {}
+        self.orphan_sizes = {}
         self.successors = {}
         self.arrivals = IncomingDatabases()
 

@@ -12,7 +12,8 @@ from typing import Any
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.migration.context import IncomingDatabase, Migrations
-from psdb_shardsvr.migration.recipient import make_collection, put_copies, store_session
+from psdb_shardsvr.migration.definitions import make_collection
+from psdb_shardsvr.migration.recipient import put_copies, store_session
 
 
 async def expect_database(migrations: Migrations, args: Document) -> None:
@@ -94,14 +95,7 @@ async def make_copy(migrations: Migrations, args: Document) -> None:
     async with migrations.arrivals.step:
         arrival = _arrival(migrations, ns.partition(".")[0], args["id"])
         if ns not in arrival.made:
-            await make_collection(
-                migrations.storage,
-                migrations.catalog,
-                ns,
-                args["uuid"],
-                args["options"],
-                args["indexes"],
-            )
+            await make_collection(migrations, ns, args["uuid"], args["options"], args["indexes"])
             arrival.made.add(ns)
 
 

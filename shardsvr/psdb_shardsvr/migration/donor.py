@@ -35,6 +35,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes
 from psdb_shardsvr.migration.cloning import records_in, size_of
 from psdb_shardsvr.migration.context import Migrations
+from psdb_shardsvr.migration.definitions import secondary_indexes
 from psdb_shardsvr.migration.recipient import UNKNOWN_MIGRATION
 from psdb_shardsvr.migration.section_holder import SectionHolder
 from psdb_shardsvr.sharding import documents as names
@@ -51,8 +52,9 @@ _CATCH_UP_ENTRIES: Final = 200
 _CATCH_UP_ROUNDS: Final = 50
 _RETRY_SECONDS: Final = 0.5
 _WRITERS_SECONDS: Final = 5.0
-"""How long the critical section waits for running multi-document writes.
-"""
+"""How long the critical section waits for running multi-document writes."""
+_ALTERATION_POLLS: Final = 100
+_ALTERING: Final = frozenset({"collMod", "createIndexes", "deleteIndexes", "dropIndexes"})
 
 
 _SessionRow: TypeAlias = tuple[SessionId, int, list[Run]]
@@ -104,7 +106,7 @@ class MigrationSource(SectionHolder):
         self.result = {"counts": self.counts}
         self._part: MigratingRange
         self._at = 0
-        self._search_indexes: Document | None = None
+        self._definition = b""
         self._unpin: Callable[[], None] | None = None
 
     async def run(self) -> None:
@@ -139,6 +141,7 @@ class MigrationSource(SectionHolder):
         await self._start_recipient(part)
         await self._clone(part)
         await self._catch_up(part)
+        await self._wait_for_alterations(part)
         self.close_section()
         with self._opened_on_error():
             await self.wait_for_writers(_WRITERS_SECONDS)
@@ -245,8 +248,7 @@ class MigrationSource(SectionHolder):
 
     async def _start_recipient(self, part: MigratingRange) -> None:
         collection, own = part.collection, part.own
-        self._search_indexes = collection.search_indexes
-        indexes = [index.spec for name, index in collection.indexes.items() if name != "_id_"]
+        self._definition = _definition_of(collection)
         await self._to_recipient(
             {
                 "_shardsvrReceiveStart": 1,
@@ -254,7 +256,7 @@ class MigrationSource(SectionHolder):
                 "ns": self.ns,
                 "uuid": collection.uuid,
                 "options": collection.stored_options,
-                "indexes": indexes,
+                "indexes": secondary_indexes(collection),
                 "key": own.pattern.spec,
                 "range": self.document["range"],
                 "fromShard": self.context.identity.shard_name,
@@ -332,11 +334,28 @@ class MigrationSource(SectionHolder):
                 await self._send(copies, removed, sessions)
                 self.counts["catchup"] += len(copies) + len(removed)
             await self.op.yield_point(len(entries))
-        if part.collection.search_indexes is not self._search_indexes:
-            raise MongoError(
-                Code.CONFLICTING_OPERATION_IN_PROGRESS,
-                f"the search indexes of {self.ns} changed during the migration",
-            )
+        if _definition_of(part.collection) != self._definition:
+            raise self._altered()
+
+    def _altered(self) -> MongoError:
+        return MongoError(
+            Code.CONFLICTING_OPERATION_IN_PROGRESS,
+            f"the indexes or options of {self.ns} changed during the migration",
+        )
+
+    async def _wait_for_alterations(self, part: MigratingRange) -> None:
+        """Wait until no command is changing the definition. The critical section stops new ones.
+
+        Such a command has passed its version check, so it would never reach the recipient.
+        """
+        running = self.service.operations.running
+        for _ in range(_ALTERATION_POLLS):
+            if not part.collection.building and not any(
+                op.name in _ALTERING and op.ns == self.ns for op in running.values()
+            ):
+                return
+            await asyncio.sleep(_WRITERS_SECONDS / _ALTERATION_POLLS)
+        raise self._altered()
 
     def _changes(
         self, part: MigratingRange, entries: list[LogEntry]
@@ -390,6 +409,10 @@ class MigrationSource(SectionHolder):
                 raise MongoError(
                     Code.OPERATION_FAILED, f"the migration was not committed: {error}"
                 ) from error
+
+
+def _definition_of(collection: Collection) -> bytes:
+    return bson_codec.encode({"o": collection.stored_options, "i": secondary_indexes(collection)})
 
 
 async def session_rows(storage: Storage) -> list[_SessionRow]:
@@ -474,7 +497,7 @@ async def finish(migrations: Migrations, spec: Document) -> None:
         "donorShardId": migrations.identity.shard_name,
         "range": spec["range"],
         "keyPattern": spec["keyPattern"],
-        "whenToClean": "delayed",
+        "whenToClean": "now" if spec.get("waitForDelete") else "delayed",
         "timestamp": migrations.clock.tick(),
     }
     engine = migrations.storage.engine

@@ -1,18 +1,23 @@
 """The range deleter, which removes orphaned documents after a committed or aborted migration.
 
-A range is deleted once no cursor or operation can still return its documents. The task document in
-`config.rangeDeletions` is removed after the last of them.
+A range is deleted once no cursor or operation on the primary can still return its documents. The
+primary cannot see the cursors of secondaries, so a donor also waits for `orphanCleanupDelaySecs`,
+unless `orphans.delete_now` ends that delay. The task document in `config.rangeDeletions` is removed
+after the last document.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Container
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_server.dispatch.operations import Operations
+from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.migration import recipient
@@ -45,6 +50,7 @@ _NON_READERS: Final = frozenset(
 )
 """Commands that deletion does not wait for, as they may wait for it or for a topology change."""
 _DELETE_DOCUMENTS: Final = 128
+_BATCH_DOCUMENTS_DEFAULT: Final = 2**31 - 1
 _IDLE_SECONDS: Final = 1.0
 _WAITING_SECONDS: Final = 0.1
 _SILENT_SECONDS: Final = 5.0
@@ -63,7 +69,8 @@ class Readers:
         """Return whether a reader that started before the migration may still read the range.
 
         The first call records the running operations. Once they end, the collection's open cursors
-        are recorded and awaited too. Later readers use the new ownership.
+        are recorded and awaited too. Later readers use the new ownership. A change stream reads the
+        log, not the collection.
         """
         identifier = bytes(task["_id"])
         noted = self._noted.get(identifier)
@@ -82,52 +89,87 @@ class Readers:
         if cursors is None:
             if any(opid in self._operations.running for opid in operations):
                 return True
-            cursors = [c.id for c in self._cursors.open.values() if c.ns == task["nss"]]
-            self._noted[identifier] = (cursors, operations)
-        if any(cursor_id in self._cursors.open for cursor_id in cursors):
-            return True
-        del self._noted[identifier]
-        return False
+            found = self._cursors.open.values()
+            cursors = [c.id for c in found if c.ns == task["nss"] and not c.outlives]
+            self._noted[identifier] = (cursors, [])
+        return any(cursor_id in self._cursors.open for cursor_id in cursors)
+
+    def keep_only(self, identifiers: Container[bytes]) -> None:
+        self._noted = {key: noted for key, noted in self._noted.items() if key in identifiers}
 
 
 class RangeDeleter:
     """The background task that deletes orphaned ranges."""
 
     def __init__(
-        self, migrations: Migrations, role: ReplicationRole, operations: Operations
+        self,
+        migrations: Migrations,
+        role: ReplicationRole,
+        operations: Operations,
+        parameters: Parameters,
     ) -> None:
         self._migrations = migrations
+        self._parameters = parameters
+        self._first_seen: dict[bytes, float] = {}
+        self._deleted = 0
         self._role = role
         self._operations = operations
         self._readers = Readers(operations, migrations.cursors)
 
     async def run(self) -> None:
         """Process the range deletion tasks one at a time, until canceled."""
-        first_seen: dict[bytes, float] = {}
         while True:
-            waiting = False
+            self._migrations.wake.clear()
             self._abandon_silent()
+            is_waiting = await self._process(self._tasks())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_WAITING_SECONDS if is_waiting else _IDLE_SECONDS):
+                    await self._migrations.wake.wait()
+
+    def _tasks(self) -> list[Document]:
+        """Return the tasks, and forget what is known about those that have ended."""
+        migrations = self._migrations
+        tasks = migrations.sharding.records.all(names.DELETIONS) if self._role.is_primary else []
+        now, seen = migrations.world.clock.monotonic(), self._first_seen
+        keys = [bytes(task["_id"]) for task in tasks]
+        self._first_seen = {key: seen.get(key, now) for key in keys}
+        self._readers.keep_only(self._first_seen)
+        migrations.orphan_sizes = {
+            key: migrations.orphan_sizes.get(key)
+            for key, task in zip(keys, tasks, strict=True)
+            if self._is_delayed(task)
+        }
+        return tasks
+
+    async def _process(self, tasks: list[Document]) -> bool:
+        """Delete the ranges that are due, and return whether any of them must wait for readers."""
+        is_waiting = False
+        for task in tasks:
+            if not task.get("pending"):
+                self._readers.has_readers(task)  # the first call notes who they are
+        # A migration may be waiting for a range that is not delayed.
+        for task in sorted(tasks, key=lambda task: task["whenToClean"] != "now"):
             try:
-                for task in (
-                    self._migrations.sharding.records.all(names.DELETIONS)
-                    if self._role.is_primary
-                    else ()
-                ):
-                    waiting = True
-                    if task.get("pending"):
-                        await self._resolve_pending(task, first_seen)
-                    elif await self.delete_range(task):
-                        first_seen.pop(bytes(task["_id"]), None)
+                if task.get("pending"):
+                    await self._resolve_pending(task)
+                elif not self._is_delayed(task) and not await self.delete_range(task):
+                    is_waiting = True
             except MongoError as error:
                 self._migrations.sharding.log.warning(
-                    22051, "A range deletion failed", error=str(error)
+                    22051, "A range deletion failed", namespace=task["nss"], error=str(error)
                 )
-            self._migrations.wake.clear()
-            try:
-                async with asyncio.timeout(_WAITING_SECONDS if waiting else _IDLE_SECONDS):
-                    await self._migrations.wake.wait()
-            except TimeoutError:
-                pass
+        return is_waiting
+
+    def _is_delayed(self, task: Document) -> bool:
+        """Return whether a range is within its delay. The wall clock covers restarts."""
+        if task["whenToClean"] == "now":
+            return False
+        clock = self._migrations.world.clock
+        age = max(
+            clock.monotonic() - self._first_seen[bytes(task["_id"])],
+            clock.now_ms() / 1000 - task["timestamp"].time - 1,  # which is rounded down
+        )
+        return bool(age < self._parameters["orphanCleanupDelaySecs"])
 
     def _abandon_silent(self) -> None:
         """Abandon incoming migrations whose donor has been silent for too long."""
@@ -136,26 +178,26 @@ class RangeDeleter:
             if now - known.seen > _ABANDON_SECONDS:
                 self._migrations.incoming.pop(identifier)
 
-    async def _resolve_pending(self, task: Document, first_seen: dict[bytes, float]) -> None:
+    async def _resolve_pending(self, task: Document) -> None:
         """Resolve the outcome of an incoming migration that has been inactive for a while."""
         identifier = bytes(task["_id"])
         now = self._migrations.world.clock.monotonic()
-        since = first_seen.setdefault(identifier, now)
         if identifier in self._migrations.incoming:
-            first_seen[identifier] = now
-        elif now - since > _SILENT_SECONDS:
+            self._first_seen[identifier] = now
+        elif now - self._first_seen[identifier] > _SILENT_SECONDS:
             await recipient.resolve(self._migrations, task)
 
     async def delete_range(self, task: Document) -> bool:
         """Delete a range. Return False if it still has readers."""
         pattern = KeyPattern(task["keyPattern"])
-        low, high = (pattern.bound_key(task["range"][side]) for side in ("min", "max"))
+        low, high = pattern.range_of(task["range"])
         collection = self._migrations.storage.engine.catalog.by_uuid.get(
             bytes(task["collectionUuid"])
         )
         if collection is not None:
             if self._readers.has_readers(task):
                 return False
+            self._migrations.orphan_sizes.pop(bytes(task["_id"]), None)
             await self._announce(task)
             op = self._operations.begin(None, "rangeDeleter", collection.db)
             try:
@@ -187,9 +229,15 @@ class RangeDeleter:
     async def _delete(self, collection: Collection, found: list[Any]) -> None:
         """Delete those of the records that still exist and are still orphans."""
         engine = self._migrations.storage.engine
-        for at in range(0, len(found), _DELETE_DOCUMENTS):
-            records = found[at : at + _DELETE_DOCUMENTS]
+        while found:
+            batch_size = self._parameters["rangeDeleterBatchSize"] or _BATCH_DOCUMENTS_DEFAULT
+            count = max(1, min(_DELETE_DOCUMENTS, batch_size - self._deleted))
+            records, found = found[:count], found[count:]
             await delete_orphans(
                 self._migrations.sharding, engine, collection, records, "rangeDeletion"
             )
             await engine.committed(engine.log_end)
+            self._deleted += len(records)
+            if self._deleted >= batch_size:
+                self._deleted = 0
+                await asyncio.sleep(self._parameters["rangeDeleterBatchDelayMS"] / 1000)

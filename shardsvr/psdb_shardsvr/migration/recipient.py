@@ -21,23 +21,22 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
 from psdb_base.sharding.shard_keys import KeyPattern
-from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes
 from psdb_shardsvr.migration.context import IncomingMigration, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
+from psdb_shardsvr.migration.definitions import make_collection
 from psdb_shardsvr.migration.large_copies import decoded, plan_copy
-from psdb_shardsvr.migration.orphans import delete_orphans
+from psdb_shardsvr.migration.orphans import delete_now, delete_orphans
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.writes import units
-from psdb_store.records.collection import Collection, split_options
+from psdb_store.records.collection import Collection
 from psdb_store.transactions.write_intents import IntentConflictError
 
 UNKNOWN_MIGRATION: Final = Code.COMMAND_FAILED
 """The error code for an unknown migration, such as one that an earlier primary was receiving."""
 _DELETION_SECONDS: Final = 60.0
-_POLL_SECONDS: Final = 0.05
 _INTENT_WAIT_SECONDS: Final = 5.0
 
 
@@ -79,10 +78,16 @@ async def _prepare(migrations: Migrations, args: Document) -> None:
                 Code.CONFLICTING_OPERATION_IN_PROGRESS,
                 f"this shard owns a part of the range to be moved of {ns}",
             )
-    await _wait_for_deletions(migrations, ns, pattern, low, high, bytes(args["id"]))
-    await make_collection(
-        migrations.storage, migrations.catalog, ns, args["uuid"], args["options"], args["indexes"]
-    )
+    earlier = [task for task in migrations.sharding.tasks(ns) if task["_id"] != args["id"]]
+    await _delete_first(migrations, ns, [t for t in earlier if _is_in_way(t, args, low, high)])
+    definition = ns, args["uuid"], args["options"], args["indexes"]
+    try:
+        await make_collection(migrations, *definition)
+    except MongoError as error:
+        if not earlier or error.code == Code.OPERATION_FAILED:
+            raise
+        await _delete_first(migrations, ns, earlier)  # outdated orphans can violate a new index
+        await make_collection(migrations, *definition)
     await migrations.sharding.records.write(
         put=[
             (
@@ -103,59 +108,24 @@ async def _prepare(migrations: Migrations, args: Document) -> None:
     )
 
 
-async def _wait_for_deletions(
-    migrations: Migrations, ns: str, pattern: KeyPattern, low: bytes, high: bytes, own: bytes
-) -> None:
-    """Wait for overlapping range deletions to finish, since they would delete the copies."""
-    key = pattern.bound_key
-    for _ in range(int(_DELETION_SECONDS / _POLL_SECONDS)):
-        if not any(
-            key(task["range"]["min"]) < high and low < key(task["range"]["max"])
-            for task in migrations.sharding.tasks(ns)
-            if bytes(task["_id"]) != own
-        ):
-            return
-        migrations.wake.set()
-        await asyncio.sleep(_POLL_SECONDS)
-    raise MongoError(
-        Code.CHUNK_RANGE_CLEANUP_PENDING,
-        f"documents of an earlier migration are still to be deleted in the range of {ns}",
-    )
+def _is_in_way(task: Document, args: Document, low: bytes, high: bytes) -> bool:
+    """Return whether a range deletion would delete the copies of an incoming range."""
+    if task["collectionUuid"] != args["uuid"]:
+        return True
+    start, end = KeyPattern(args["key"]).range_of(task["range"])
+    return start < high and low < end
 
 
-async def make_collection(
-    storage: Storage,
-    catalog: LocalCatalog,
-    ns: str,
-    uuid: Any,
-    options: Document,
-    indexes: list[Document],
-) -> Collection:
-    """Create the local part of a collection with the UUID, options and indexes of the donor's."""
-    db, _, name = ns.partition(".")
-    options, search_indexes = split_options(options)
-    collection: Collection | None = storage.engine.collection(db, name)
-    if collection is not None and bytes(collection.uuid) != bytes(uuid):
-        if collection.count:
-            raise MongoError(
-                Code.INVALID_UUID, f"another collection {ns} with documents is on this shard"
-            )
-        await catalog.change(storage.engine.drop_collection(collection, "migration"))
-        collection = None
-    if collection is None:
-        collection = await catalog.change(
-            storage.engine.create_collection(db, name, options, bytes(uuid), "migration")
-        )
-    for spec in indexes:
-        known = collection.indexes.get(spec["name"])
-        flags = {name: bool(spec.get(name)) for name in ("hidden", "prepareUnique")}
-        # A shard without chunks has missed the `collMod` commands.
-        if known is not None and any(bool(known.spec.get(n)) != flags[n] for n in flags):
-            await catalog.change(storage.engine.set_index_options(collection, known.name, flags))
-        await catalog.change(storage.engine.create_index(collection, spec))
-    if search_indexes is not None:
-        await catalog.change(storage.engine.adopt_search_indexes(collection, search_indexes))
-    return collection
+async def _delete_first(migrations: Migrations, ns: str, tasks: list[Document]) -> None:
+    try:
+        async with asyncio.timeout(_DELETION_SECONDS):
+            await delete_now(migrations, tasks)
+    except TimeoutError:
+        raise MongoError(
+            Code.CHUNK_RANGE_CLEANUP_PENDING,
+            f"documents of an earlier migration are still to be deleted in the range of {ns}: a "
+            "cursor that was opened before that migration may still be reading them",
+        ) from None
 
 
 async def take(migrations: Migrations, args: Document) -> None:

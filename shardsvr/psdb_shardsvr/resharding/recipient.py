@@ -14,7 +14,7 @@ from psdb_base.documents.values import Document
 from psdb_shardsvr.coordination.coordinator import AttemptAbortedError
 from psdb_shardsvr.migration.context import Migrations, ReshardingTarget
 from psdb_shardsvr.migration.copies import Copies
-from psdb_shardsvr.migration.recipient import make_collection
+from psdb_shardsvr.migration.definitions import make_collection
 
 PREFIX: Final = "system.resharding."
 
@@ -45,9 +45,7 @@ async def begin(migrations: Migrations, args: Document) -> None:
             or bytes(identifier) in migrations.storage.engine.catalog.by_uuid
         ):
             raise AttemptAbortedError
-        made = await make_collection(
-            migrations.storage, migrations.catalog, ns, identifier, args["options"], args["indexes"]
-        )
+        made = await make_collection(migrations, ns, identifier, args["options"], args["indexes"])
         migrations.successors[bytes(identifier)] = ReshardingTarget(made)
 
 

@@ -3,9 +3,9 @@
 Invariant: every document of a sharded collection lies in an owned range or in a range listed in
 `config.rangeDeletions`. A collection without range deletions therefore needs no filtering.
 
-A migrated range is deleted once it has no readers on the primary, but secondaries may still have
-some. The range is therefore recorded in `config.cache.deletions` before its first document is
-deleted, and an affected cursor fails with QueryPlanKilled (175) on its next batch.
+A migrated range is deleted after a delay, once it has no readers on the primary. Secondaries may
+still have some. The range is therefore recorded in `config.cache.deletions` before its first
+document is deleted, and an affected cursor fails with QueryPlanKilled (175) on its next batch.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ class ShardFilter:
     __slots__ = (
         "_check",
         "_deleted",
+        "_filters",
         "_former",
         "_in_past",
         "_own",
-        "_rows",
         "_state",
         "ownership",
         "paths",
@@ -62,7 +62,7 @@ class ShardFilter:
         self._in_past = in_past
         self._state = state
         self.ownership = ownership
-        self._rows = rows
+        self._filters = rows is not None
         self._own = ownership.ranges
         self._former: list[tuple[KeyPattern, Ranges]] = []
         self.paths = frozenset(ownership.pattern.names)
@@ -79,7 +79,10 @@ class ShardFilter:
     @property
     def hides_nothing(self) -> bool:
         """Whether there is currently nothing to hide."""
-        return self._rows is None and self._state.is_clean(self.ownership, in_past=self._in_past)
+        # Filtering is always right, and cheaper than asking again while orphans await deletion.
+        if not self._filters:
+            self._filters = not self._state.is_clean(self.ownership, in_past=self._in_past)
+        return not self._filters
 
     def verify(self) -> None:
         """Raise QueryPlanKilled (175) if the deletion of a visible range has started."""
@@ -90,9 +93,9 @@ class ShardFilter:
         before = {bytes(row["id"]) for row in known}
         rows = deleted.document()["ranges"]
         fresh = [row for row in rows if bytes(row["id"]) not in before]
-        key = self.ownership.pattern.bound_key
+        pattern = self.ownership.pattern
         if len(fresh) == DELETED_MAX or any(
-            self._own.overlaps(key(row["min"]), key(row["max"])) for row in fresh
+            self._own.overlaps(*pattern.range_of(row)) for row in fresh
         ):
             raise MongoError(
                 Code.QUERY_PLAN_KILLED,

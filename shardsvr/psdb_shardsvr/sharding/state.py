@@ -21,6 +21,7 @@ from psdb_world.log import Logger
 
 if TYPE_CHECKING:
     from psdb_store.records.collection import Collection
+    from psdb_store.records.record import Record
     from psdb_store.write_unit import WriteUnit
 
 
@@ -67,6 +68,13 @@ class ShardingState:
             if bytes(task["collectionUuid"]) == bytes(collection.uuid):
                 return KeyPattern(task["keyPattern"])
         return None
+
+    def is_orphan(self, collection: Collection, record: Record) -> bool:
+        """Return whether a document is a copy of one that another shard owns."""
+        if not self.tasks(collection.ns):
+            return False
+        own = self.ownership(collection.ns)
+        return own is None or not own.ranges or not own.owns(record.document())
 
     def database(self, db: str) -> Document | None:
         """Return the metadata of a database if this is its primary shard, or else None."""
@@ -159,10 +167,9 @@ class ShardingState:
         if known is not None and known.age > new.age:
             return
         self.records.put(unit, names.COLLECTIONS, row)
-        key = new.pattern.bound_key
         for task in list(self.tasks(ns)):
-            low, high = key(task["range"]["min"]), key(task["range"]["max"])
-            if task.get("pending") and new.ranges.covers(low, high):
+            is_incoming = task.get("pending") and task["collectionUuid"] == row["uuid"]
+            if is_incoming and new.ranges.covers(*new.pattern.range_of(task["range"])):
                 self.records.remove(unit, names.DELETIONS, task["_id"])
 
     def store_key_change(

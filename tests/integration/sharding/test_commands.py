@@ -11,7 +11,7 @@ from bson import Int64, MaxKey, MinKey, Timestamp
 from pymongo import DeleteOne, InsertOne, UpdateOne
 from pymongo.errors import OperationFailure
 
-from psdb_router.commands.admin.sharding import differences
+from psdb_router.commands.admin.consistency import differences
 from support.errors import code_of
 from support.servers import RawClient
 from support.waiting import wait_until

@@ -206,9 +206,7 @@ def test_results_during_balancing_match_unsharded(
     for number in range(3):
         client.admin.command("addShardToZone", f"shard{number}", zone=f"here{number}")
     client.admin.command("shardCollection", ns, key={"k": 1})
-    client.config.settings.update_one(
-        {"_id": "chunksize"}, {"$set": {"value": 2000 / 2**20}}, upsert=True
-    )
+    client.admin.command("configureCollectionBalancing", ns, chunkSize=2000 / 2**20)
     stop = threading.Event()
     unrest = threading.Thread(target=keep_the_balancer_busy, args=(sharded.clients[1], ns, stop))
     moves = {"what": "moveChunk.commit", "ns": ns}
@@ -229,7 +227,6 @@ def test_results_during_balancing_match_unsharded(
         stop.set()
         unrest.join()
         client.admin.command("balancerStop")
-        client.config.settings.delete_one({"_id": "chunksize"})
         client.config.tags.delete_many({"ns": ns})
         for number in range(3):
             client.admin.command("removeShardFromZone", f"shard{number}", zone=f"here{number}")

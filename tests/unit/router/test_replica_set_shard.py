@@ -262,12 +262,10 @@ def test_server_selection_times_out() -> None:
         # Wait until the monitor has noticed that there is no primary.
         while group.shard.view.primary is not None:
             await asyncio.sleep(0.01)
-        for body in (INSERT, {"count": "c", "maxTimeMS": 50}):
-            with pytest.raises(
-                MongoError, match=r'preference \{ mode: "primary" \} for set rs0'
-            ) as info:
-                await group.forward(body)
-            assert info.value.code == 133
+        with pytest.raises(MongoError, match=r'\(133\).* \{ mode: "primary" \} for set rs0'):
+            await group.forward(INSERT)
+        with pytest.raises(MongoError, match="MaxTimeMSExpired"):
+            await group.forward({"count": "c", "maxTimeMS": 50})
         assert (await group.forward(SECONDARY))["ok"] == 1.0
 
     play(script, selection_seconds=0.2)

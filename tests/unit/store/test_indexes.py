@@ -526,7 +526,7 @@ def test_expired_documents() -> None:
             values = [DatetimeMS(0), DatetimeMS(5000), DatetimeMS(5001), 5, None, "x",
                       [DatetimeMS(10**10), DatetimeMS(1)], DatetimeMS(-5)]  # fmt: skip
             await put(engine, c, *({"_id": f"{name}{n}", name: v} for n, v in enumerate(values)))
-            found = [c.get(rid).document()["_id"] for rid in index.expired(15_000, 100)]
+            found = [c.get(rid).document()["_id"] for _, rid in index.expired(15_000, 100)]
             assert sorted(found) == [f"{name}{n}" for n in (0, 1, 6, 7)]
             assert len(index.expired(15_000, 2)) == 2
         assert by_id(c, "t10") is not None

@@ -293,7 +293,7 @@ def test_a_stream_waits_for_its_client_and_ends_with_it(world, attach, ping):
         transport.take()
         await turns()
         assert len(made) == 6
-        assert connection.task.done()
+        assert connection._runner.task.done()
 
     asyncio.run(run())
 
@@ -476,7 +476,7 @@ def test_a_lost_client_cancels_its_command(world, attach, ping, via):
         await turns()
         assert connection.closed
         assert handler.started == handler.cancelled == [1]
-        assert connection.task.done()
+        assert connection._runner.task.done()
         assert transport.written == b""
         assert server.current == 0
 
@@ -517,13 +517,13 @@ def test_timeouts_inside_a_handler(world, attach, ping, via):
     outcomes = []
 
     async def handler(connection, message):
-        assert asyncio.current_task() is connection.task
+        assert asyncio.current_task() is connection._runner.task
         try:
             async with asyncio.timeout(0.001):
                 await asyncio.Event().wait()
         except TimeoutError:
             outcomes.append("timeout")
-        assert asyncio.current_task() is connection.task
+        assert asyncio.current_task() is connection._runner.task
         assert asyncio.current_task().cancelling() == 0
         async with asyncio.timeout(10), asyncio.TaskGroup() as group:
             group.create_task(asyncio.sleep(0))
@@ -537,7 +537,7 @@ def test_timeouts_inside_a_handler(world, attach, ping, via):
             await asyncio.sleep(0.001)
         assert ids(transport) == [1, 2, 3, 4, 5]
         assert outcomes == ["timeout"] * 5
-        assert not connection.task.done()
+        assert not connection._runner.task.done()
 
     asyncio.run(run())
 

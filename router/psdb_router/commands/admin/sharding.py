@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from typing import Any
 
-from bson.int64 import Int64
-
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.collections import list_indexes
 from psdb_router.commands.admin.settings import copy_settings_to
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
@@ -20,7 +15,6 @@ from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_server.sessions.cursors import BatchSource, batch_size_of
 
 
 async def on_config(request: Request[Router]) -> Document:
@@ -119,104 +113,6 @@ async def shard_version(request: Request[Router]) -> Reply:
     return reply
 
 
-async def check_metadata(request: Request[Router]) -> Reply:
-    """`checkMetadataConsistency`: return a cursor over the inconsistencies."""
-    router = request.node
-    size = batch_size_of(request.args.get("cursor", {}))
-    reply = await router.routing.config.command("admin", {"_configsvrCheckMetadata": 1})
-    target = request.target
-    rows = [
-        row
-        for row in reply["inconsistencies"]
-        if request.db == "admin" or _is_about(row["details"].get("namespace", ""), request)
-    ]
-    if request.args.get("checkIndexes"):
-        rows += await _index_differences(router, request)
-    name = target if type(target) is str else "$cmd.aggregate"
-    return _with_cursor(router, request, f"{request.db}.{name}", rows, size)
-
-
-def _with_cursor(
-    router: Router, request: Request[Router], ns: str, rows: list[Document], size: int
-) -> Document:
-    """Return the first `size` rows, and register a cursor for the rest."""
-    cursor_id = 0
-    if len(rows) > size or not size:
-
-        async def rest() -> AsyncIterator[list[bytes]]:
-            yield [bson_codec.encode(row) for row in rows[size:]]
-
-        opened = router.cursors.register(ns, BatchSource(rest()), request.op.lsid)
-        opened.returned, opened.command = min(size, len(rows)), request.body
-        cursor_id = opened.id
-    return {"cursor": {"firstBatch": rows[:size], "id": Int64(cursor_id), "ns": ns}}
-
-
-def _is_about(ns: str, request: Request[Router]) -> bool:
-    if type(request.target) is str:
-        return ns == f"{request.db}.{request.target}"
-    return ns.startswith(f"{request.db}.")
-
-
-async def _index_differences(router: Router, request: Request[Router]) -> list[Document]:
-    """Return the index inconsistencies between the shards of each sharded collection."""
-    reply = await router.routing.config.command(
-        "config", {"find": "collections", "sort": {"_id": 1}, "batchSize": 1_000_000}
-    )
-    rows: list[Document] = []
-    for ns in [row["_id"] for row in reply["cursor"]["firstBatch"]]:
-        if request.db != "admin" and not _is_about(ns, request):
-            continue
-        db, name = split_namespace(ns)
-        placement = await router.routing.find(db, name)
-        if isinstance(placement, ChunkMap):
-            rows += differences(
-                placement.ns,
-                placement.row["uuid"],
-                {
-                    shard: await list_indexes(await router.routing.shard(shard), db, name)
-                    for shard in placement.owners
-                },
-            )
-    return rows
-
-
-def differences(ns: str, uuid: Any, indexes: dict[str, list[Document]]) -> list[Document]:
-    """Return an inconsistency for each index that is missing or differs on some shard.
-
-    `indexes` maps each shard to its index specifications.
-    """
-    by_name: dict[str, dict[str, Document]] = {}
-    for shard, specs in indexes.items():
-        for spec in specs:
-            by_name.setdefault(spec["name"], {})[shard] = spec
-    rows: list[Document] = []
-    for name, specs_of in sorted(by_name.items()):
-        missing = [shard for shard in indexes if shard not in specs_of]
-        first, *others = specs_of.values()
-        differing = sorted(
-            {key for spec in others for key in first | spec if first.get(key) != spec.get(key)}
-        )
-        if missing or differing:
-            rows.append(
-                {
-                    "type": "InconsistentIndex",
-                    "description": "Found an index of a sharded collection that is inconsistent "
-                    "between different shards",
-                    "details": {
-                        "namespace": ns,
-                        "collectionUUID": uuid,
-                        "info": {
-                            "indexName": name,
-                            "missingFromShards": missing,
-                            "inconsistentProperties": differing,
-                        },
-                    },
-                }
-            )
-    return rows
-
-
 async def data_distribution(router: Router) -> list[Document]:
     """Return the rows of `$shardedDataDistribution`."""
     rows: dict[str, Document] = {}
@@ -255,13 +151,6 @@ COMMANDS = (
     _config("balancerStart", "Enable the balancer.", "any"),
     _config("balancerStatus", "Report the state of the balancer.", "any"),
     _config("balancerStop", "Disable the balancer.", "any"),
-    Command(
-        "checkMetadataConsistency",
-        check_metadata,
-        (Field("cursor", "object"), Field("checkIndexes", "safe bool")),
-        target="any",
-        help="List inconsistencies in the sharding metadata.",
-    ),
     _config("cleanupReshardCollection", "Clean up after a failed resharding."),
     _config("clearJumboFlag", "Clear the jumbo flag of a chunk."),
     _config("commitReshardCollection", "Block writes and finish a resharding."),

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
 from bson.int64 import Int64
 
-from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_query.describe import text_of
-from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
-from psdb_router.catalog.routing_table import CONFIG_DATABASES, STALE_CODES, on_primary_shard
+from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.commands import routed
 from psdb_router.passthrough import Passthrough
@@ -35,7 +31,6 @@ async def run_on_shards(
     command: Document | None = None,
     shards: list[str] | None = None,
     *,
-    done: list[str] | None = None,
     versioned: bool = True,
 ) -> dict[str, Document]:
     """Run a command on the shards of a collection; return the replies by shard.
@@ -43,7 +38,6 @@ async def run_on_shards(
     Args:
         command: The command without generic arguments; by default the client's.
         shards: The shards to run it on; by default all that own chunks.
-        done: Receives the shards that succeeded, even if another shard's error is raised.
         versioned: Whether to attach shard versions.
     """
     router, passthrough = request.node, Passthrough.of(request)
@@ -60,12 +54,6 @@ async def run_on_shards(
         ),
         return_exceptions=True,
     )  # wait for every shard before raising an error
-    if done is not None:
-        done += [
-            name
-            for name, reply in zip(names, replies, strict=True)
-            if not isinstance(reply, BaseException)
-        ]
     for reply in replies:
         if isinstance(reply, BaseException):
             raise reply
@@ -83,17 +71,16 @@ async def _with_primary(request: Request[Router], chunk_map: ChunkMap) -> list[s
 
 
 async def on_all(
-    request: Request[Router],
-    chunk_map: ChunkMap,
-    command: Document | None = None,
-    done: list[str] | None = None,
+    request: Request[Router], chunk_map: ChunkMap, command: Document | None = None
 ) -> Document:
     """Run a command on the owners and the primary shard; return the first reply, plus `raw`."""
-    routing = request.node.routing
-    parts = await run_on_shards(
-        request, chunk_map, command, await _with_primary(request, chunk_map), done=done
-    )
-    raw = {routing.host_of(name): part for name, part in parts.items()}
+    shards = await _with_primary(request, chunk_map)
+    return combined(request.node, await run_on_shards(request, chunk_map, command, shards))
+
+
+def combined(router: Router, parts: dict[str, Document]) -> Document:
+    """Return the first of the shards' replies to a DDL command, with all of them in `raw`."""
+    raw = {router.routing.host_of(name): part for name, part in parts.items()}
     return {**next(iter(parts.values())), "raw": _as_replies(raw)}
 
 
@@ -102,122 +89,6 @@ async def on_any_shard(request: Request[Router], chunk_map: ChunkMap) -> Any:
     return await request.node.forwarder.forward_to(
         request, chunk_map.owners[0], chunk_map, opens_cursor=True
     )
-
-
-async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Create indexes on all shards or on none; a unique index must begin with the shard key."""
-    for spec in request.body.get("indexes", ()):
-        if type(spec) is not dict or type(spec.get("key")) is not dict:
-            continue
-        if is_true(spec.get("unique", False)) or is_true(spec.get("prepareUnique", False)):
-            collation = spec.get("collation") or chunk_map.collation
-            _check_unique(
-                chunk_map,
-                {**spec, "collation": collation},
-                Code.CANNOT_CREATE_INDEX,
-                "cannot create index with 'unique' or 'prepareUnique' option over",
-            )
-    done: list[str] = []
-    try:
-        return await on_all(request, chunk_map, done=done)
-    except MongoError as error:
-        if done and error.code not in STALE_CODES:  # a stale command is retried instead
-            await _rollback(request, chunk_map, done)
-        raise
-
-
-async def coll_mod(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Run `collMod` on all shards, unless the change to an index conflicts with the shard key."""
-    change = request.body.get("index")
-    if type(change) is dict and not change.keys().isdisjoint(("hidden", "prepareUnique")):
-        specs, supporting = await _listed(request, chunk_map)
-        changed = _named(specs, [change.get("name"), change.get("keyPattern")])
-        for spec in changed if is_true(change.get("prepareUnique", False)) else ():
-            _check_unique(
-                chunk_map, spec, Code.INVALID_OPTIONS, "cannot set 'prepareUnique' for index"
-            )
-        if is_true(change.get("hidden", False)) and _are_needed(changed, supporting):
-            raise MongoError(
-                Code.INVALID_OPTIONS,
-                "Can't hide the only compatible index for this collection's shard key",
-            )
-    return await on_all(request, chunk_map)
-
-
-def _check_unique(chunk_map: ChunkMap, spec: Document, code: Code, reason: str) -> None:
-    """Raise an error if the shards cannot enforce the uniqueness of an index."""
-    collation = spec.get("collation") or {}
-    pattern = chunk_map.pattern
-    if chunk_map.row.get("unsplittable") or pattern.permits_unique_index(spec["key"], collation):
-        return
-    raise MongoError(
-        code,
-        f"{reason} {text_of(spec['key'])} with shard key pattern {text_of(pattern.spec)} "
-        f"and collation {text_of(collation)}",
-    )
-
-
-async def _listed(
-    request: Request[Router], chunk_map: ChunkMap
-) -> tuple[list[Document], list[Document]]:
-    """Return the indexes of a sharded collection, and those of which its shard key needs one."""
-    routing, command = request.node.routing, {"_shardsvrDescribePart": 1, "ns": chunk_map.ns}
-    parts = [
-        await (await routing.shard(shard)).command("admin", command) for shard in chunk_map.owners
-    ]
-    specs: list[Document] = parts[0].get("indexes", [])
-    if chunk_map.row.get("unsplittable") or chunk_map.pattern.hashed is not None:
-        return specs, []
-    multikey = {name for part in parts for name in part.get("multikey", ())}
-    supporting = filter(chunk_map.pattern.is_supported_by, specs)
-    return specs, [spec for spec in supporting if spec["name"] not in multikey]
-
-
-async def _rollback(request: Request[Router], chunk_map: ChunkMap, shards: list[str]) -> None:
-    """Drop the indexes that some shards created before another shard failed."""
-    router, passthrough = request.node, Passthrough.of(request)
-    # valid: a shard accepted them
-    names = dict.fromkeys(spec["name"] for spec in request.body["indexes"])
-    command: Document = {
-        "_shardsvrTakeBackIndexes": chunk_map.ns.partition(".")[2],
-        "indexes": list(names),
-    }
-    for shard in shards:
-        # An unreachable shard keeps the indexes; the client gets the original error anyway.
-        with contextlib.suppress(MongoError):
-            channel = await router.routing.shard(shard)
-            await passthrough.run(channel, request.db, command, chunk_map.routed(shard))
-
-
-async def drop_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Drop indexes on all shards, except the last index that supports the shard key."""
-    specs, supporting = await _listed(request, chunk_map)
-    target = request.body.get("index")
-    command: Document | None = None
-    if target == "*":
-        if supporting:
-            names = [s["name"] for s in specs if s["name"] != "_id_" and s not in supporting]
-            command = {request.command.name: request.target, "index": names}
-    elif _are_needed(_named(specs, target if type(target) is list else [target]), supporting):
-        raise MongoError(
-            Code.CANNOT_DROP_SHARD_KEY_INDEX,
-            "Cannot drop the only compatible index for this collection's shard key",
-        )
-    return await on_all(request, chunk_map, command)
-
-
-def _named(specs: list[Document], wanted: list[Any]) -> list[Document]:
-    """Return the indexes that have one of these names or key patterns."""
-    return [
-        spec
-        for spec in specs
-        if spec["name"] in wanted or any(order.equal(spec["key"], each) for each in wanted)
-    ]
-
-
-def _are_needed(removed: list[Document], supporting: list[Document]) -> bool:
-    """Return whether the shard key would lose its last index. `_id_` is refused by the shards."""
-    return bool(supporting) and all(s in removed and s["name"] != "_id_" for s in supporting)
 
 
 async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -25,7 +24,9 @@ from psdb_shardsvr.migration import (
     participant_block,
     recipient,
 )
+from psdb_shardsvr.migration.definitions import make_collection
 from psdb_shardsvr.migration.donor import MOVE_RANGE
+from psdb_shardsvr.migration.orphans import delete_now, size_of_orphans
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.critical_sections import Section
 from psdb_store.records.collection import Collection
@@ -43,7 +44,7 @@ async def move_range(request: Request[Member]) -> Reply:
         "keyPattern": args["keyPattern"],
         "toShard": args["toShard"],
         "toHost": args["toHost"],
-    } | {key: args[key] for key in ("bytesMax", "forceJumbo") if key in args}
+    } | {key: args[key] for key in ("bytesMax", "forceJumbo", "waitForDelete") if key in args}
     await recipient.resolve_incoming(request.node.migrations)
     running = request.node.migrations.donating
     if running is None:
@@ -56,7 +57,7 @@ async def move_range(request: Request[Member]) -> Reply:
         raise _busy()
     result = await shield(running.answer)
     if args.get("waitForDelete"):
-        await wait_for_deletions(request, args["ns"])
+        await delete_now(request.node.migrations, [running.document])
     return dict(result)
 
 
@@ -141,14 +142,8 @@ async def make_part(request: Request[Member]) -> Reply:
     if "id" in args:
         await database_recipient.make_copy(request.node.migrations, args)
     else:
-        await recipient.make_collection(
-            request.node.storage,
-            request.node.catalog,
-            args["ns"],
-            args["uuid"],
-            args["options"],
-            args["indexes"],
-        )
+        definition = args["uuid"], args["options"], args["indexes"]
+        await make_collection(request.node.migrations, args["ns"], *definition)
     return {}
 
 
@@ -331,18 +326,11 @@ async def split_vector(request: Request[Member]) -> Reply:
     return {"splitKeys": points}
 
 
-async def wait_for_deletions(request: Request[Member], ns: str) -> None:
-    """Wait until all active range deletions of a collection have finished."""
-    state = request.node.sharding
-    while any(not task.get("pending") for task in state.tasks(ns)):
-        request.node.migrations.wake.set()
-        await asyncio.sleep(0.05)
-        request.op.check()
-
-
 async def cleanup_orphaned(request: Request[Member]) -> Reply:
+    """Delete a collection's orphans without further delay, and wait for that."""
     split_namespace(str(request.target))
-    await wait_for_deletions(request, str(request.target))
+    tasks = request.node.sharding.tasks(str(request.target))
+    await delete_now(request.node.migrations, [task for task in tasks if not task.get("pending")])
     return {}
 
 
@@ -388,17 +376,7 @@ async def orphans(request: Request[Member]) -> Reply:
         own = member.sharding.ownership(row["_id"])
         if collection is None or own is None or row.get("unsplittable"):
             continue
-        count = size = 0
-        for task in member.sharding.tasks(row["_id"]):
-            key = own.pattern.bound_key
-            some, found = await cloning.size_of(
-                collection,
-                own.pattern,
-                key(task["range"]["min"]),
-                key(task["range"]["max"]),
-                request.op.yield_point,
-            )
-            size, count = size + some, count + found
+        size, count = await size_of_orphans(member.migrations, collection, request.op.yield_point)
         rows.append(
             {
                 "ns": row["_id"],
@@ -621,7 +599,7 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         write_concern=True,
-        help="Wait until a collection's orphaned documents are deleted.",
+        help="Delete a collection's orphaned documents now.",
     ),
     Command(
         "getShardVersion",

@@ -365,7 +365,7 @@ def describe_index(index: Index) -> Document:
 
 
 async def rollback_indexes(request: Request[Member]) -> Reply:
-    """Drop the indexes that were built for a command that failed on another shard."""
+    """Drop the indexes of a command that failed on another shard, for a router of version 0.3.0."""
     member, collection = request.node, find_collection(request)
     if collection is not None:
         for index in [collection.indexes.get(name) for name in request.args["indexes"]]:

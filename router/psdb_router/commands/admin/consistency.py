@@ -1,0 +1,144 @@
+"""`checkMetadataConsistency`: faults in the catalog, and differences between shards."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+from bson.int64 import Int64
+
+from psdb_base.collection_definitions import changed_fields
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.collections import describe_parts
+from psdb_router.server import Router
+from psdb_server.arguments.fields import Field
+from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.sessions.cursors import BatchSource, batch_size_of
+
+
+async def check_metadata(request: Request[Router]) -> Reply:
+    """`checkMetadataConsistency`: return a cursor over the inconsistencies."""
+    router = request.node
+    size = batch_size_of(request.args.get("cursor", {}))
+    reply = await router.routing.config.command("admin", {"_configsvrCheckMetadata": 1})
+    target = request.target
+    rows = [
+        row
+        for row in reply["inconsistencies"]
+        if request.db == "admin" or _is_about(row["details"].get("namespace", ""), request)
+    ]
+    rows += await _shard_differences(router, request)
+    name = target if type(target) is str else "$cmd.aggregate"
+    return _with_cursor(router, request, f"{request.db}.{name}", rows, size)
+
+
+def _with_cursor(
+    router: Router, request: Request[Router], ns: str, rows: list[Document], size: int
+) -> Document:
+    """Return the first `size` rows, and register a cursor for the rest."""
+    cursor_id = 0
+    if len(rows) > size or not size:
+
+        async def rest() -> AsyncIterator[list[bytes]]:
+            yield [bson_codec.encode(row) for row in rows[size:]]
+
+        opened = router.cursors.register(ns, BatchSource(rest()), request.op.lsid)
+        opened.returned, opened.command = min(size, len(rows)), request.body
+        cursor_id = opened.id
+    return {"cursor": {"firstBatch": rows[:size], "id": Int64(cursor_id), "ns": ns}}
+
+
+def _is_about(ns: str, request: Request[Router]) -> bool:
+    if type(request.target) is str:
+        return ns == f"{request.db}.{request.target}"
+    return ns.startswith(f"{request.db}.")
+
+
+async def _shard_differences(router: Router, request: Request[Router]) -> list[Document]:
+    """Return the differences between the shards of each sharded collection."""
+    reply = await router.routing.config.command(
+        "config", {"find": "collections", "sort": {"_id": 1}, "batchSize": 1_000_000}
+    )
+    rows: list[Document] = []
+    for ns in [row["_id"] for row in reply["cursor"]["firstBatch"]]:
+        if request.db != "admin" and not _is_about(ns, request):
+            continue
+        router.routing.forget_collection(ns)  # no shard checks this router's version
+        placement = await router.routing.find(*split_namespace(ns))
+        if not isinstance(placement, ChunkMap):
+            continue
+        parts = await describe_parts(router.routing, ns, placement.owners)
+        parts = {shard: part for shard, part in parts.items() if part["exists"]}
+        if request.args.get("checkIndexes"):
+            indexes = {shard: part["indexes"] for shard, part in parts.items()}
+            rows += differences(ns, placement.row["uuid"], indexes)
+        rows += _option_differences(ns, parts)
+    return rows
+
+
+def _option_differences(ns: str, parts: dict[str, Document]) -> list[Document]:
+    groups: list[Document] = []
+    for shard, part in parts.items():
+        options = {"uuid": part["uuid"], **part["options"]}
+        same = [group for group in groups if not changed_fields(group["options"], options)]
+        if same:
+            same[0]["shards"].append(shard)
+        else:
+            groups.append({"shards": [shard], "options": options})
+    mismatch = {
+        "type": "CollectionOptionsMismatch",
+        "description": "Found collection with mismatching options across shards and/or config "
+        "server",
+        "details": {"namespace": ns, "options": groups},
+    }
+    return [mismatch] if len(groups) > 1 else []
+
+
+def differences(ns: str, uuid: Any, indexes: dict[str, list[Document]]) -> list[Document]:
+    """Return an inconsistency for each index that is missing or differs on some shard.
+
+    `indexes` maps each shard to its index specifications.
+    """
+    by_name: dict[str, dict[str, Document]] = {}
+    for shard, specs in indexes.items():
+        for spec in specs:
+            by_name.setdefault(spec["name"], {})[shard] = spec
+    rows: list[Document] = []
+    for name, specs_of in sorted(by_name.items()):
+        missing = [shard for shard in indexes if shard not in specs_of]
+        first, *others = specs_of.values()
+        differing = sorted(
+            {key for spec in others for key in first | spec if first.get(key) != spec.get(key)}
+        )
+        if missing or differing:
+            rows.append(
+                {
+                    "type": "InconsistentIndex",
+                    "description": "Found an index of a sharded collection that is inconsistent "
+                    "between different shards",
+                    "details": {
+                        "namespace": ns,
+                        "collectionUUID": uuid,
+                        "info": {
+                            "indexName": name,
+                            "missingFromShards": missing,
+                            "inconsistentProperties": differing,
+                        },
+                    },
+                }
+            )
+    return rows
+
+
+COMMANDS = (
+    Command(
+        "checkMetadataConsistency",
+        check_metadata,
+        (Field("cursor", "object"), Field("checkIndexes", "safe bool")),
+        target="any",
+        help="List inconsistencies in the sharding metadata.",
+    ),
+)

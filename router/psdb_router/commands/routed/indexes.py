@@ -1,0 +1,129 @@
+"""Commands that change the indexes or options of a collection that the catalog tracks.
+
+The config server runs `collMod` and `dropIndexes`, one at a time. An index build can take hours and
+must stay abortable, so the router sends `createIndexes` to the shards itself. Afterward it waits
+for the config server's current change, and checks that all owners have the same indexes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Any
+
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
+from psdb_query.describe import text_of
+from psdb_query.filters.operands import is_true
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.collections import describe_parts
+from psdb_router.catalog.stale_retry import retry_on_stale
+from psdb_router.commands.routed.catalog import combined, on_all
+from psdb_router.passthrough import Passthrough
+from psdb_router.server import Router
+from psdb_router.servers.messages import without_times
+from psdb_server.dispatch.command import Request
+from psdb_world.futures import shield
+
+
+async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
+    """Run `collMod` or `dropIndexes` on all shards."""
+    router, change = request.node, request.body.get("index")
+    if request.name == "collMod" and type(change) is dict and is_true(change.get("prepareUnique")):
+        for spec in (await _indexes(router, chunk_map))[0].values():
+            if spec["name"] == change.get("name") or order.equal(
+                spec["key"], change.get("keyPattern")
+            ):
+                reason = "cannot set 'prepareUnique' for index"
+                _check_unique(chunk_map, spec, Code.INVALID_OPTIONS, reason)
+    reply = await _on_config(router, chunk_map, Passthrough.of(request).command_fields())
+    if not reply.get("replies"):
+        raise _stale(chunk_map)
+    return combined(router, {name: without_times(row) for name, row in reply["replies"].items()})
+
+
+async def _on_config(
+    router: Router, chunk_map: ChunkMap, command: Document, **options: bool
+) -> Document:
+    fields = {"uuid": chunk_map.row["uuid"], "command": command, **options}
+    return await router.run_ddl({"_configsvrAlterCollection": chunk_map.ns, **fields})
+
+
+async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
+    """Create indexes on all shards or on none; a unique index must begin with the shard key."""
+    router, specs = request.node, request.body.get("indexes")
+    specs = [spec for spec in specs if type(spec) is dict] if type(specs) is list else []
+    for spec in specs:
+        is_unique = is_true(spec.get("unique", False)) or is_true(spec.get("prepareUnique", False))
+        if is_unique and type(spec.get("key")) is dict:
+            _check_unique(
+                chunk_map,
+                {**spec, "collation": spec.get("collation") or chunk_map.collation},
+                Code.CANNOT_CREATE_INDEX,
+                "cannot create index with 'unique' or 'prepareUnique' option over",
+            )
+    known = {name for found in await _indexes(router, chunk_map) for name in found}
+    names = [spec["name"] for spec in specs if type(spec.get("name")) is str]
+    new = [name for name in names if name not in known]
+    try:
+        reply = await retry_on_stale(
+            router.routing, chunk_map.ns, lambda: _build(request, chunk_map, new)
+        )
+    except (MongoError, asyncio.CancelledError):
+        if new:
+            taken_back = router.services.keep(_take_back(router, chunk_map, new))
+            if request.op.killed is None and not request.connection.closed:
+                await shield(taken_back)
+        raise
+    if reply is None:
+        raise _stale(chunk_map)
+    return reply
+
+
+async def _build(request: Request[Router], original: ChunkMap, new: list[str]) -> Document | None:
+    """Build the indexes on the current owners. Return None if the collection has been replaced."""
+    router = request.node
+    placement = await router.routing.find(request.db, request.target)
+    chunk_map = placement if isinstance(placement, ChunkMap) else placement.moved
+    if chunk_map is None or chunk_map.row["timestamp"] != original.row["timestamp"]:
+        return None
+    reply = await on_all(request, chunk_map)
+    if len(chunk_map.owners) > 1 and (new or "note" not in reply):
+        await router.run_ddl({"_configsvrJoinAlterations": chunk_map.ns})
+        names = [spec["name"] for spec in request.body["indexes"]]
+        found = await _indexes(router, chunk_map)
+        if any(len({name in each for each in found}) > 1 for name in names):
+            raise _stale(chunk_map)  # a `dropIndexes` came first on one shard and last on another
+    return reply
+
+
+async def _take_back(router: Router, chunk_map: ChunkMap, names: list[str]) -> None:
+    """Drop the new indexes that only some shards have. The client gets the original error."""
+    command = {"dropIndexes": chunk_map.ns.partition(".")[2], "index": names}
+    with contextlib.suppress(MongoError):
+        await _on_config(router, chunk_map, command, partial=True)
+
+
+async def _indexes(router: Router, chunk_map: ChunkMap) -> list[dict[str, Document]]:
+    """Return each owner's indexes by name."""
+    parts = await describe_parts(router.routing, chunk_map.ns, chunk_map.owners)
+    return [{spec["name"]: spec for spec in part.get("indexes", ())} for part in parts.values()]
+
+
+def _stale(chunk_map: ChunkMap) -> MongoError:
+    ns = chunk_map.ns
+    return MongoError(Code.STALE_CONFIG, f"{ns} was changed concurrently", extra={"ns": ns})
+
+
+def _check_unique(chunk_map: ChunkMap, spec: Document, code: Code, reason: str) -> None:
+    """Raise an error if the shards cannot enforce the uniqueness of an index."""
+    collation = spec.get("collation") or {}
+    pattern = chunk_map.pattern
+    if chunk_map.row.get("unsplittable") or pattern.permits_unique_index(spec["key"], collation):
+        return
+    raise MongoError(
+        code,
+        f"{reason} {text_of(spec['key'])} with shard key pattern {text_of(pattern.spec)} "
+        f"and collation {text_of(collation)}",
+    )

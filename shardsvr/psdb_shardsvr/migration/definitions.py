@@ -1,0 +1,91 @@
+"""The definition of a sharded collection on one shard: its UUID, options and indexes.
+
+Invariant: all shards that own chunks have the same definition. Changes reach only those shards and
+the primary shard, so a shard that has lost its last chunk keeps an outdated one. It therefore
+adopts the sender's exactly, before it receives data again.
+
+A shard that owns chunks is never changed by a migration. If two owners differ, only the operator
+knows which is right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from psdb_base.collection_definitions import changed_fields
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
+from psdb_shardsvr.migration.context import Migrations
+from psdb_store.records.collection import Collection, split_options
+
+_HARMLESS = ("background", "hidden", "prepareUnique", "v")
+
+
+def secondary_indexes(collection: Collection) -> list[Document]:
+    return [index.spec for name, index in collection.indexes.items() if name != "_id_"]
+
+
+async def make_collection(
+    migrations: Migrations, ns: str, uuid: Any, options: Document, indexes: list[Document]
+) -> Collection:
+    """Create or alter the local part of a collection, so that it has exactly this definition.
+
+    Raises OperationFailed (96) if it owns chunks, and its definition is unfit for the data.
+    """
+    engine, change = migrations.storage.engine, migrations.catalog.change
+    db, _, name = ns.partition(".")
+    options, search_indexes = split_options(options)
+    collection = engine.collection(db, name)
+    if collection is not None and bytes(collection.uuid) != bytes(uuid):
+        if collection.count:
+            raise MongoError(
+                Code.INVALID_UUID, f"another collection {ns} with documents is on this shard"
+            )
+        await change(engine.drop_collection(collection, "migration"))
+        collection = None
+    if collection is None:
+        created = engine.create_collection(db, name, options, bytes(uuid), "migration")
+        collection = await change(created)
+    own = migrations.sharding.ownership(ns)
+    if own is not None and own.ranges and bytes(own.row["uuid"]) == bytes(uuid):
+        _check_fit(collection, options, indexes)
+    else:
+        await _adopt(migrations, collection, options, indexes)
+    if search_indexes is not None:
+        await change(engine.adopt_search_indexes(collection, search_indexes))
+    return collection
+
+
+async def _adopt(
+    migrations: Migrations, collection: Collection, options: Document, indexes: list[Document]
+) -> None:
+    engine, change = migrations.storage.engine, migrations.catalog.change
+    wanted = {spec["name"]: spec for spec in indexes}
+    for index in [*collection.building.values(), *collection.indexes.values()]:
+        if index.name != "_id_" and changed_fields(index.spec, wanted.get(index.name, {})):
+            await change(engine.drop_index(collection, index.name, "migration"))
+    while changed_fields(collection.options, options):
+        await change(engine.set_options(collection, options, by="migration"))
+    if missing := [spec for spec in indexes if spec["name"] not in collection.indexes]:
+        await change(engine.create_indexes(collection, missing))
+
+
+def _check_fit(collection: Collection, options: Document, indexes: Iterable[Document]) -> None:
+    """Refuse documents that would lack an index here, or would expire although they should not."""
+    local = {spec["name"]: spec for spec in secondary_indexes(collection)}
+    unfit = [
+        spec["name"]
+        for spec in indexes
+        if set(changed_fields(spec, local.pop(spec["name"], {}))).difference(_HARMLESS)
+    ]
+    unfit += [name for name, spec in local.items() if "expireAfterSeconds" in spec]
+    if collection.options.get("expireAfterSeconds") != options.get("expireAfterSeconds"):
+        unfit.append("expireAfterSeconds")
+    if unfit:
+        raise MongoError(
+            Code.OPERATION_FAILED,
+            f"aborting, the definition of {collection.ns} differs between the shards in: "
+            f"{', '.join(unfit)}. Run checkMetadataConsistency with checkIndexes, and repeat the "
+            "createIndexes, dropIndexes or collMod that did not reach all shards",
+        )
