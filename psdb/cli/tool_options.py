@@ -10,8 +10,6 @@ from psdb.cli.server_options import add_set_parameter
 from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_export_flags, add_import_flags
 from psdb.recovery.times import parse_limit
-from psdb_base.errors import MongoError
-from psdb_base.identifiers.addresses import split_address
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 
@@ -269,8 +267,8 @@ def _add_backup_and_restore(commands: Any) -> None:
 def _add_placement(restore: argparse.ArgumentParser) -> None:
     restore.add_argument(
         "--address",
-        metavar="NAME/HOST:PORT,...",
-        type=_named_addresses,
+        metavar="NAME/HOST:PORT,…",
+        type=types.set_address,
         action="append",
         default=[],
         help="new addresses of the members of a shard or replica set, or with the name config of "
@@ -278,7 +276,7 @@ def _add_placement(restore: argparse.ArgumentParser) -> None:
     )
     restore.add_argument(
         "--port",
-        type=_first_port,
+        type=types.port,
         help="give the servers without an --address consecutive ports on 127.0.0.1, from this one",
     )
     restore.add_argument(
@@ -289,23 +287,6 @@ def _add_placement(restore: argparse.ArgumentParser) -> None:
         help="let the restored cluster use this external shard, which the original must no longer "
         "use; may be repeated",
     )
-
-
-def _named_addresses(text: str) -> str:
-    name, _, hosts = text.rpartition("/")
-    try:
-        ports = [split_address(host)[1] for host in hosts.split(",") if " " not in host]
-    except MongoError as error:
-        raise argparse.ArgumentTypeError(error.message) from None
-    if not name or len(ports) <= hosts.count(","):
-        raise argparse.ArgumentTypeError(f"{text!r} does not have the form NAME/HOST:PORT,...")
-    return text
-
-
-def _first_port(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and 0 < int(text) < 2**16):
-        raise argparse.ArgumentTypeError(f"{text!r} is not a port from 1 to 65535")
-    return int(text)
 
 
 def _add_repair_and_journal(commands: Any) -> None:

@@ -129,9 +129,9 @@ class MemberLog:
 
 def latest_logs(sources: Iterable[Source]) -> list[MemberLog]:
     """Return one log of each replica set: the most recent, which has no rolled-back entries."""
-    sets: dict[str, list[MemberLog]] = {}
+    sets: dict[str | Source, list[MemberLog]] = {}
     for source in sources:
-        sets.setdefault(source.set_name or source.path, []).append(MemberLog(source))
+        sets.setdefault(source.set_name or source, []).append(MemberLog(source))
     return [
         max(logs, key=lambda log: (not log.gap, log.end.term, log.end.index, log.size))
         for logs in sets.values()

@@ -15,11 +15,12 @@ from bson.objectid import ObjectId
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb.cli.argument_types import SetAddress
 from psdb.launch.cluster_file import HOST
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
-from psdb_configsvr.catalog.engines import UNCONFIRMED
+from psdb_configsvr.catalog.engines import UNCONFIRMED, confirmed
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
@@ -36,12 +37,12 @@ class Placement(Struct, frozen=True):
     """Where the operator wants the restored servers. By default each keeps its address.
 
     Attributes:
-        addresses: `NAME/HOST:PORT,…`, where `NAME` is that of a shard or of a replica set.
+        addresses: The new members, each list with the name of its shard or replica set.
         port: If set, the servers without a new address get ports on this machine from here on.
         external_shards: The names of the external shards that the restored cluster may use.
     """
 
-    addresses: Sequence[str] = ()
+    addresses: Sequence[SetAddress] = ()
     port: int | None = None
     external_shards: Sequence[str] = ()
 
@@ -125,7 +126,7 @@ class NewCluster:
         elif name in self._hosts or name in self._placement.external_shards:
             hosts = ",".join(self._hosts.get(name, addresses(old)))
             host = f"{set_name(old)}/{hosts}".lstrip("/") if name in self._hosts else old
-            row = {key: value for key, value in row.items() if key != UNCONFIRMED}
+            row = confirmed(row)
         else:
             self._report(
                 f"the external shard {name} ({old}) is not used until addShard is repeated for it"
@@ -158,12 +159,11 @@ def _new_hosts(configs: dict[str, Document | None], placement: Placement) -> dic
     """Return the addresses of the members and external shards that get new ones."""
     names = {config["_id"]: name for name, config in configs.items() if config}
     hosts: dict[str, list[str]] = {}
-    for text in placement.addresses:
-        name = set_name(text) if set_name(text) in configs else names.get(set_name(text))
-        name = name or set_name(text)
+    for given in placement.addresses:
+        name = given.name if given.name in configs else names.get(given.name, given.name)
         if name in hosts:
             raise DirectoryError(f"--address names {name} twice")
-        hosts[name] = text.rpartition("/")[2].split(",")
+        hosts[name] = list(given.hosts)
         if name in configs and configs[name] is None and len(hosts[name]) > 1:
             raise DirectoryError(f"{name} is not a replica set, so it has only one address")
     if placement.port is not None:
@@ -171,8 +171,8 @@ def _new_hosts(configs: dict[str, Document | None], placement: Placement) -> dic
         for name in sorted(configs.keys() - hosts.keys(), key=lambda name: (name == CONFIG, name)):
             members: list[Any] = (configs[name] or {}).get("members", [None])
             hosts[name] = [f"{HOST}:{next(ports)}" for _ in members]
-        if next(ports) > _PORT_MAX + 1:
-            raise DirectoryError(f"the servers need more ports than follow {placement.port}")
+        if not placement.port or next(ports) > _PORT_MAX + 1:
+            raise DirectoryError(f"the servers' ports must lie between 1 and {_PORT_MAX}")
     taken: set[tuple[str, int]] = set()
     for name in dict.fromkeys((*configs, *hosts)):
         kept = [row["host"] for row in (configs.get(name) or {}).get("members", ())]

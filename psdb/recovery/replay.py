@@ -34,6 +34,10 @@ _EMPTY: Final = Inventory("", None, manifests.empty(), True, JournalContents(STA
 """What a backup holds of a shard that was added after it."""
 
 
+class NotYetProvenError(DirectoryError):
+    """The log of a running replica set has not passed the limit, but will soon."""
+
+
 class _Set(Struct):
     """A replica set or standalone server: its part of the backup, and the entries after that."""
 
@@ -103,22 +107,22 @@ def _read_sets(members: dict[str, Inventory], sources: Sequence[Source]) -> dict
 
     A directory belongs to the set whose hash chain it continues, whatever its name.
     """
-    unused = {source.path: source for source in sources}
+    unused = dict(enumerate(sources))
     sets: dict[str, _Set] = {}
-    reasons: dict[str, dict[str, str]] = {name: {} for name in members}
+    reasons: dict[str, dict[int, str]] = {name: {} for name in members}
     for name, backup in members.items():
         log = SetLog(backup.journal.end, backup.membership)
         set_name = backup.membership["_id"] if backup.membership and len(members) > 1 else None
-        for source in list(unused.values()):
+        for number, source in list(unused.items()):
             if set_name is None or source.set_name in (None, set_name):
                 tail = read_tail(source, log.base)
                 if tail.continues:
-                    log.add(unused.pop(source.path), tail)
+                    log.add(unused.pop(number), tail)
                 else:
-                    reasons[name][source.path] = tail.gap
+                    reasons[name][number] = tail.gap
         sets[name] = _Set(name, backup, log, log.proven())
     for name, one in sets.items():
-        one.log.gaps += [gap for path, gap in reasons[name].items() if path in unused]
+        one.log.gaps += [gap for number, gap in reasons[name].items() if number in unused]
     changes = catalog_log.shard_changes(sets[CONFIG].lines) if CONFIG in sets else []
     for name in dict.fromkeys(name for _, name, is_added in changes if is_added):
         if name not in sets or not sets[name].log.sources:
@@ -250,11 +254,11 @@ def _unproven(one: _Set, before: str) -> DirectoryError:
             f"the journal of {one.name} is missing, so the cluster cannot be restored to one "
             "time. Give a --replayFrom for the config servers and for each shard"
         )
-    return DirectoryError(
+    is_running = any(source.is_running for source in one.log.sources)
+    return (NotYetProvenError if is_running else DirectoryError)(
         f"the journal of {one.name} is known only until {cluster_text(one.last_times[0] + 1)} "
         f"({wall_text(one.last_times[1])}), and its other members may have entries {before}. Add "
-        "a --replayFrom for them, or use an earlier --until. A running set logs an entry at least "
-        "every 20 seconds"
+        "a --replayFrom for them, or use an earlier --until"
     )
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec import Struct
 
@@ -37,6 +38,9 @@ from psdb_world.files.file_lock import lock_file
 from psdb_world.ports import Disk, World
 from psdb_world.real import real_world
 
+_IDLE_SECONDS_MAX: Final = 25
+"""An idle primary logs a no-op within twice the default `periodicNoopIntervalSecs`."""
+
 
 def restore(
     directory: str,
@@ -53,7 +57,8 @@ def restore(
         if Path(other).resolve().is_relative_to(target.resolve()):
             raise DirectoryError(f"{other} is inside {target}; restore into another directory")
     work = Restore(world, DISK, directory, print_line)
-    asyncio.run(work.prepare(sources_in(replay_from), until, placement))
+    asyncio.run(work.prepare(sources_in(replay_from), until))
+    work.place(placement)
     ownership.preserve(str(target))
     if not (target / RESTORING).exists():
         backup_files.create_empty(target)
@@ -86,11 +91,14 @@ class RestoredMember(Struct, frozen=True):
 
 
 class Restore:
-    """One restore: `prepare` reads and checks, and `write` creates the members in `world`.
+    """One restore: `prepare` and `place` only read, and `write` creates the members in `world`.
 
     Args:
         disk: The disk that has the backup in `directory`.
         report: Prints a line for the operator.
+
+    Attributes:
+        members: What is restored of each set, by the name of its shard, the config server first.
     """
 
     def __init__(
@@ -100,13 +108,11 @@ class Restore:
         self._disk = disk
         self._directory = directory
         self._report = report
-        self._members: dict[str, Inventory] = {}
+        self.members: dict[str, Inventory] = {}
         self._is_cluster = self._is_sharded = self._has_member_names = self._initiates = False
         self._cluster: NewCluster
 
-    async def prepare(
-        self, sources: Sequence[Source], until: Limit | None, placement: Placement
-    ) -> None:
+    async def prepare(self, sources: Sequence[Source], until: Limit | None) -> None:
         """Verify the backup, and continue its logs with those of `sources`."""
         index = backup_files.read_index(self._directory, self._disk)
         members: dict[str, Inventory] = {}
@@ -119,22 +125,37 @@ class Restore:
             if name not in members or member.recency >= members[name].recency:
                 members[name] = member
         if sources:
-            now_ms = self._world.clock.now_ms()
-            members = replay.roll_forward(members, sources, until, now_ms, self._report)
-        self._members = dict(sorted(members.items(), key=lambda item: item[0] != CONFIG))
+            members = await self._roll_forward(members, sources, until)
+        self.members = dict(sorted(members.items(), key=lambda item: item[0] != CONFIG))
         self._is_cluster, self._is_sharded = index.cluster, CONFIG in members
-        self._initiates = index.cluster or bool(placement.addresses or placement.port)
-        configs = {name: member.membership for name, member in self._members.items()}
+
+    async def _roll_forward(
+        self, members: dict[str, Inventory], sources: Sequence[Source], until: Limit | None
+    ) -> dict[str, Inventory]:
+        clock = self._world.clock
+        deadline = clock.monotonic() + _IDLE_SECONDS_MAX
+        while True:
+            try:
+                return replay.roll_forward(members, sources, until, clock.now_ms(), self._report)
+            except replay.NotYetProvenError:
+                if clock.monotonic() > deadline:
+                    raise
+            await asyncio.sleep(1)
+
+    def place(self, placement: Placement) -> None:
+        """Choose the addresses of the servers."""
+        self._initiates = self._is_cluster or bool(placement.addresses or placement.port)
+        configs = {name: member.membership for name, member in self.members.items()}
         self._cluster = NewCluster(self._world.random.object_id(), configs, placement, self._report)
         if not self._is_sharded:
             self._cluster.check_names()
-            if self._initiates and not index.cluster and not self._cluster.configs:
+            if self._initiates and not self._is_cluster and not self._cluster.configs:
                 raise DirectoryError("a standalone server stores no address: start it on any")
 
     async def write(self, target: str) -> dict[str, RestoredMember]:
         """Restore the members into an empty directory. Return them by the name of their shard."""
         restored: dict[str, RestoredMember] = {}
-        for name, member in self._members.items():
+        for name, member in self.members.items():
             subdirectory = f"{name}-0" if self._has_member_names else name  # as in `psdb up`
             dbpath = f"{target}/{subdirectory}" if self._is_cluster else target
             with Progress("psdb restore", backup_files.data_bytes([member.manifest])) as progress:

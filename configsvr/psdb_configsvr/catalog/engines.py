@@ -70,6 +70,11 @@ async def detect_engine(peers: ClusterPeers, host: str, args: Document) -> Docum
     return None
 
 
+def confirmed(row: Document) -> Document:
+    """Return a foreign shard's document once the operator has let this cluster use the shard."""
+    return {name: value for name, value in row.items() if name != UNCONFIRMED}
+
+
 def is_foreign(store: CatalogStore, shard: str) -> bool:
     """Return whether a shard runs a foreign engine."""
     return "engine" in (store.find("shards", shard) or {})

@@ -43,6 +43,8 @@ async def add(cluster: ClusterContext, host: str, args: Document, config_host: s
             await store.catalog.create_if_missing("config", LOGINS, {})
             await store.ready("databases", "shards", LOGINS)
             changes: Changes = [(LOGINS, {"_id": host, "login": login})]
+            if known and engines.UNCONFIRMED in known:
+                changes.append(("shards", engines.confirmed(known)))
             store.write(changes if known else changes + _rows(store, name, host, engine, names))
         else:
             if had_identity and known is None:  # it was unreachable when it was removed

@@ -30,11 +30,15 @@ DOCUMENTS = StoreOptions().eager_documents + 2000
 
 @pytest.fixture
 def release(tmp_path):
-    """Return a wrapper command under which the interpreter finds the release's packages first."""
+    return checkout_of(RELEASE, tmp_path)
+
+
+def checkout_of(commit, tmp_path):
+    """Return a wrapper command under which the interpreter finds a commit's packages first."""
     try:
-        archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASE])
+        archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
     except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"commit {RELEASE} is not in this checkout's history")
+        pytest.skip(f"commit {commit} is not in this checkout's history")
     (tree := tmp_path / "release").mkdir()
     subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)
     return "env", "PYTHONPATH=" + os.pathsep.join(str(tree / root) for root in SOURCE_ROOTS)

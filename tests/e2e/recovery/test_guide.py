@@ -30,7 +30,7 @@ def commands(heading, **values):
 
 
 def test_every_block_has_a_test():
-    assert GUIDE.count("```") == 2 * 5
+    assert GUIDE.count("```") == 2 * 6  # one is in `test_cluster_recovery`
 
 
 def test_repair_a_directory(tmp_path):
@@ -54,7 +54,7 @@ def test_a_full_disk_and_an_accident(tmp_path):
     insert(paths["DIR"], range(10, 20))
     with psdb.open(paths["DIR"]) as client:
         client.shop.o.drop()
-    listing, restore = commands("Undo an accident", **paths)
+    listing, restore = commands("Point-in-time recovery", **paths)
     (time,) = [line.split()[0] for line in good(*listing).splitlines() if line.endswith("shop.o")]
     good(*restore[:-1], time)
     assert count(paths["NEW"]) == 20

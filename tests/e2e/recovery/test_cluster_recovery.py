@@ -1,0 +1,285 @@
+"""Backups and point-in-time recovery of clusters of real processes, as the guides describe them."""
+
+import shlex
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from pymongo import MongoClient, UpdateOne
+from pymongo.errors import PyMongoError
+
+import psdb
+from e2e.clients.test_backup import good
+from e2e.clients.test_backup import psdb as tool
+from e2e.cluster.up import Cluster
+from e2e.docs.code_blocks import blocks
+from e2e.formats.test_released_formats import is_free
+from e2e.formats.test_rolling_upgrade import checkout_of
+from support.errors import code_of
+from support.replication_kit import free_ports
+from support.servers import Server
+from support.waiting import wait_until
+
+SETS = ("config", "a", "b")
+
+
+def guide(page, heading, number, values):
+    """Return the arguments of each `psdb` command in a block, with some words replaced."""
+    text = blocks(f"docs/guides/{page}.md", "sh", heading)[number].replace("\\\n", "")
+    commands = [shlex.split(line.removesuffix("&"))[1:] for line in text.splitlines()]
+    for old, new in values.items():
+        commands = [[word.replace(old, str(new)) for word in words] for words in commands]
+    return commands
+
+
+class ByHand:
+    """The servers of a cluster that `psdb up` does not manage. Each set has `members` of them."""
+
+    def __init__(self, root, members=1, ports=None, wrapper=(), flags=()):
+        self.ports = ports or {name: free_ports(members) for name in SETS}
+        self.servers = {}
+        for name, ports_of_set in self.ports.items():
+            role = "configsvr" if name == "config" else "shardsvr"
+            for number, port in enumerate(ports_of_set):
+                path = root / f"{name}{number or ''}"
+                arguments = [role, "--replSet", name, "--dbpath", str(path), *flags]
+                self.servers[path.name] = Server(arguments, path, port)
+        self.router = Server(["router", "--configdb", self.host("config"), *flags], root / "router")
+        for server in (*self.servers.values(), self.router):
+            server.wrapper = wrapper
+            if wrapper:  # which must not find the packages in the working directory
+                server.program = ("-P", *server.program)
+
+    def host(self, name):
+        return f"{name}/{','.join(f'127.0.0.1:{port}' for port in self.ports[name])}"
+
+    def initiate(self):
+        shards = [word for name in SETS[1:] for word in ("--shard", self.host(name))]
+        router = f"127.0.0.1:{self.router.port}"
+        good("initiate", "--configdb", self.host("config"), *shards, "--router", router)
+
+    @contextmanager
+    def running(self):
+        servers = [*self.servers.values(), self.router]
+        with ThreadPoolExecutor() as pool:
+            try:
+                list(pool.map(Server.start, servers))
+                with MongoClient(self.router.uri) as client:
+                    yield client
+            finally:
+                for server in servers:
+                    if server.process is not None and server.process.poll() is None:
+                        server.kill()
+
+
+def fill(client, count=100):
+    client.admin.command("shardCollection", "shop.o", key={"_id": "hashed"})
+    client.shop.o.insert_many({"_id": n, "v": "good"} for n in range(count))
+
+
+def cluster_id(client):
+    return client.config.version.find_one()["clusterId"]
+
+
+def rows_of(listing):
+    return [line.split() for line in listing.splitlines() if line[0].isdigit()]
+
+
+def good_documents(client):
+    return client.shop.o.count_documents({"v": "good"})
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("members", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_point_in_time_recovery_of_a_cluster(tmp_path, members):
+    old, backup, new = (tmp_path / name for name in ("old", "backup", "new"))
+    paths = {"BACKUP": backup, "NEW": new, "CONFIG": old / "config"}
+    listing, restore = guide("disaster-recovery", "Point-in-time recovery", 1, paths)
+    listing, restore = (
+        [{"A": str(old / "a"), "B": str(old / "b")}.get(word, word) for word in words]
+        for words in (listing, restore)
+    )
+    original = ByHand(old, members)
+    with original.running() as client:
+        original.initiate()
+        fill(client)
+        good("backup", str(backup), "--uri", original.router.uri)
+        client.shop.o.insert_many({"_id": n, "v": "good"} for n in range(100, 3000))
+        client.shop.o.update_many({}, {"$set": {"v": "bad"}})
+        client.shop.o.drop()
+        old_id = cluster_id(client)
+        wait_until(lambda: len(rows_of(good(*listing))) == 2)
+        update, drop = rows_of(good(*listing))
+        assert (update[2:], drop[2]) == (["update", "3000", "shop.o"], "drop")
+        assert "journal of b is missing" in tool(*restore[:-4], "--until", update[0])[1]
+        assert not new.exists()
+        good(*restore[:-1], update[0])  # with the servers running
+
+    restored = ByHand(new, ports=original.ports)
+    with restored.running() as client:  # nobody initiates the sets
+        assert good_documents(client) == 3000
+        client.shop.o.insert_many({"_id": -n} for n in range(1, 20))
+        assert cluster_id(client) != old_id
+        with MongoClient(restored.servers["a"].uri, directConnection=True) as member:
+            assert len(member.admin.command("replSetGetConfig")["config"]["members"]) == members
+            identity = member.admin.system.version.find_one({"_id": "shardIdentity"})
+            assert identity["clusterId"] == cluster_id(client)
+            config = {"_id": "a", "members": [{"_id": 0, "host": "127.0.0.1:1"}]}
+            assert code_of(member.admin.command, "replSetInitiate", config) == 23
+            hosts = enumerate(restored.host("a").partition("/")[2].split(","))
+            config["members"] = [{"_id": number, "host": host} for number, host in hosts]
+            member.admin.command("replSetInitiate", config)  # as scripts for 0.3.0 do
+            assert code_of(member.admin.command, "replSetInitiate", config) == 23
+        restored.initiate()
+
+
+@pytest.mark.workload
+def test_a_copy_beside_the_original(tmp_path):
+    original, backup = ByHand(tmp_path / "old"), tmp_path / "backup"
+    with original.running() as client, ExitStack() as stack:
+        original.initiate()
+        fill(client)
+        good("backup", str(backup), "--uri", original.router.uri)
+        ports = dict(zip(("28017", "28019", "28020", "28021"), free_ports(4), strict=True))
+        values = {f":{old}": f":{new}" for old, new in ports.items()} | {"my-backup": backup}
+        restore, *starts = guide("backup", "Restore a cluster elsewhere", 1, values)
+        restore[3] = str(tmp_path / restore[3])
+        for wrong, message in (("c/h:1", "--address names c;"), ("a/h:1", "names a twice")):
+            assert message in tool(*restore, "--address", wrong)[1]
+        good(*restore)
+        for number, (*words, _, port) in enumerate(starts):
+            words = [str(tmp_path / word) if "copy/" in word else word for word in words]
+            router = stack.enter_context(Server(words, tmp_path / f"log{number}", ports[port]))
+        with MongoClient(router.uri) as copy:
+            assert copy.shop.o.delete_many({}).deleted_count == 100
+            assert {row["host"][:2] for row in copy.config.shards.find()} == {"a/", "b/"}
+        assert good_documents(client) == 100
+
+        # A copy that still has the original's addresses in its catalog gets nowhere.
+        good("restore", str(backup), "--dbpath", str(tmp_path / "careless"))
+        careless = ByHand(tmp_path / "careless")
+        with careless.running() as copy:
+            for name in SETS:
+                flag = "--configdb" if name == "config" else "--shard"
+                good("initiate", flag, careless.host(name))
+            with pytest.raises(PyMongoError, match="cluster"):
+                copy.shop.o.delete_many({})
+        assert good_documents(client) == 100
+
+
+def consecutive_ports(count):
+    while True:
+        (first,) = free_ports(1)
+        if all(is_free(first + number) for number in range(1, count + 1)):
+            return first + 1
+
+
+@pytest.mark.workload
+def test_a_rehearsal_with_psdb_up(tmp_path):
+    with Cluster(tmp_path / "old", "--shards", "2") as original:
+        client = original.client()
+        fill(client)
+        good("backup", str(tmp_path / "backup"), "--uri", original.uri)
+        values = {"28018": consecutive_ports(3), "28017": 0}
+        values |= {"my-backup": tmp_path / "backup", "rehearsal": tmp_path / "rehearsal"}
+        restore, up = guide(
+            "backup", "Restore a cluster elsewhere", 0, dict(reversed(values.items()))
+        )
+        good(*restore)
+        assert up[:3] == ["up", "--dbpath", str(tmp_path / "rehearsal")]
+        with Cluster(tmp_path / "rehearsal", *up[3:]) as copy:
+            assert copy.client().shop.o.delete_many({}).deleted_count == 100
+            assert copy.client().config.mongos.count_documents({}) <= 1
+        assert good_documents(client) == 100
+
+
+@pytest.mark.workload
+def test_an_external_shard_is_used_only_once_it_is_confirmed(tmp_path):
+    far = Server(["shardsvr", "--dbpath", str(tmp_path / "far")], tmp_path / "far")
+    with far, MongoClient(far.uri) as direct:
+        add = {"addShard": f"127.0.0.1:{far.port}", "name": "far", "foreign": True}
+        with Server.up(tmp_path / "old") as server, MongoClient(server.uri) as client:
+            client.admin.command(add)
+            client.away.c.insert_one({})
+            client.here.c.insert_one({})
+            client.admin.command("movePrimary", "away", to="far")
+            assert "far was skipped" in good("backup", str(tmp_path / "b"), "--uri", server.uri)
+        restore = ("restore", str(tmp_path / "b"), "--dbpath")
+        refused = tool(*restore, str(tmp_path / "new"), "--externalShard", "near")
+        assert "no external shard near" in refused[1]
+        assert not list((tmp_path / "new").iterdir())
+        assert "far (127.0.0.1" in good(*restore, str(tmp_path / "new"))
+        with Server.up(tmp_path / "new") as server, MongoClient(server.uri) as client:
+            assert code_of(client.away.c.delete_many, {}) == 20
+            assert code_of(client.admin.command, "movePrimary", "here", to="far") == 20
+            assert "here" in client.list_database_names()
+            assert direct.away.c.count_documents({}) == 1
+            client.admin.command(add)
+            assert client.away.c.count_documents({}) == 1
+        good(*restore, str(tmp_path / "confirmed"), "--externalShard", "far")
+        with Server.up(tmp_path / "confirmed") as server, MongoClient(server.uri) as client:
+            assert client.away.c.count_documents({}) == 1
+
+
+@pytest.mark.long
+def test_a_cluster_of_the_last_release(tmp_path):
+    old, backup = tmp_path / "old", str(tmp_path / "backup")
+    original = ByHand(old, wrapper=checkout_of("69fc1042", tmp_path))
+    directories = [str(old / name) for name in SETS]
+    listing = ["journal", *(word for path in directories for word in ("--dbpath", path))]
+    replay = [word for path in directories for word in ("--replayFrom", path)]
+    with original.running() as client:
+        original.initiate()
+        fill(client)
+        good("backup", backup, "--uri", original.router.uri)
+        client.shop.o.update_many({}, {"$set": {"w": 1}})
+        old_id = cluster_id(client)
+    rows = rows_of(good(*listing))
+    assert {row[-1] for row in rows} == {"(approximate)"}
+    restore = ("restore", backup, "--dbpath", str(tmp_path / "new"), *replay, "--until")
+    assert "format of version 0.3.0" in tool(*restore, rows[0][0])[1]
+
+    with ByHand(old, ports=original.ports).running() as client:
+        client.shop.o.insert_many({"_id": n, "v": "good"} for n in range(100, 120))
+        client.shop.o.delete_many({})
+    accident = rows_of(good(*listing))[-1]
+    assert accident[2:] == ["delete", "120", "shop.o"]
+    good(*restore, accident[0])
+    with ByHand(tmp_path / "new", ports=original.ports).running() as client:
+        assert good_documents(client) == 120
+        assert cluster_id(client) != old_id
+
+
+@pytest.mark.workload
+def test_each_command_is_listed_once_with_the_time_before_its_first_effect(tmp_path):
+    data, backup = tmp_path / "data", str(tmp_path / "backup")
+    flagged, far = (5, 15000, 15001), (5, 3000, 19000)
+    with psdb.open(data) as client:
+        documents = (
+            {"_id": n, "flag": n in flagged, "far": n in far, "v": "good"} for n in range(20000)
+        )
+        client.shop.o.insert_many(documents)
+    good("backup", backup, "--dbpath", str(data))
+    with psdb.open(data) as client:
+        c = client.shop.o
+        c.update_one({"_id": 1}, {"$set": {"single": 1}})
+        c.update_many({"flag": True}, {"$set": {"v": "bad"}})
+        c.update_many({"far": True}, {"$set": {"w": "bad"}})
+        for _ in range(2):
+            c.update_many({"_id": {"$mod": [500, 0]}}, {"$inc": {"n": 1}})
+        c.bulk_write([UpdateOne({"_id": n}, {"$set": {"b": 1}}) for n in range(700)])
+        c.delete_many({"_id": {"$gte": 10000}})
+        c.delete_one({"_id": 2})
+        c.aggregate([{"$limit": 5}, {"$out": "o"}])
+    rows = rows_of(good("journal", str(data)))
+    assert [row[2:] for row in rows] == [
+        *(["update", count, "shop.o"] for count in ("3", "3", "40", "40", "700")),
+        *(["delete", count, "shop.o"] for count in ("10000", "1")),
+        ["renameCollection", "9999", "shop.o"],
+    ]
+    for number, until in enumerate((rows[0][0], rows[0][1])):
+        new = tmp_path / f"new{number}"
+        good("restore", backup, "--dbpath", str(new), "--replayFrom", str(data), "--until", until)
+        with psdb.open(new) as client:
+            assert good_documents(client) == 20000
+            assert client.shop.o.count_documents({"single": 1}) == 1
