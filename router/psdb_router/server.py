@@ -29,6 +29,7 @@ from psdb_router.pins import Pins
 from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.servers.pools import pool_counts
+from psdb_router.servers.replica_set import ReplicaSetShard
 from psdb_router.servers.shards import CONFIG_IN_PROCESS, Shard
 from psdb_router.session_refresh import SessionRefresher
 from psdb_router.transactions.history import ShardHistory
@@ -222,8 +223,11 @@ class Router(Node):
     @property
     def config_host(self) -> str:
         """The current connection string of the config servers."""
-        given = self.options.get("sharding", {}).get("configDB")
-        return self.routing.config.follow() or given or CONFIG_IN_PROCESS
+        channel = self.routing.config
+        if isinstance(channel, ReplicaSetShard):
+            # Without a primary, the monitored members are more recent than those of `--configdb`.
+            return channel.follow() or f"{channel.view.name}/{','.join(channel.view.addresses)}"
+        return self.options.get("sharding", {}).get("configDB") or CONFIG_IN_PROCESS
 
     def drop_pooled(self, hosts: list[str]) -> None:
         for pool in self.routing.pools():

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 import sys
 from datetime import timedelta
 
 import pytest
+from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
 from psdb.tools.addresses import addresses_of
+from psdb.tools.balancing import failed_tasks
 from psdb.tools.status import _summarize, render
 from support.forking import run_psdb
 from support.servers import Server
+from support.waiting import wait_until
 
 
 def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
@@ -74,6 +78,14 @@ def test_an_unreachable_server() -> None:
     done = psdb_status("127.0.0.1:1")
     assert done.returncode == 1
     assert "127.0.0.1:1" in done.stderr
+
+
+def test_a_failed_background_task_is_named() -> None:
+    failed = [{"name": "balance", "failures": 3, "lastError": "KeyError: 'x'"}]
+    (text,) = failed_tasks({"backgroundTasks": {"failed": failed}})
+    assert text == "the background task balance has failed: KeyError: 'x' (failures: 3)"
+    status = {"address": "h:1", "version": "1", "kind": "member", "sets": [], "failedTasks": [text]}
+    assert render(status).endswith(f"WARNING: {text}")
 
 
 def test_text_output() -> None:
@@ -148,6 +160,51 @@ def test_a_stale_heartbeat_is_no_lag_but_a_member_that_is_behind_has_one(tmp_pat
         assert lag() == 0
         primary["optimeDate"] += timedelta(seconds=100)
         assert 80 <= lag() <= 100
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_the_last_config_server_is_one_that_replaced_another(tmp_path) -> None:
+    def members():
+        done = psdb_status(cluster.uri, "--json")
+        rows = json.loads(done.stdout)["sets"][-1]["members"]
+        return done.returncode, {row["address"]: row["role"] for row in rows}
+
+    with (
+        Cluster(tmp_path / "data", "--configsvrs", "3") as cluster,
+        Server(
+            [
+                "configsvr",
+                "--replSet",
+                "config",
+                "--dbpath",
+                str(tmp_path / "new"),
+                "--keyFile",
+                str(tmp_path / "data/cluster.key"),
+            ],
+            tmp_path / "new",
+        ) as successor,
+    ):
+        old, new = cluster.addresses("config"), f"127.0.0.1:{successor.port}"
+        replaced = next(one for one in old if one != cluster.primary(old))
+        kept = [one for one in old if one != replaced]
+        with MongoClient(kept, replicaSet="config") as client:
+
+            def reconfigure(change):
+                config = client.admin.command("replSetGetConfig")["config"]
+                config |= {"version": config["version"] + 1, "members": change(config["members"])}
+                return client.admin.command("replSetReconfig", config)
+
+            reconfigure(lambda rows: [*rows, {"_id": 9, "host": new}])
+            wait_until(lambda: members()[1].get(new) == "SECONDARY")
+            wait_until(lambda: reconfigure(lambda rows: [r for r in rows if r["host"] != replaced]))
+        wait_until(lambda: replaced not in cluster.client().admin.command("getShardMap")["hosts"])
+        assert members()[0] == 0
+        for address in old:
+            cluster.signal(address, signal.SIGSTOP)
+        expected = 1, {**dict.fromkeys(kept, "unreachable"), new: "SECONDARY"}
+        wait_until(lambda: members() == expected, seconds=90)
+        assert members() == expected
 
 
 @pytest.mark.workload
