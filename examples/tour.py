@@ -101,7 +101,8 @@ class Deliveries(ExitStack):
 
 
 def say(text: str) -> None:
-    print(f"   {text}", flush=True)
+    tqdm.write(f"   {text}")  # above the progress line
+    sys.stdout.flush()
 
 
 def step(title: str) -> None:

@@ -85,8 +85,8 @@ def _drain(reply: Document) -> str:
 def _blocked(reply: Document) -> list[str]:
     rows = reply.get("blocked", [])
     lines = [
-        f"{row['ns']}: the range from {bound(row['min'])} up to {bound(row['max'])} on "
-        f"{row['shard']} cannot move. {row['reason']}"
+        f"{row['ns']}: the range from {bound(row['min'])} up to {bound(row['max'])}"
+        f"{' on ' + row['shard'] if row['shard'] else ''} cannot move. {row['reason']}"
         for row in rows[:_RANGES_MAX]
     ]
     if len(rows) > _RANGES_MAX:

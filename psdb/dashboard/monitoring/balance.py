@@ -15,16 +15,27 @@ from psdb_base.documents.values import Document
 def read_balance(client: MongoClient[Document], namespaces: list[str]) -> Document:
     """Return the report of `psdb.tools.balancing`, with the sizes that the user may read.
 
-    `onDisk` has the bytes of all databases by shard. `owned` has those of each sharded collection's
-    documents by shard, which are what the balancer compares.
+    `sizes` has the bytes of all documents by shard. `owned` has those of each sharded collection by
+    shard, without orphans, which are what the balancer compares.
     """
-    on_disk: Counter[str] = Counter()
+    shards = topology.shards(client)
     owned = {}
-    with suppress(OperationFailure):
-        for database in client.admin.command("listDatabases")["databases"]:
-            on_disk.update(database.get("shards", {}))
     with suppress(OperationFailure):
         for row in client.admin.aggregate([{"$shardedDataDistribution": {}}]) if namespaces else ():
             owned[row["ns"]] = {one["shardName"]: one["ownedSizeBytes"] for one in row["shards"]}
-    report = balancing.report(client, namespaces, topology.shards(client))
-    return report | {"onDisk": dict(on_disk), "owned": owned}
+    report = balancing.report(client, namespaces, shards)
+    return report | {"sizes": _sizes(client, shards), "owned": owned}
+
+
+def _sizes(client: MongoClient[Document], shards: list[topology.ServerGroup]) -> dict[str, int]:
+    """Sum `dbStats`. The sizes of `listDatabases` lack all writes since the last checkpoint."""
+    sizes = Counter({shard.name: 0 for shard in shards})
+    # The keys of `raw` are names or connection strings.
+    names = {key: one.name for one in shards for key in (one.set_name, *one.addresses, one.name)}
+    try:
+        for name in set(client.list_database_names()) - {"admin", "config", "local"}:
+            for host, part in client[name].command("dbStats").get("raw", {}).items():
+                sizes[names.get(host.partition("/")[0], host)] += int(part["dataSize"])
+    except OperationFailure:  # a partial sum would mislead
+        return {}
+    return sizes

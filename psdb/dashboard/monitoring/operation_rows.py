@@ -21,6 +21,7 @@ MONITORING_COMMANDS: Final = frozenset(
         "buildInfo",
         "connectionStatus",
         "currentOp",
+        "dbStats",
         "endSessions",
         "getCmdLineOpts",
         "getLog",

@@ -65,7 +65,7 @@ export class ClusterView {
   }
 
   drawSets(state) {
-    const cards = state.sets.map((set) => card(set, set.role === "shard" ? state.balance?.onDisk[set.name] : undefined));
+    const cards = state.sets.map((set) => card(set, set.role === "shard" ? state.balance?.sizes[set.name] : undefined));
     if (state.routers.length) cards.unshift(card({name: "routers", role: "", members: state.routers}));
     this.sets.replaceChildren(...cards);
   }
@@ -115,7 +115,7 @@ function balancer(enabled, pending, problems) {
 function card({name, role, members, draining, zones = []}, size) {
   return h("section", {class: "card set", "aria-label": name},
     h("h2", {}, name, h("small", {}, draining ? `${role}, draining` : role === name ? "" : role)),
-    (size !== undefined || zones.length > 0) && h("p", {class: "facts"}, size !== undefined && `${bytes(size)} on disk`,
+    (size !== undefined || zones.length > 0) && h("p", {class: "facts"}, size !== undefined && `${bytes(size)} of data`,
       zones.map((zone) => h("span", {class: "badge", title: "Zone"}, zone))),
     h("ul", {}, members.map((item) => h("li", {class: GOOD.has(item.role) ? item.role.toLowerCase() : "bad"},
       h("i", {class: "dot"}), h("span", {class: "address"}, item.address), h("b", {}, item.role.toLowerCase()),

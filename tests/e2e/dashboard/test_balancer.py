@@ -31,11 +31,20 @@ def test_zones_sizes_and_a_drain(browser, tmp_path):
             )
             assert browser.text(".zones") == "<b>east 0 up to ∞"
             assert browser.text(".set[aria-label=shard1] .badge") == "<b>east"
-            assert browser.text(".set[aria-label=shard0] .facts").endswith("B on disk")
+            assert browser.text(".set[aria-label=shard0] .facts") == "100.0 kB of data"
+            blocked = "shop.orders: the range from 0 up to ∞ on shard0 cannot move. The balancer is"
+            assert browser.text("[aria-label=Balancer] .notice").startswith(blocked)
             browser.waits_for(".sharded .legend span:has-text('shard0'):has-text('100.0 kB')")
             shown = run_psdb("status", cluster.uri).stdout
-            assert shown.endswith(f"balancer off\n  {outside}\n")
+            assert f"balancer off\n  {outside}\n  WARNING: {blocked} stopped" in shown
             assert "zones <b>east" in shown
+
+            window = {"$set": {"activeWindow": {"start": "noon", "stop": "night"}}}
+            client.config.settings.update_one(
+                {"_id": "balancer"}, window, bypass_document_validation=True
+            )
+            (warning,) = admin.command("balancerStatus")["warnings"]
+            assert f"WARNING: {warning}" in run_psdb("status", cluster.uri).stdout
 
             admin.command("removeShard", "shard0")
             remedy = "shard0: run movePrimary for, or drop: shop"
