@@ -28,7 +28,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_store import catalog_changes, statistics
 from psdb_store.catalog_changes import Change, TargetCheck
 from psdb_store.columns.budget import COLUMN_BUDGET
-from psdb_store.errors import disk_failure, in_use, is_disk_full
+from psdb_store.errors import DiskFullError, disk_failure, in_use, is_disk_full
 from psdb_store.files.checkpoint import Checkpointer
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
@@ -474,7 +474,8 @@ class Engine:
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
         except OSError as error:
             failure = disk_failure(error, "a checkpoint")
-            self.writer.fail(failure)
+            if not is_disk_full(error):  # otherwise the journal keeps the changes until one fits
+                self.writer.fail(failure)
             raise failure from error
 
     async def _checkpoint_in_background(self) -> None:
@@ -482,7 +483,8 @@ class Engine:
             await self.checkpoint()
         except MongoError as error:
             # A failure caused by a step-down is harmless: the next checkpoint saves the state.
-            log = self.log.info if self.writer.failure is None else self.log.error
+            is_harmless = self.writer.failure is None and not isinstance(error, DiskFullError)
+            log = self.log.info if is_harmless else self.log.error
             log(7100004, "Checkpoint failed", error=error.message)
 
     def stats(self) -> Document:

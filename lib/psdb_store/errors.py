@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 
 from psdb_base.errors import Code, MongoError
+from psdb_world.ports import SyncError
 
 
 class StorageDamagedError(MongoError):
@@ -20,6 +21,14 @@ class StorageDamagedError(MongoError):
         super().__init__(Code.DATA_CORRUPTION_DETECTED, f"{where}: {reason}")
         self.path = path
         self.line = line
+
+
+class DiskFullError(MongoError):
+    """A write did not fit on the disk. Unlike a failed sync, this leaves nothing in doubt."""
+
+    def __init__(self, subject: str) -> None:
+        message = f"{subject} could not be written, no space left on device"
+        super().__init__(Code.OUT_OF_DISK_SPACE, message)
 
 
 def unreadable(path: str, error: OSError) -> MongoError:
@@ -52,19 +61,22 @@ def in_use(dbpath: str) -> MongoError:
 
 
 def is_disk_full(error: BaseException) -> bool:
+    """Return whether an operation failed for lack of space, and may be tried again."""
+    return _lacks_space(error) and not isinstance(error, SyncError)
+
+
+def _lacks_space(error: BaseException) -> bool:
     return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 def disk_failure(error: BaseException, subject: str) -> MongoError:
-    """Return the fatal error that all writes get after `subject` could not be written."""
+    """Return the error that writes get after `subject` could not be written.
+
+    It is fatal unless it is a `DiskFullError`.
+    """
     if is_disk_full(error):
-        return MongoError(
-            Code.OUT_OF_DISK_SPACE,
-            f"{subject} could not be written, no space left on device; "
-            "writes are refused until the server is restarted",
-        )
-    return MongoError(
-        Code.LOG_WRITE_FAILED,
-        f"{subject} could not be written ({error}); "
-        "writes are refused until the server is restarted",
-    )
+        return DiskFullError(subject)
+    fatal = "writes are refused until the server is restarted"
+    if _lacks_space(error):
+        return MongoError(Code.OUT_OF_DISK_SPACE, f"{DiskFullError(subject).message}; {fatal}")
+    return MongoError(Code.LOG_WRITE_FAILED, f"{subject} could not be written ({error}); {fatal}")

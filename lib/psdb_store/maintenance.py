@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 from psdb_store.engine import Engine
+from psdb_store.errors import DiskFullError
+from psdb_store.files.free_space import has_room
 from psdb_store.records.collection import Collection
 
 
 async def compact(engine: Engine, c: Collection) -> None:
-    """Rewrite a collection's data file without its superseded and deleted records."""
+    """Rewrite a collection's data file without its superseded and deleted records.
+
+    Raises OutOfDiskSpace (14031) if the disk has no room for the copy.
+    """
     c.rewrite = True
     await engine.checkpoint()
+    if (data := c.data) is not None and not c.dropped and data.garbage_bytes:
+        if not has_room(engine.world.disk, engine.dbpath, data.size - data.garbage_bytes):
+            raise DiskFullError(f"a copy of {c.ns}")
 
 
 async def verify_files(engine: Engine, c: Collection) -> None:

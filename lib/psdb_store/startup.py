@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files import relocation
+from psdb_store.files.damage import Damage
 from psdb_store.files.file_writer import remove_leftovers
 from psdb_store.files.inventory import JOURNAL, data_paths, file_number, take_inventory
 from psdb_store.files.loading import Loader
@@ -71,11 +72,10 @@ async def recover(
     inventory = await take_inventory(disk, dbpath)
     manifest, log = inventory.manifest, inventory.journal
     state = StateMachine(clock, options, log.base, time_of(manifest))
-    record_cache = RecordCache(disk, dbpath, options.cache_bytes)
+    record_cache = RecordCache(disk, dbpath, options.cache_bytes, Damage(dbpath, world.log))
     pager = Pager(world, dbpath, options, record_cache, state.versions)
     loader = Loader(world, record_cache, pager, options, state.last_at)
     await loader.load(state.catalog, inventory)
-    files = [c.data for c in state.catalog.all() if c.data is not None]
     session_file = await _load(world, record_cache, manifest, state, options)
     state.prepared.load(manifest["prepared"], log.base.index, state.last_wall)
     for line in log.lines:
@@ -91,7 +91,7 @@ async def recover(
     journal = await open_journal(world, directory, options, log, member)
     if log.end.term > member.term:
         await member.advance(log.end.term)
-    remove_leftovers(disk, inventory, {data.path for data in files if data.is_damaged})
+    remove_leftovers(disk, inventory, record_cache.damage)
     report(world, log, state.catalog, started)
     # Without a manifest no data file is proven obsolete, so none may be overwritten.
     unproven = [] if inventory.has_manifest else data_paths(disk, dbpath)

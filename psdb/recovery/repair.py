@@ -26,10 +26,11 @@ from psdb.recovery.set_repair import SetRepair
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import relocation
+from psdb_store.files.damage import KEPT
 from psdb_store.files.durable import make_durable_dirs, replace_file
 from psdb_store.files.inventory import LOCK_NAME
 from psdb_store.log import history
-from psdb_store.repair.rebuild import KEPT, rebuild
+from psdb_store.repair.rebuild import rebuild
 from psdb_world.files import ownership
 from psdb_world.ports import World
 from psdb_world.real import RealDisk, real_world

@@ -23,6 +23,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from psdb_world.ports import SyncError
+
 T = TypeVar("T")
 Fault = Callable[[str, str], None]
 """A hook called with (operation, path) before each operation. It raises OSError to fail it."""
@@ -106,10 +108,10 @@ class SimFile:
         self._check()
         try:
             self._disk.note("fdatasync", self._path)
-        except OSError:
+        except OSError as error:
             if not self._disk.dead:
                 self._inode.low = None  # the kernel forgets which pages were dirty
-            raise
+            raise SyncError.of(error, self._path) from error
         if not self._disk.lies("fdatasync", self._path):
             self._inode.sync()
 
@@ -147,7 +149,8 @@ class SimDisk:
         before: Called with (operation, path) before each such operation. May raise OSError.
         on_read: Called with (path, size) before an open file is read. May raise OSError.
         lies: Returns whether a sync of this path reports success without doing anything.
-        room_bytes: The free space, or None for unlimited.
+        room_bytes: How much more can be written, or None for unlimited. `space` does not show it.
+        capacity_bytes: The limit on the total size of the files, or None.
         delay_seconds: The maximum time that submitted work waits before it runs.
         sync_seconds: The time that each sync adds to submitted work.
         dead: Whether the process that uses this disk was killed.
@@ -159,6 +162,7 @@ class SimDisk:
         self.on_read: Callable[[str, int], None] | None = None
         self.lies: Callable[[str, str], bool] = lambda operation, path: False
         self.room_bytes: int | None = None
+        self.capacity_bytes: int | None = None
         self.delay_seconds = 0.0005
         self.sync_seconds = 0.0
         self._syncs = 0
@@ -196,6 +200,8 @@ class SimDisk:
 
     def take_room(self, size: int) -> int:
         """Allocate up to `size` bytes and return how many fit."""
+        if self.capacity_bytes is not None:
+            size = max(0, min(size, self.capacity_bytes - self.used_bytes))
         if self.room_bytes is None:
             return size
         room = min(size, self.room_bytes)
@@ -318,7 +324,10 @@ class SimDisk:
     def fsync_dir(self, path: str) -> None:
         if path not in self._names:
             raise FileNotFoundError(errno.ENOENT, "No such directory", path)
-        self.note("fsync_dir", path)
+        try:
+            self.note("fsync_dir", path)
+        except OSError as error:
+            raise SyncError.of(error, path) from error
         if self.lies("fsync_dir", path):
             return
         kept: list[tuple[str, str, str, _Inode | None]] = []
@@ -330,8 +339,12 @@ class SimDisk:
         self._pending = kept
 
     def space(self, path: str) -> tuple[int, int]:
-        """Report an empty disk of one terabyte."""
-        return 0, 2**40
+        """Without a capacity, report an empty disk of one terabyte."""
+        return (0, 2**40) if self.capacity_bytes is None else (self.used_bytes, self.capacity_bytes)
+
+    @property
+    def used_bytes(self) -> int:
+        return sum(len(inode.data) for inode in self._names.values() if inode is not None)
 
     def refresh(self, path: str) -> None:
         self.open(path).fdatasync()

@@ -3,9 +3,9 @@
 1. In one event loop iteration, capture the end of the log, the catalog, and the dirty sets of the
    collections and sessions. Later writes go to new dirty sets.
 2. Append the changes to each collection's data file and to the session file, and `fdatasync`. Fsync
-   the parent directories of new files and directories.
+   the parent directories of new files and directories. If the disk is full, take all of this back.
 3. Compact the files that have too much garbage or whose collection was renamed. Save the changed
-   pages and the root of each paged collection.
+   pages and the root of each paged collection. This step is skipped as far as space is short.
 4. Wait until the captured log position is committed.
 5. Replace the manifest: write a temporary file, `fdatasync`, rename, fsync the directory.
 6. Only now make the saved records evictable (see `record_cache`), and remove the files that the new
@@ -20,8 +20,10 @@ from __future__ import annotations
 
 import asyncio
 import posixpath
-from collections.abc import Awaitable, Callable
-from itertools import islice
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from itertools import compress, islice
+from operator import not_
 from typing import Any, TypeAlias
 
 from bson.timestamp import Timestamp
@@ -33,19 +35,19 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
 from psdb_store.columns.budget import COLUMN_BUDGET
-from psdb_store.errors import StorageDamagedError
+from psdb_store.errors import StorageDamagedError, is_disk_full
 from psdb_store.files import compaction
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
+from psdb_store.files.damage import set_aside
 from psdb_store.files.data_file import (
     THREAD,
-    DataFile,
     deletion_line,
     header_line,
-    new_digest,
     record_line,
     record_lines,
     verify,
 )
+from psdb_store.files.derived import DerivedFileError
 from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import replace_file
 from psdb_store.files.file_writer import (
@@ -55,6 +57,7 @@ from psdb_store.files.file_writer import (
     file_fields,
     remove_file_and_empty_directories,
 )
+from psdb_store.files.free_space import check_room, has_room
 from psdb_store.files.line_reader import entries_of
 from psdb_store.files.manifest import NAME, document_fragment, empty, line_of, manifest_line
 from psdb_store.log.log_reader import LogReader
@@ -123,7 +126,7 @@ class Checkpointer:
     ) -> None:
         self._log, self._pager = log, recovered.pager
         self._space, self._disk, self._dbpath = space, space.disk, space.dbpath
-        self._options = options
+        self._options, self._damage = options, space.record_cache.damage
         self._state, self._member = recovered.state, recovered.member
         self._schedule = schedule
         self._raft_log = raft_log
@@ -192,24 +195,31 @@ class Checkpointer:
         rewrites = any(c.rewrite for c in catalog.all())
         is_saved = not paged and not rewrites and pager.has_saved(catalog.all())
         if self._state.applier.applied == self.position and is_saved:
-            await self._member.record(self.position.index)
+            await self._record_position()
             return
         capture = self._capture()
         try:
-            replaced = await self._save(capture)
+            await self._save(capture)
         except BaseException:
             _mark_dirty_again(capture, self._state)
+            self._schedule.note_failure()
             raise
-        finally:
-            self._schedule.saving_bytes = 0
+        self._schedule.saving_bytes = 0
         self.position = capture.position
         self.count += 1
-        await self._member.record(self.position.index)
+        await self._record_position()
         for captured in capture.collections:
             await self._make_evictable(captured.c, captured.unsaved)
-        await self._remove(capture.discarded + replaced)
+        await self._remove(capture.discarded)
         await pager.remove_unused(catalog.all(), {one.uuid for one in capture.collections})
         await self._log_reader.trim(self.position.index)
+
+    async def _record_position(self) -> None:
+        try:
+            await self._member.record(self.position.index)
+        except OSError as error:
+            if not is_disk_full(error):  # otherwise the removal of obsolete files matters more
+                raise
 
     async def abandon(self) -> None:
         """Prevent further manifest writes, and wait until any running checkpoint has stopped.
@@ -244,13 +254,19 @@ class Checkpointer:
         async with self._lock:
             if c.data is not None:
                 path = f"{self._dbpath}/{c.data.path}"
-                await verify(self._disk, path, file_fields(c.data), self._options.block_bytes)
+                try:
+                    await verify(self._disk, path, file_fields(c.data), self._options.block_bytes)
+                except StorageDamagedError as error:
+                    self._damage.report(path, error)
+                    raise
 
     def _capture(self) -> _Capture:
         state = self._state
         captured: list[_CapturedCollection] = []
         for c in state.catalog.all():
             unsaved, c.dirty = c.dirty, {}
+            if c.data is not None:
+                c.data.cached_file.superseded_bytes = 0
             saved_rid, c.saved_rid = c.saved_rid, c.next_rid - 1
             directory = f"data/{directory_name(c.db)}/{directory_name(c.name)}"
             fields = collection_fields(c, document_fragment)
@@ -269,28 +285,15 @@ class Checkpointer:
             state.prepared.rows(),
         )  # fmt: skip
 
-    async def _save(self, capture: _Capture) -> list[str]:
-        """Write the data files and the manifest; return the paths that compaction replaced."""
-        replaced: list[str] = []
+    async def _save(self, capture: _Capture) -> None:
+        """Write the data files and the manifest."""
+        await self._append_all(capture)
         for captured in capture.collections:
-            if captured.unsaved:
-                await self._append(captured)
-            path = await self._compact(captured)
-            if path is not None:
-                replaced.append(path)
+            await self._compact(captured)
             data = captured.c.data
             captured.fields["files"] = [] if data is None else [file_fields(data)]
             if captured.root is not None and not captured.c.dropped:
                 await self._pager.save(captured.c, captured.root, captured.fields)
-        path = await self._session_file.save(
-            self._space,
-            self._options,
-            capture.changed_sessions,
-            capture.sessions,
-            self.next_file_number,
-        )
-        if path is not None:
-            replaced.append(path)
         self._check_no_rollback(capture)
         await self._committed(capture.position.index)  # its hash is then known, too
         self._check_no_rollback(capture)
@@ -307,7 +310,6 @@ class Checkpointer:
         )
         path = f"{self._dbpath}/{NAME}"
         await self._disk.submit(THREAD, lambda: replace_file(self._disk, path, line))
-        return replaced
 
     def _check_no_rollback(self, capture: _Capture) -> None:
         """Raise InterruptedDueToReplStateChange (11602) after a rollback during the checkpoint.
@@ -323,40 +325,73 @@ class Checkpointer:
 
     # -- appending -------------------------------------------------------------------------------
 
-    async def _append(self, captured: _CapturedCollection) -> None:
+    async def _append_all(self, capture: _Capture) -> None:
+        """Append the dirty records and sessions, or nothing if the disk is too full for them."""
+        self._check_room(capture)
+        writers: list[tuple[Collection, FileWriter]] = []
+        try:
+            for captured in capture.collections:
+                if captured.unsaved:
+                    c, number = captured.c, self.next_file_number
+                    writers.append((c, FileWriter(self._space, c.data, captured.directory, number)))
+                    await self._append(captured, writers[-1][1])
+            replaced = await self._session_file.save(
+                self._space,
+                self._options,
+                capture.changed_sessions,
+                capture.sessions,
+                self.next_file_number,
+            )
+        except OSError as error:
+            for c, writer in writers if is_disk_full(error) else ():
+                if writer.is_new:
+                    c.data = None
+                await writer.abandon()
+            raise
+        self._deferred += [] if replaced is None else [replaced]
+
+    def _check_room(self, capture: _Capture) -> None:
+        """Refuse a checkpoint that would only fill the disk and fail, taking writes with it."""
+        disk, dbpath = self._disk, self._dbpath
+        if not has_room(disk, dbpath, self._schedule.saving_bytes):
+            changes = (one for captured in capture.collections for one in captured.unsaved.values())
+            size = sum(len(one if isinstance(one, bytes) else one.raw) for one in changes if one)
+            check_room(disk, dbpath, size, is_optional=False)
+
+    async def _append(self, captured: _CapturedCollection, writer: FileWriter) -> None:
         """Append a collection's dirty records to its data file and make them durable."""
-        data = captured.c.data
-        if data is not None and data.digest is None:
-            await self._resume_digest(data)
-        captured.c.reorder(captured.unsaved)
-        writer = FileWriter(self._space, data, captured.directory, self.next_file_number)
-        if data is None:
-            data = writer.data
+        c, data = captured.c, writer.data
+        if writer.is_new:
             await writer.add(header_line(captured.ns, captured.uuid), 0)
-        rows = iter(captured.unsaved.items())
+        else:
+            await writer.begin()
+        c.reorder(captured.unsaved)
+        rows, start = iter(captured.unsaved.items()), data.size
         while batch := list(islice(rows, self._options.slice_documents)):
+            saved = [rid for rid, _ in batch if rid <= captured.saved_rid]
+            if saved and not data.is_damaged:
+                with self._reading(c):
+                    data.garbage_bytes += await compaction.line_bytes(
+                        self._space, data, saved, start
+                    )
             await hosted_for_all(_append_slice(writer, batch, captured.saved_rid))
             await yield_point()
         await writer.finish()
-        if captured.c.data is None and captured.c.dropped:
+        if c.data is None and c.dropped:
             data.cached_file.drop()
             self._state.catalog.discarded.append(data.path)
-        captured.c.data = data
+        c.data = data
 
-    async def _resume_digest(self, data: DataFile) -> None:
-        """Compute the hash state of a file that startup has not read."""
-        path, entry = f"{self._dbpath}/{data.path}", file_fields(data)
+    @contextmanager
+    def _reading(self, c: Collection) -> Iterator[None]:
+        """End a block whose data file is damaged or dropped, without failing the checkpoint."""
         try:
-            data.digest = await verify(self._disk, path, entry, self._options.block_bytes)
+            yield
         except StorageDamagedError as error:
-            self._report_damage(data, error)
-            # The other collections need this checkpoint. The digest must go on showing the damage.
-            data.digest = new_digest()
-            data.digest.update(data.listed_digest.encode())
-
-    def _report_damage(self, data: DataFile, error: StorageDamagedError) -> None:
-        data.is_damaged = True
-        self._log.error(7100007, "A data file is damaged", error=error.message)
+            self._damage.report(error.path, error)
+        except MongoError:
+            if not c.dropped:
+                raise
 
     def next_file_number(self) -> int:
         """Allocate the number of a new data file."""
@@ -364,37 +399,39 @@ class Checkpointer:
         self._next_file += 1
         return number
 
-    async def _compact(self, captured: _CapturedCollection) -> str | None:
-        """Rewrite a file that is mostly garbage or misplaced; return the path to remove."""
-        data = captured.c.data
-        rewrite, captured.c.rewrite = captured.c.rewrite, False
+    async def _compact(self, captured: _CapturedCollection) -> None:
+        """Rewrite a file that is mostly garbage or misplaced, if the disk has room to spare."""
+        c, data = captured.c, captured.c.data
+        rewrite, c.rewrite = c.rewrite, False
         if data is None or (data.is_damaged and not rewrite):
-            return None
-        live = captured.fields["count"]
-        garbage = data.size * (1 - live / data.lines) if data.lines else 0
+            return
         misplaced = posixpath.dirname(data.path) != captured.directory
-        if not misplaced and not rewrite:
-            if garbage < self._options.compact_garbage_bytes or garbage * 2 < data.size:
-                return None
-        writer = FileWriter(self._space, None, captured.directory, self.next_file_number)
-        await writer.add(header_line(captured.ns, captured.uuid), 0)
+        is_due = compaction.is_due(
+            data.garbage_bytes, data.size, self._options.compact_garbage_bytes
+        )
+        if not (misplaced or rewrite or is_due):
+            return
+        number, directory = self.next_file_number, None
+        writer = FileWriter(self._space, None, captured.directory, number, is_optional=True)
         try:
-            directory = await compaction.copy_live(self._space, data, writer)
-        except MongoError as error:
-            if isinstance(error, StorageDamagedError):
-                self._report_damage(data, error)
-            elif not captured.c.dropped:
+            check_room(self._disk, self._dbpath, data.size - data.garbage_bytes)
+            with self._reading(c):
+                await writer.add(header_line(captured.ns, captured.uuid), 0)
+                copied = await compaction.copy_live(self._space, data, writer)
+                await writer.finish()
+                directory = copied
+        except (OSError, DerivedFileError) as error:
+            if isinstance(error, OSError) and not is_disk_full(error):
                 raise
-            directory = None
-        await writer.finish()
+            self._log.warning(7100016, "Cannot compact a data file", ns=c.ns, error=str(error))
+        if directory is None or c.dropped:  # a drop has discarded the old file
+            await writer.abandon()
+            return
         writer.data.cached_file.drop()
-        if directory is None or captured.c.dropped:  # a drop has discarded the old file
-            return writer.data.path
-        old, data.is_damaged = data.path, False
+        self._deferred.append(data.path)
         data.cached_file.move(writer.data.path, directory)
-        data.path, data.size = writer.data.path, writer.data.size
+        data.path, data.size, data.garbage_bytes = writer.data.path, writer.data.size, 0
         data.lines, data.digest = writer.data.lines, writer.data.digest
-        return old
 
     async def _make_evictable(self, c: Collection, saved: Unsaved) -> None:
         """Make the saved records evictable, except those modified since the checkpoint began."""
@@ -423,9 +460,13 @@ class Checkpointer:
         paths, self._deferred = self._deferred, []
         for path in paths:
             await self._disk.submit(THREAD, lambda path=path: self._remove_one(path))  # type: ignore[misc]
+            self._damage.forget(path)
 
     def _remove_one(self, path: str) -> None:
-        remove_file_and_empty_directories(self._disk, self._dbpath, path)
+        if path in self._damage:
+            set_aside(self._disk, self._dbpath, [path])
+        else:
+            remove_file_and_empty_directories(self._disk, self._dbpath, path)
 
 
 def _abandoned() -> MongoError:
@@ -459,7 +500,11 @@ async def _append_slice(
 async def _append_lines(writer: FileWriter, rids: list[int], lines: list[bytes]) -> None:
     # Overwriting old entries is safe: the versions they point to were superseded, so they are in
     # memory.
-    writer.data.cached_file.note_lines(rids, entries_of(lines, writer.position))
+    data, entries = writer.data, entries_of(lines, writer.position)
+    data.unwritten.append((rids, entries))
+    data.cached_file.note_lines(rids, entries)
+    if 0 in entries:  # deletions
+        data.garbage_bytes += sum(map(len, compress(lines, map(not_, entries))))
     await writer.add(b"".join(lines), len(lines))
 
 

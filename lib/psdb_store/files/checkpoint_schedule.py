@@ -32,7 +32,7 @@ class CheckpointSchedule:
             options.checkpoint_log_bytes,
             max(options.cache_bytes // _UNSAVED_SHARE, _UNSAVED_BYTES_MIN),
         )
-        self._superseded_bytes = self.saving_bytes = 0
+        self._superseded_bytes = self._retry_bytes = self.saving_bytes = 0
         self._backlog_bytes_max = max(options.cache_bytes // 4, 4 * self._log_bytes_max)
         self._seconds = options.checkpoint_seconds
         self._checkpoint: Callable[[], Coroutine[Any, Any, None]] | None = None
@@ -44,7 +44,7 @@ class CheckpointSchedule:
     @property
     def unsaved_bytes(self) -> int:
         """Estimated memory of the records that have changed since the last checkpoint began."""
-        return _BYTES_PER_LOG_BYTE * self.log_bytes + self._superseded_bytes
+        return _BYTES_PER_LOG_BYTE * self.log_bytes + self._superseded_bytes + self._retry_bytes
 
     @property
     def is_behind(self) -> bool:
@@ -66,6 +66,11 @@ class CheckpointSchedule:
 
     def note_capture(self) -> None:
         self.saving_bytes, self.log_bytes, self._superseded_bytes = self.unsaved_bytes, 0, 0
+        self._retry_bytes = 0
+
+    def note_failure(self) -> None:
+        """Account for a checkpoint that saved nothing. The timer starts the next one."""
+        self._retry_bytes, self.saving_bytes = self.saving_bytes, 0
 
     async def throttle(self) -> None:
         """Slow a writer down that is far ahead of the running checkpoint."""
@@ -103,7 +108,7 @@ class CheckpointSchedule:
 
     def _on_timer(self) -> None:
         self._start_timer()
-        if self.log_bytes:
+        if self.unsaved_bytes:
             self.start()
 
     def stop(self) -> None:

@@ -1,4 +1,4 @@
-"""Compaction: copy the live lines of a data file to a new file.
+"""Compaction: count the garbage of a data file, and copy its live lines to a new file.
 
 The record directory lists those lines, which are verified and copied verbatim. No document is
 decoded or encoded, and the records in memory are not used.
@@ -6,13 +6,37 @@ decoded or encoded, and the records in memory are not used.
 
 from __future__ import annotations
 
+from contextlib import closing
 from functools import partial
 
 from psdb_base.scheduling.pausing import yield_point
-from psdb_store.files.data_file import THREAD, DataFile
+from psdb_store.files.data_file import THREAD, DataFile, check_exists
 from psdb_store.files.file_writer import FileSpace, FileWriter
-from psdb_store.files.line_reader import LineReader, entries_of
+from psdb_store.files.line_reader import LineReader, entries_before, entries_of
 from psdb_store.pages.directory import PAGE_RECORDS, Directory
+
+
+def is_due(garbage_bytes: int, size_bytes: int, garbage_bytes_min: int) -> bool:
+    return garbage_bytes >= garbage_bytes_min and garbage_bytes * 2 >= size_bytes
+
+
+async def line_bytes(space: FileSpace, data: DataFile, rids: list[int], end: int) -> int:
+    """Return the length of those last lines of records that start before the offset `end`.
+
+    The directory has no lengths, so the lines are read. Raises StorageDamagedError.
+    """
+    disk, path = space.disk, f"{space.dbpath}/{data.path}"
+    entries = entries_before(data.cached_file.directory.get_all(rids), end)
+
+    def read() -> int:
+        reader, done, size = LineReader(), 0, 0
+        with closing(disk.open(path)) as file:
+            while done < len(entries):
+                lines = reader.read(file, path, entries, done)
+                done, size = done + len(lines), size + sum(map(len, lines))
+        return size
+
+    return await disk.submit(THREAD, read) if entries else 0
 
 
 async def copy_live(space: FileSpace, data: DataFile, writer: FileWriter) -> Directory:
@@ -22,6 +46,7 @@ async def copy_live(space: FileSpace, data: DataFile, writer: FileWriter) -> Dir
     """
     disk, path, old = space.disk, f"{space.dbpath}/{data.path}", data.cached_file.directory
     new, reader = Directory(old.store), LineReader()
+    check_exists(disk, path)
     file = await disk.submit(THREAD, partial(disk.open, path))
     try:
         after = None

@@ -56,7 +56,8 @@ class DataFile(Struct):
         lines: Number of record and deletion lines within that length.
         digest: The BLAKE2b state of those bytes; None until they have been read.
         listed_digest: The digest in the manifest that was loaded.
-        is_damaged: The file is known to differ from what was saved.
+        garbage_bytes: The length of the deletions and superseded lines.
+        unwritten: The record ids and directory entries of the lines that are being appended.
         loading_error: The damage that kept startup from reading any of the records.
     """
 
@@ -66,8 +67,14 @@ class DataFile(Struct):
     lines: int = 0
     digest: Any = field(default_factory=new_digest)
     listed_digest: str = ""
-    is_damaged: bool = False
+    garbage_bytes: int = 0
+    unwritten: list[tuple[list[int], list[int]]] = []
     loading_error: StorageDamagedError | None = None
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether the file is known to differ from what was saved."""
+        return self.cached_file.is_damaged
 
     @property
     def hexdigest(self) -> str:
@@ -78,6 +85,7 @@ class DataFile(Struct):
         self.digest.update(data)
         self.size += len(data)
         self.lines += lines
+        self.unwritten.clear()
 
 
 def header_line(ns: str, uuid: bytes) -> bytes:

@@ -28,6 +28,7 @@ from typing import Final
 from msgspec import DecodeError, Struct, msgpack
 from xxhash import xxh3_64_intdigest
 
+from psdb_store.files.free_space import check_room
 from psdb_world.ports import Disk, DiskFile
 
 DIRECTORY: Final = "derived"
@@ -107,6 +108,7 @@ def write_derived(
     table = _Table(identity, header, list(map(len, pages)), list(map(xxh3_64_intdigest, pages)))
     encoded = msgpack.encode(table)
     disk.make_dirs(posixpath.dirname(path))
+    check_room(disk, posixpath.dirname(path), len(encoded) + sum(table.sizes))
     temporary = f"{path}.tmp"
     try:
         with closing(disk.open(temporary)) as file:

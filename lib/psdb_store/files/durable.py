@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any
 
 import orjson
@@ -46,6 +47,11 @@ def replace_file(disk: Disk, path: str, data: bytes) -> None:
         file.truncate(0)
         file.write(data)
         file.fdatasync()
+    except OSError:
+        file.close()
+        with suppress(OSError):
+            disk.remove(temporary)
+        raise
     finally:
         file.close()
     disk.rename(temporary, path)

@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable, Container
-from typing import TYPE_CHECKING, Any, Final
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_store.files.data_file import THREAD, DataFile, truncate_excess
+from psdb_store.errors import StorageDamagedError
+from psdb_store.files.data_file import (
+    BLOCK_BYTES,
+    THREAD,
+    DataFile,
+    new_digest,
+    truncate_excess,
+    verify,
+)
+from psdb_store.files.free_space import PROBE, check_room
 from psdb_store.files.inventory import METADATA, Inventory, data_paths
 from psdb_store.files.manifest import files_of
 from psdb_store.records.record_cache import CachedFile, RecordCache
-from psdb_world.ports import Disk
-
-if TYPE_CHECKING:
-    from psdb_world.ports import Disk
+from psdb_world.ports import Disk, DiskFile
 
 PIECE_BYTES: Final = 1024 * 1024
 
@@ -35,6 +43,7 @@ class FileWriter:
         data: The file to append to; None creates a new one in `directory`.
         directory: Relative to the dbpath.
         next_file_number: Allocates the number of a new file.
+        is_optional: The file is not worth the space that writes need; see `free_space`.
     """
 
     def __init__(
@@ -43,16 +52,21 @@ class FileWriter:
         data: DataFile | None,
         directory: str,
         next_file_number: Callable[[], int],
+        *,
+        is_optional: bool = False,
     ) -> None:
+        self._damage = space.record_cache.damage
+        self._is_optional = is_optional
         self._disk = space.disk
         self._dbpath = space.dbpath
-        self._is_new = data is None
+        self.is_new = data is None
         if data is None:
             path = f"{directory}/{next_file_number():08d}.jsonl"
             data = DataFile(path, CachedFile(space.record_cache, path))
         self.data = data
         self._path = f"{self._dbpath}/{data.path}"
-        self._file: Any = None
+        self._file: DiskFile | None = None
+        self._start: tuple[int, int, Any] | None = None  # the size, lines and digest to return to
         self._buffer: list[bytes] = []
         self._bytes = 0
         self._lines = 0
@@ -61,6 +75,43 @@ class FileWriter:
     def position(self) -> int:
         """The offset at which the next line will start."""
         return self.data.size + self._bytes
+
+    async def begin(self) -> None:
+        """Prepare to append to an existing file, whose length may differ from its valid length.
+
+        The excess is cut off only if the valid bytes are intact. Otherwise they may have moved into
+        it, so the new lines follow whatever the file holds.
+        """
+        data, disk = self.data, self._disk
+        size = await disk.submit(THREAD, self._size)
+        if data.digest is None or size != data.size:
+            try:
+                data.digest = await verify(disk, self._path, file_fields(data), BLOCK_BYTES)
+            except StorageDamagedError as error:
+                self._damage.report(data.path, error)
+                # The other collections need this checkpoint. The digest goes on showing the damage.
+                listed, data.digest = data.hexdigest, new_digest()
+                data.digest.update(listed.encode())
+                data.size = await disk.submit(THREAD, self._end_line)
+            else:
+                self._damage.forget(data.path)
+                await disk.submit(THREAD, partial(truncate_excess, disk, self._path, data.size))
+        data.unwritten.clear()
+        self._start = data.size, data.lines, data.digest.copy()
+
+    def _size(self) -> int:
+        if not self._disk.exists(self._path):
+            return 0
+        with closing(self._disk.open(self._path)) as file:
+            return file.size()
+
+    def _end_line(self) -> int:
+        """Make a damaged file end with a whole line, and return its size."""
+        self._disk.make_dirs(posixpath.dirname(self._path))
+        with closing(self._disk.open(self._path)) as file:
+            if file.read_at(max(0, file.size() - 1), 1) != b"\n":
+                file.write(b"\n")
+            return file.size()
 
     async def add(self, line: bytes, lines: int) -> None:
         """Buffer `line`, which holds `lines` records, and flush the buffer if it is full."""
@@ -77,12 +128,14 @@ class FileWriter:
         self.data.extend(data, lines)
 
     def _append(self, data: bytes) -> None:
+        if self._is_optional:
+            check_room(self._disk, self._dbpath, len(data))
         if self._file is None:
-            if self._is_new:
+            if self.is_new:
                 self._disk.make_dirs(posixpath.dirname(self._path))
             self._file = self._disk.open(self._path)
-            if self._file.size() != self.data.size:
-                self._file.truncate(self.data.size)
+            if self.is_new and self._file.size():
+                self._file.truncate(0)
         self._file.write(data)
 
     async def finish(self) -> None:
@@ -93,10 +146,30 @@ class FileWriter:
             return
         await self._disk.submit(THREAD, self._sync)
 
+    async def abandon(self) -> None:
+        """Take back all that was written, finished or not. No manifest may list it."""
+        data = self.data
+        data.unwritten.clear()
+        if self.is_new:
+            data.cached_file.drop()
+        elif self._start is not None:
+            data.size, data.lines, data.digest = self._start
+        await self._disk.submit(THREAD, self._remove_written)
+
+    def _remove_written(self) -> None:
+        if self._file is not None:
+            self._file.close()
+        with suppress(OSError):  # the next `begin` or startup removes it
+            if self.is_new:
+                remove_file_and_empty_directories(self._disk, self._dbpath, self.data.path)
+            elif self._start is not None:
+                truncate_excess(self._disk, self._path, self.data.size)
+
     def _sync(self) -> None:
+        assert self._file is not None
         self._file.fdatasync()
         self._file.close()
-        if self._is_new:
+        if self.is_new:
             # Sync existing ancestors too: a process that was killed may have created them without
             # syncing.
             directory = posixpath.dirname(self._path)
@@ -107,11 +180,14 @@ class FileWriter:
 
 def file_fields(data: DataFile) -> dict[str, Any]:
     """Return a file's manifest entry."""
-    return {"path": data.path, "bytes": data.size, "lines": data.lines, "digest": data.hexdigest}
+    sizes = {"bytes": data.size, "lines": data.lines, "garbage": data.garbage_bytes}
+    return {"path": data.path, **sizes, "digest": data.hexdigest}
 
 
 def remove_file_and_empty_directories(disk: Disk, dbpath: str, path: str) -> None:
     """Remove a data file and any directories left empty, except the top-level ones."""
+    if not disk.exists(f"{dbpath}/{path}"):
+        return
     disk.remove(f"{dbpath}/{path}")
     directory = posixpath.dirname(path)
     while "/" in directory and not disk.list(f"{dbpath}/{directory}"):
@@ -126,7 +202,7 @@ def remove_leftovers(disk: Disk, inventory: Inventory, damaged: Container[str]) 
     file in `damaged` may not be the one that the manifest means, so it is left as it is.
     """
     dbpath = inventory.dbpath
-    for name in METADATA:
+    for name in (*METADATA, PROBE):
         if disk.exists(f"{dbpath}/{name}.tmp"):
             disk.remove(f"{dbpath}/{name}.tmp")
     if not inventory.has_manifest:

@@ -45,6 +45,11 @@ def entries_of(lines: list[bytes], offset: int) -> list[int]:
     ]
 
 
+def entries_before(entries: list[int], offset: int) -> list[int]:
+    """Return the entries of the lines that start before an offset, sorted."""
+    return sorted(entry for entry in entries if 0 < entry < offset << _OFFSET_SHIFT)
+
+
 def _piece_end(entries: list[int], start: int) -> int:
     """Return the end of the run of sorted entries that is read together with the one at `start`."""
     gap = _GAP_BYTES << _OFFSET_SHIFT

@@ -45,6 +45,8 @@ from psdb_world import collector
 from psdb_world.ports import Disk, World
 
 _LOGGED_DOCUMENTS_MIN: Final = 100_000
+_LINE_BYTES: Final = 32
+"""The length of a record's line apart from its document."""
 _PROGRESS_SECONDS: Final = 1.0
 _FIRST_PASS_SHARE: Final = 0.25
 """The part of the progress bar for reading the data file of a collection that is being paged."""
@@ -150,6 +152,7 @@ class Loader:
             cached_file = CachedFile(self._cache, entry["path"])
             size, lines = entry["bytes"], entry["lines"]
             c.data = DataFile(entry["path"], cached_file, size, lines, None, entry["digest"])
+            c.data.garbage_bytes = _garbage_bytes(row, entry)
         return c
 
     async def _read(
@@ -218,6 +221,14 @@ class Loader:
             await yield_point()
         if (root := self._pager.capture(c)) is not None:
             await self._pager.save(c, root, row)
+
+
+def _garbage_bytes(row: dict[str, Any], entry: dict[str, Any]) -> int:
+    """Return the garbage of a file. If an older manifest lacks that, estimate it generously."""
+    if "garbage" in entry or entry["lines"] <= row["count"]:
+        return int(entry.get("garbage", 0))
+    live = entry["bytes"] * row["count"] // entry["lines"]
+    return int(entry["bytes"] - min(live, row.get("dataSize", live) + _LINE_BYTES * row["count"]))
 
 
 def _set_sizes(c: Collection, row: dict[str, Any]) -> None:

@@ -15,7 +15,7 @@
 | `terms` | `[first index, term]` for each term in the log up to `index` |
 | `prepared` | list of prepared transactions: `lsid`, `txnNumber`, `time`, `effects`, `decided` |
 | `collections` | list: `ns`, `uuid`, `options`, `indexes`, `nextRid`, `count`, `dataSize`, `files`|
-| `files` | list (of one): `path`, `bytes`, `lines`, `digest` |
+| `files` | list (of one): `path`, `bytes`, `lines`, `garbage` (optional), `digest` |
 | `sessions` | like `files`, possibly empty: the file of retryable-write records |
 
 Format 1 stored the session records inline in `sessions`. Formats 1 and 2 are still read, and format

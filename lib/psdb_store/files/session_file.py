@@ -5,7 +5,7 @@
   a later line for the same session replaces it;
 - a deletion: `{"c":…,"gone":"<hex>"}`.
 
-A checkpoint appends the sessions that changed, or writes a new file if most lines are superseded.
+A checkpoint appends the sessions that changed, or writes a new file if this one is mostly garbage.
 As with data files, the manifest stores the valid length and anything beyond it is truncated.
 """
 
@@ -16,8 +16,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import yield_point
+from psdb_store.files.compaction import is_due
 from psdb_store.files.data_file import FORMAT, DataFile, blocks, check_header, parse_block
 from psdb_store.files.file_writer import FileSpace, FileWriter, file_fields
+from psdb_store.files.free_space import has_room
 from psdb_store.files.loading import open_data_file
 from psdb_store.log.lines import seal
 from psdb_store.records.record_cache import RecordCache
@@ -35,10 +37,14 @@ class SessionFile:
 
     Args:
         data: The file listed in the manifest, if any.
+        lengths: The length of each session's last line in it.
     """
 
-    def __init__(self, data: DataFile | None = None) -> None:
-        self._data = data
+    def __init__(
+        self, data: DataFile | None = None, lengths: dict[SessionId, int] | None = None
+    ) -> None:
+        self._data, self._lengths = data, lengths or {}
+        self._live_bytes = sum(self._lengths.values())
 
     @property
     def fields(self) -> list[dict[str, Any]]:
@@ -62,17 +68,34 @@ class SessionFile:
         """
         if not changed:
             return None
-        old = self._data
-        rewrite = old is None or _is_garbage(old, len(changed), len(records), options)
-        writer = FileWriter(space, None if rewrite else old, DIRECTORY, next_file_number)
-        if rewrite:
-            changed = list(records)
-            await writer.add(seal(b'"psdb":"sessions","format":%d}' % FORMAT), 0)
+        old, lines = self._data, {}
         for lsid in changed:
-            await writer.add(_line(lsid, records.get(lsid)), 1)
+            lines[lsid] = _line(lsid, records.get(lsid))
+            self._live_bytes -= self._lengths.pop(lsid, 0)
+            if lsid in records:
+                self._lengths[lsid] = len(lines[lsid])
+                self._live_bytes += len(lines[lsid])
             await yield_point(1)
-        await writer.finish()
+        size = 0 if old is None else old.size + sum(map(len, lines.values()))
+        rewrite = old is None or (
+            is_due(size - self._live_bytes, size, options.compact_garbage_bytes)
+            and has_room(space.disk, space.dbpath, self._live_bytes)
+        )
+        writer = FileWriter(space, None if rewrite else old, DIRECTORY, next_file_number)
+        try:
+            if rewrite:
+                await writer.add(seal(b'"psdb":"sessions","format":%d}' % FORMAT), 0)
+            else:
+                await writer.begin()
+            for lsid in records if rewrite else changed:
+                await writer.add(lines.get(lsid) or _line(lsid, records[lsid]), 1)
+                await yield_point(1)
+            await writer.finish()
+        except OSError:
+            await writer.abandon()
+            raise
         self._data = writer.data
+        self._data.garbage_bytes = self._data.size - self._live_bytes
         return old.path if old is not None and rewrite else None
 
 
@@ -87,6 +110,7 @@ async def load_sessions(
     data = await open_data_file(disk, record_cache, entry, options)
     path = record_cache.full_path(data.path)
     records: dict[SessionId, SessionRecord] = {}
+    lengths: dict[SessionId, int] = {}
     header_read = False
     async for block in blocks(disk, path, data.size, options.block_bytes):
         if not header_read:
@@ -94,19 +118,22 @@ async def load_sessions(
             header, _, block = block.partition(b"\n")
             check_header(path, header, "sessions")
         if block:
-            _load_block(records, block)
+            _load_block(records, lengths, block)
         await yield_point()
     table.load(records)
-    return SessionFile(data)
+    return SessionFile(data, {lsid: lengths[lsid] for lsid in records})
 
 
-def _load_block(records: dict[SessionId, SessionRecord], block: bytes) -> None:
-    for row in parse_block(block):
+def _load_block(
+    records: dict[SessionId, SessionRecord], lengths: dict[SessionId, int], block: bytes
+) -> None:
+    for row, line in zip(parse_block(block), block.split(b"\n"), strict=False):
         gone = row.get("gone")
         if gone is not None:
             records.pop(SessionId.from_json(gone), None)
         else:
-            records[SessionId.from_json(row["lsid"])] = session_record(row)
+            lsid = SessionId.from_json(row["lsid"])
+            records[lsid], lengths[lsid] = session_record(row), len(line) + 1
 
 
 def session_record(row: dict[str, Any]) -> SessionRecord:
@@ -121,9 +148,3 @@ def _line(lsid: SessionId, record: SessionRecord | None) -> bytes:
         b'"lsid":%b,"txnNumber":%d,"lastUse":%d,"statements":%b}'
         % (lsid.json_bytes(), record.txn_number, record.last_use, runs_json(record.runs))
     )
-
-
-def _is_garbage(data: DataFile, appended: int, live: int, options: StoreOptions) -> bool:
-    """Estimate from the average line size whether the file would be mostly garbage."""
-    garbage = data.size * (1 - live / (data.lines + appended))
-    return garbage >= options.compact_garbage_bytes and garbage * 2 >= data.size

@@ -19,6 +19,7 @@ from psdb_store.errors import StorageDamagedError, unreadable
 from psdb_store.files import derived
 from psdb_store.files.data_file import line_entries, verified_blocks
 from psdb_store.files.derived import DerivedFileError
+from psdb_store.files.free_space import has_room
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.builds import computed_entries
 from psdb_store.indexes.index import Index
@@ -122,10 +123,9 @@ class Pager:
             return False
         store = self._store(c, file)
         c.data.cached_file.directory = Directory(store, root.directory)
-        c.data.is_damaged = roots.tail_checksum(self._disk, path, c.data.size) != root.tail
-        if c.data.is_damaged:
-            reason = f"{path}: the file does not end as it did when it was saved"
-            self._log.error(7100007, "A data file is damaged", ns=c.ns, error=reason)
+        if roots.tail_checksum(self._disk, path, c.data.size) != root.tail:
+            reason = "the file does not end as it did when it was last known to be intact"
+            self._cache.damage.report(path, StorageDamagedError(path, 0, reason))
         self._attach(c, store, root.trees[0], root.trees[1:])
         for index, multikey in zip(c.secondary, root.multikey, strict=True):
             index.multikey_state = multikey
@@ -135,8 +135,8 @@ class Pager:
     def open_damaged(self, c: Collection, error: StorageDamagedError) -> None:
         """Give an empty collection pages that are all lost, so that each read raises `error`."""
         assert c.data is not None
-        c.data.is_damaged, c.data.loading_error = True, error
-        self._log.error(7100007, "A data file is damaged", ns=c.ns, error=error.message)
+        c.data.loading_error = error
+        self._cache.damage.report(c.data.path, error)
         store, numbers = self._store(c), range(c.next_rid // PAGE_RECORDS + 1)
         c.data.cached_file.directory = Directory(store, dict.fromkeys(numbers, Page()))
         ids, *trees = (Outline.lost(c.count) for _ in (c.ids, *c.secondary))
@@ -146,7 +146,8 @@ class Pager:
         new_file = partial(
             roots.new_page_file, self._disk, self._files, self._dbpath, bytes(c.uuid)
         )
-        return PageStore(self._cache.pages, new_file, file)
+        room = partial(has_room, self._disk, self._dbpath)
+        return PageStore(self._cache.pages, new_file, file, room)
 
     def _attach(
         self, c: Collection, store: PageStore, ids: BTree | Outline, trees: list[Outline]
@@ -193,6 +194,10 @@ class Pager:
                 yield line_entries(block, offset)
         except OSError as failure:
             raise unreadable(path, failure) from failure
+        except StorageDamagedError as damage:
+            self._cache.damage.report(path, damage)
+            raise
+        yield from c.data.unwritten
 
     # -- checkpoints -------------------------------------------------------------------------------
 
@@ -253,7 +258,8 @@ class Pager:
         try:
             file = await _write_pages(store, root)
             path = f"{self._dbpath}/{c.data.path}"
-            root.tail = roots.tail_checksum(self._disk, path, c.data.size)
+            if not c.data.is_damaged:  # otherwise the next startup must not trust its length
+                root.tail = roots.tail_checksum(self._disk, path, c.data.size)
             content, identity = roots.encode_root(root, file), key_version(c)
             write = partial(roots.write_root, self._disk, name, identity, content, file.path)
             await self._disk.submit(derived.THREAD, write)
@@ -314,6 +320,9 @@ def _trees(c: Collection, indexes: list[Index] | None = None) -> list[PagedTree]
 
 async def _write_pages(store: PageStore, root: Root) -> PageFile:
     """Raises OSError or DerivedFileError."""
+    unsaved = [page for page in root.pages if page.file is None or page.file is not store.file]
+    if not store.has_room(sum([page.size for page in unsaved])):
+        raise OSError("there is no space for the pages")
     files = set()
     for page in root.pages:
         if page.file is None or page.file is not store.file:

@@ -112,6 +112,7 @@ class PageStore:
 
     Args:
         new_file: Creates a file for them. Raises OSError.
+        has_room: Returns whether the disk can spare a number of bytes.
 
     Attributes:
         file: The file that pages are appended to; None until one is needed, and after a failure.
@@ -120,8 +121,13 @@ class PageStore:
     """
 
     def __init__(
-        self, cache: PageCache, new_file: Callable[[], PageFile], file: PageFile | None = None
+        self,
+        cache: PageCache,
+        new_file: Callable[[], PageFile],
+        file: PageFile | None = None,
+        has_room: Callable[[int], bool] = lambda _: True,
     ) -> None:
+        self.has_room = has_room
         self._cache = cache
         self._touch = cache.resident.move_to_end
         self._new_file = new_file
@@ -198,6 +204,9 @@ class PageStore:
         if self._has_failed or self.is_closed:
             return False
         try:
+            if not self.has_room(len(data)):
+                self._has_failed = True
+                return False
             file = self.file = self.file or self._new_file()
             self.files.add(file)
             page.location = file.append(data)
@@ -212,7 +221,7 @@ class PageStore:
         self.epoch += 1
         self._has_failed = False
         if self.file is not None and self.file.size > max(2 * live_bytes, _GARBAGE_BYTES_MIN):
-            self.file = None
+            self.file = None if self.has_room(live_bytes) else self.file
 
     def release_other_files(self) -> None:
         """Drop the cached pages of earlier files. Unused ones would keep those files in use."""

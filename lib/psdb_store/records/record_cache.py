@@ -16,17 +16,18 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import islice, repeat
+from itertools import groupby, islice, repeat
 from operator import contains
 from typing import Final
 
 from psdb_base.encoding.extjson import EXACT
 from psdb_base.errors import Code, MongoError
 from psdb_store.errors import StorageDamagedError
+from psdb_store.files.damage import Damage
 from psdb_store.files.data_file import parse_lines
 from psdb_store.files.document_json import raws_of_plain, read_document
 from psdb_store.files.line_reader import LineReader
-from psdb_store.pages.directory import Directory
+from psdb_store.pages.directory import PAGE_RECORDS, Directory
 from psdb_store.pages.store import PageCache
 from psdb_store.records.record import EvictedRecord, Record
 from psdb_world.ports import Disk, DiskFile
@@ -51,6 +52,7 @@ class RecordCache:
 
     Attributes:
         bytes_max: The limit on `used_bytes`.
+        damage: The files that are known to be damaged.
         pages: The pages of indexes and record directories.
         other_bytes: Returns the memory of the other parts of the engine.
         on_superseded: Receives the memory of each checkpointed record that is changed.
@@ -60,7 +62,8 @@ class RecordCache:
         evictions: Number of records evicted.
     """
 
-    def __init__(self, disk: Disk, dbpath: str, bytes_max: int) -> None:
+    def __init__(self, disk: Disk, dbpath: str, bytes_max: int, damage: Damage) -> None:
+        self.damage = damage
         self._disk = disk
         self._dbpath = dbpath
         self.bytes_max = bytes_max
@@ -159,6 +162,7 @@ class CachedFile:
         resident_bytes, resident_count: BSON size and number of its evictable records in memory.
         evicted_count: Number of evicted records.
         evicted_bytes: Their total BSON size.
+        superseded_bytes: The BSON size of the records changed since the last checkpoint began.
     """
 
     def __init__(self, cache: RecordCache, path: str) -> None:
@@ -168,7 +172,7 @@ class CachedFile:
         self.on_evicted: Callable[[list[int]], None] | None = None
         self.resident_bytes = self.resident_count = 0
         self.evicted_count = 0
-        self.evicted_bytes = 0
+        self.evicted_bytes = self.superseded_bytes = 0
         self._reader = LineReader()
         self._resident: deque[Record] = deque()
         self._stale = 0
@@ -199,6 +203,7 @@ class CachedFile:
         """Make a record that is being superseded permanently resident, reading it if needed."""
         self._account(-len(record.raw), -1)
         self._cache.on_superseded(len(record.raw) + RECORD_BYTES)
+        self.superseded_bytes += len(record.raw)
         record.cached_file = None
         self._stale += 1
         if self._stale > _STALE_SLACK and self._stale * 2 > len(self._resident):
@@ -247,9 +252,19 @@ class CachedFile:
 
     def note_lines(self, rids: list[int], entries: list[int]) -> None:
         """Enter the lines that a checkpoint appends, which it does even after a drop or damage."""
-        if not self._dropped:
-            with suppress(StorageDamagedError):  # the page cannot be recomputed, now or later
-                self.directory.put_all(rids, entries)
+        if self._dropped:
+            return
+        try:
+            self.directory.put_all(rids, entries)
+        except StorageDamagedError:  # a page cannot be recomputed, but the others need their part
+            pairs = sorted(zip(rids, entries, strict=True))
+            for _, page in groupby(pairs, lambda pair: pair[0] // PAGE_RECORDS):
+                with suppress(StorageDamagedError):
+                    self.directory.put_all(*map(list, zip(*page, strict=True)))
+
+    @property
+    def is_damaged(self) -> bool:
+        return self.path in self._cache.damage
 
     def move(self, path: str, directory: Directory) -> None:
         """Switch to the file that compaction wrote."""
@@ -301,8 +316,13 @@ class CachedFile:
         cache, done = self._cache, 0
         cache.reads += len(entries)
         while done < len(entries):
-            file, path = cache.file(self.path), cache.full_path(self.path)
-            yield (lines := self._reader.read(file, path, entries, done))
+            try:
+                file, path = cache.file(self.path), cache.full_path(self.path)
+                lines = self._reader.read(file, path, entries, done)
+            except StorageDamagedError as error:
+                cache.damage.report(self.path, error)
+                raise
+            yield lines
             done += len(lines)
 
     def _read_evicted(self, records: list[Record]) -> Iterator[tuple[list[Record], list[bytes]]]:

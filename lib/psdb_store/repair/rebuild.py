@@ -14,6 +14,7 @@ from psdb_base.encoding.bson_codec import decode
 from psdb_base.encoding.extjson import document_line
 from psdb_store.files import data_file, relocation
 from psdb_store.files import manifest as manifests
+from psdb_store.files.damage import KEPT
 from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import write_file
 from psdb_store.files.inventory import JOURNAL, all_paths
@@ -27,8 +28,6 @@ from psdb_store.repair.scratch import ScratchRecords
 from psdb_world.hybrid_clock import int_to_timestamp
 from psdb_world.ports import Disk, World
 
-KEPT: Final = "damaged"
-"""The subdirectory that keeps the replaced files of each repair."""
 _STAGING: Final = "repair.tmp"
 
 
@@ -82,7 +81,7 @@ def _write_collection(
     if records:
         path = f"data/{directory_name(c.db)}/{directory_name(c.name)}/{number:08d}.jsonl"
         write_file(disk, f"{staging}/{path}", blocks())
-        sizes = {"bytes": size, "lines": len(records)}
+        sizes = {"bytes": size, "lines": len(records), "garbage": 0}
         files.append({"path": path, **sizes, "digest": digest.hexdigest()})
     return collection_fields(c, manifests.document_fragment) | {
         "nextRid": max(c.next_rid, records.last_rid + 1),

@@ -32,13 +32,11 @@ def _scaled(value: int, scale: int) -> Any:
 
 
 def free_bytes(collection: Collection) -> int:
-    """Estimate the bytes of obsolete lines in a data file, which compaction would free."""
+    """Return the bytes that compaction would free. The effect of unsaved changes is estimated."""
     data = collection.data
-    if data is None or not data.lines:
+    if data is None:
         return 0
-    # Records written since the last checkpoint are not in the file yet.
-    saved = max(0, collection.count - len(collection.dirty))
-    return max(0, data.size - data.size * saved // data.lines)
+    return min(data.size, data.garbage_bytes + data.cached_file.superseded_bytes)
 
 
 def storage_stats(
