@@ -28,12 +28,14 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_store import catalog_changes, statistics
 from psdb_store.catalog_changes import Change, TargetCheck
 from psdb_store.columns.budget import COLUMN_BUDGET
-from psdb_store.errors import DiskFullError, disk_failure, in_use, is_disk_full
+from psdb_store.damaged_member import without_data
+from psdb_store.errors import DiskFullError, StorageDamagedError, disk_failure, in_use, is_disk_full
 from psdb_store.files.checkpoint import Checkpointer
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
 from psdb_store.files.file_writer import FileSpace
 from psdb_store.files.inventory import LOCK_NAME
+from psdb_store.full_disk import SpaceWaiter
 from psdb_store.indexes.builds import Progress
 from psdb_store.indexes.index import Index
 from psdb_store.log.entry import LogEntry
@@ -68,6 +70,8 @@ class Engine:
         schedule: Triggers background checkpoints.
         catalog_lock: Held by the catalog change in progress.
         transactions: The open transactions.
+        damage: The files that are known to be damaged.
+        on_resumed: Called when writes are accepted again after a full disk; see `full_disk`.
         release_lock: Unlocks the directory.
     """
 
@@ -108,6 +112,11 @@ class Engine:
             space, options, recovered, self.schedule, self.raft_log, self.log_reader,
             self.committed, self.log,
         )  # fmt: skip
+        self.damage = self.record_cache.damage
+        self.on_resumed: Callable[[], None] = lambda: None
+        self._space_waiter = SpaceWaiter(self)
+        self.writer.on_disk_full = self._space_waiter.begin
+        self.writer.failure = self.writer.refusal = journal.failure
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
         self.catalog_lock = asyncio.Lock()
@@ -153,6 +162,7 @@ class Engine:
         Raises:
             MongoError: DBPathInUse (98), or UnsupportedFormat (12) for a newer file format.
             StorageDamagedError: Durable data is corrupt. The error names the file and line.
+                A member with replicas starts nevertheless, if it can; see `damaged_member`.
         """
         clock, options = clock or HybridClock(world.clock), options or StoreOptions()
         make_durable_dirs(world.disk, dbpath)
@@ -161,7 +171,12 @@ class Engine:
             with collector.paused():
                 record.DOCUMENT_CACHE.set_limit(min(record.CACHE_BYTES, options.cache_bytes // 32))
                 COLUMN_BUDGET.bytes_max = options.cache_bytes // 4
-                recovered = await recover(world, dbpath, clock, options)
+                try:
+                    recovered = await recover(world, dbpath, clock, options)
+                except StorageDamagedError as error:
+                    if options.alone:
+                        raise
+                    recovered = without_data(world, dbpath, clock, options, error)
                 engine = cls(world, dbpath, clock, options, recovered, release)
                 await engine._begin(recovered.commit)
         except BaseException:
@@ -177,7 +192,7 @@ class Engine:
             self._keep_membership(commit)
         elif options.alone:
             await self._elect_itself()
-        if options.background:
+        if options.background and not isinstance(self.writer.failure, StorageDamagedError):
             self.schedule.begin(
                 self._checkpoint_in_background, self.state.prepared.large_ones_settled
             )
@@ -245,6 +260,7 @@ class Engine:
             return
         self.writer.is_closed = True
         self.schedule.stop()
+        await self._space_waiter.stop()
         if not save:
             await self.checkpointer.abandon()
         await self.schedule.finish()
@@ -428,8 +444,16 @@ class Engine:
         finally:
             del waiter  # break the cycle future -> exception -> traceback -> frame
 
+    def check_nothing_undone(self, since: int) -> None:
+        """Raise OutOfDiskSpace (14031) if a standalone's `state.undone` is no longer `since`.
+
+        A long command can outlast a full disk, and must not succeed without its earlier writes.
+        """
+        if self.state.undone != since:
+            raise DiskFullError("the journal")
+
     def fail_disk(self, error: BaseException, subject: str) -> None:
-        """Reject all further writes because `subject` could not be written to disk."""
+        """Reject writes because `subject` could not be written to disk."""
         self.writer.fail(disk_failure(error, subject))
 
     # -- read views and history ------------------------------------------------------------------
@@ -469,6 +493,7 @@ class Engine:
         """Save the state as of the end of the log to the data files."""
         if self.writer.before_append is not None:
             return  # see `_keep_membership`
+        self.check_not_damaged()
         try:
             await self.checkpointer.run(is_closing=self.is_closed)
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
@@ -477,6 +502,11 @@ class Engine:
             if not is_disk_full(error):  # otherwise the journal keeps the changes until one fits
                 self.writer.fail(failure)
             raise failure from error
+
+    def check_not_damaged(self) -> None:
+        """Raise the damage for which the engine has stopped. Its state is then not to be copied."""
+        if isinstance(self.writer.failure, StorageDamagedError):
+            raise self.writer.failure.copy()
 
     async def _checkpoint_in_background(self) -> None:
         try:

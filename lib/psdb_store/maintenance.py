@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from psdb_store.engine import Engine
-from psdb_store.errors import DiskFullError
+from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.files.free_space import has_room
 from psdb_store.records.collection import Collection
 
@@ -29,6 +29,9 @@ async def verify_files(engine: Engine, c: Collection) -> None:
     unpin = engine.log_reader.pin(engine.journal.first_index - 1)
     try:
         await engine.journal.verify_chain()
+    except StorageDamagedError as error:
+        engine.damage.report(error.path, error)
+        raise
     finally:
         unpin()
 

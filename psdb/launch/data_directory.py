@@ -21,6 +21,7 @@ from msgspec import Struct, field
 
 from psdb.launch import cluster_file, roster
 from psdb.launch.key_file import is_key
+from psdb_store.damaged_member import healable_membership
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import inventory
 from psdb_store.files.inventory import Inventory
@@ -70,12 +71,14 @@ class Fault(Struct, frozen=True):
     Attributes:
         member: The name of the member whose files are at fault; None if it is not one member.
         is_foreign: The member belongs to another deployment.
+        can_heal: The member can start, and copy the data of its replica set.
     """
 
     member: str | None
     message: str
     state: State = State.INCOMPLETE
     is_foreign: bool = False
+    can_heal: bool = False
 
 
 class Classification(Struct):
@@ -235,7 +238,14 @@ def require_whole(directory: Path, expected: Kind) -> None:
     check(directory, expected)
     with stopped(directory, expected):
         found = classify(directory, expected, for_startup=True)
-    if found.faults:
+    healing = [
+        fault
+        for names in found.replica_sets.values()
+        for fault in found.faults
+        if fault.can_heal and fault.member in names
+        if expected == "server" or found.has_majority(names)
+    ]
+    if len(healing) < len(found.faults):
         raise found.refusal()
 
 
@@ -277,7 +287,8 @@ def classify(directory: Path, kind: Kind, *, for_startup: bool = False) -> Class
                 inspection = inventory.inspect(DISK, str(directory / name), for_startup=for_startup)
                 found.members[name] = asyncio.run(inspection)
         except StorageDamagedError as error:
-            found.faults.append(Fault(name, error.message))
+            can_heal = for_startup and healable_membership(DISK, str(directory / name), error)
+            found.faults.append(Fault(name, error.message, can_heal=bool(can_heal)))
     if kind != "server":
         _check_deployment(found)
     return found

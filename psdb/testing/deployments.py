@@ -257,8 +257,7 @@ class Deployment:
     def full_disk(self, member: Member) -> Fault:
         """Make every write to a server's disk fail, as on a full disk.
 
-        When the fault ends, the server is restarted, because a server does not write again after a
-        disk failure until it has recovered from its files.
+        When the fault ends, the server is restarted with free space.
         """
         return self._fault("full_disk", member=_address(member))
 

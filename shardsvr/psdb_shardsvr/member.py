@@ -491,7 +491,15 @@ class Member(Node):
         self.coordinators.end()
         self.migrations.reset()
 
+    def _resume_alone(self) -> None:
+        """Discard what a standalone derived from the writes that a full disk has undone."""
+        if not self.engine.state.memberships:
+            self.on_step_down()
+            self.tasks.keep(self.on_step_up())
+
     def _attach_engine(self, engine: Engine) -> None:
+        if self.replica_set is None:
+            engine.on_resumed = self._resume_alone
         engine.writer.shard_key = self.sharding.shard_key
         self.change_streams.follow(engine)
         self.search_indexes.follow(engine)

@@ -300,6 +300,8 @@ async def broken(world: World, work: Workload, options: dict[str, Any]) -> World
             refusals.append(error)
     for refusal in refusals:
         assert refusal.code in {int(Code.OUT_OF_DISK_SPACE), LOG_WRITE_FAILED}, refusal
+        if refusal.message.startswith("a checkpoint could not be written, no space"):
+            continue  # which does not stop the writes
         assert engine.writer.failure is not None
         with pytest.raises(MongoError):
             engine.unit()

@@ -10,6 +10,7 @@ from psdb_world.ports import Disk
 
 PROBE: Final = "space"
 """The file with this name and the suffix `.tmp` tests whether a full disk has room again."""
+PROBE_SECONDS: Final = 1.0
 _PROBE_BYTES: Final = 256 * 1024
 RESERVE_BYTES_MAX: Final = 64 * 1024 * 1024
 _RESERVE_SHARE: Final = 20

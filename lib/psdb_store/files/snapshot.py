@@ -17,17 +17,21 @@ Any other `.new` segment is from an installation that never reached step 2, and 
 
 from __future__ import annotations
 
+import asyncio
 import posixpath
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import closing
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
-from psdb_store.files.data_file import verify
+from psdb_store.errors import StorageDamagedError, is_disk_full
+from psdb_store.files.data_file import check_exists, new_digest, verify
 from psdb_store.files.durable import parse_metadata_line, replace_file
+from psdb_store.files.free_space import PROBE_SECONDS, check_room
 from psdb_store.files.manifest import (
     FORMAT,
     NAME,
@@ -42,6 +46,8 @@ from psdb_store.log.journal import THREAD as JOURNAL_THREAD
 from psdb_store.log.recovery import NEW_SUFFIX
 from psdb_store.log.segments import Position, first_segment, header_line
 from psdb_world.ports import DiskFile
+
+T = TypeVar("T")
 
 THREAD: Final = "snapshot"
 WITH_LOG: Final = "log"
@@ -62,6 +68,8 @@ class PinnedSnapshot(Struct):
     position: Position
     _engine: Engine
     _release: Callable[[], None]
+    _read_to: tuple[str, int] = ("", 0)
+    _digest: Any = None
 
     @property
     def files(self) -> list[dict[str, Any]]:
@@ -69,21 +77,37 @@ class PinnedSnapshot(Struct):
         return files_of(self.manifest)
 
     async def read(self, file: dict[str, Any], offset: int, size_bytes: int) -> bytes:
-        """Read a chunk of a file, stopping at its length in the snapshot."""
-        disk = self._engine.world.disk
-        path = f"{self._engine.dbpath}/{file['path']}"
+        """Read a chunk of a file, stopping at its length in the snapshot.
+
+        A file that is read in order is verified on the way. If it is damaged, this reports that and
+        raises StorageDamagedError instead of returning the last chunk.
+        """
+        engine, disk = self._engine, self._engine.world.disk
+        path = f"{engine.dbpath}/{file['path']}"
         size_bytes = min(size_bytes, file["bytes"] - offset)
+        is_next = bool(offset) and self._read_to == (file["path"], offset)
+        self._digest = digest = self._digest if is_next else None if offset else new_digest()
+        self._read_to = file["path"], offset + size_bytes
 
         def work() -> bytes:
-            opened = disk.open(path)
-            try:
-                return opened.read_at(offset, size_bytes)
-            finally:
-                opened.close()
+            check_exists(disk, path)
+            with closing(disk.open(path)) as opened:
+                data = opened.read_at(offset, size_bytes)
+            if digest is not None:
+                digest.update(data)
+            return data
 
-        data: bytes = await disk.submit(THREAD, work)
-        if len(data) != size_bytes:
-            raise MongoError(Code.OPERATION_FAILED, f"{path} is shorter than its manifest says")
+        engine.check_not_damaged()
+        try:
+            data: bytes = await disk.submit(THREAD, work)
+            is_last = offset + size_bytes == file["bytes"]
+            differs = is_last and digest is not None and digest.hexdigest() != file["digest"]
+            if len(data) != size_bytes or differs:
+                await verify(disk, path, file, engine.options.block_bytes)  # raises with the line
+                raise MongoError(Code.OPERATION_FAILED, f"{path} changed while it was read")
+        except StorageDamagedError as error:
+            engine.damage.report(path, error)
+            raise
         return data
 
     def release(self) -> None:
@@ -93,6 +117,7 @@ class PinnedSnapshot(Struct):
 
 async def pin(engine: Engine) -> PinnedSnapshot:
     """Pin the latest checkpoint, which is empty if none has run, and the log after it."""
+    engine.check_not_damaged()
     checkpointer = engine.checkpointer
     # Pin the log before reading the manifest: a checkpoint that finishes meanwhile must not trim
     # the entries that follow the snapshot.
@@ -148,6 +173,9 @@ class IncomingSnapshot:
         await self._disk.submit(THREAD, lambda: self._write(number, offset, data))
 
     def _write(self, number: int, offset: int, data: bytes) -> None:
+        if self._open is None:  # do not take the journal's space for a copy that cannot fit
+            size = sum(file["bytes"] for file in self._files[number:])
+            check_room(self._disk, self._engine.dbpath, size, is_optional=False)
         if self._open is None or self._open[0] != number:
             self._close()
             path = self._path(self._files[number])
@@ -241,12 +269,25 @@ async def reopen(old: Engine, replace_files: Callable[[], None]) -> Engine:
     await old.close(save=False, keep_lock=True)
     try:
         await disk.submit(THREAD, lambda: None)  # drain another snapshot's pending write
-        await disk.submit(JOURNAL_THREAD, replace_files)
+        await _given_space(lambda: disk.submit(JOURNAL_THREAD, replace_files))
     finally:
         old.release_lock()
     for c in old.catalog.all():
         c.dropped = True
-    return await Engine.open(old.world, old.dbpath, clock=old.clock, options=old.options)
+    return await _given_space(
+        lambda: Engine.open(old.world, old.dbpath, clock=old.clock, options=old.options)
+    )
+
+
+async def _given_space(attempt: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a step for as long as the disk is full, because there is no engine to return to."""
+    while True:
+        try:
+            return await attempt()
+        except OSError as error:
+            if not is_disk_full(error):
+                raise
+        await asyncio.sleep(PROBE_SECONDS)
 
 
 def _parse(line: bytes) -> dict[str, Any]:

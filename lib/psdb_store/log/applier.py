@@ -101,6 +101,11 @@ class Applier:
         """The line of the first queued entry."""
         return self._lines[0]
 
+    @property
+    def queued(self) -> Iterator[bytes]:
+        """The lines of the entries that are not applied yet."""
+        return iter(self._lines)
+
     def add(self, line: bytes) -> None:
         """Queue the line of the next entry."""
         self._lines.append(line)

@@ -1,8 +1,9 @@
 """The write-ahead log on disk: group commit, segment rotation, truncation and retention.
 
 Entries appended in one event loop iteration, or while a write is in flight, form one batch with one
-write and one `fdatasync`. A batch starts with a marker line that records the last durable index. A
-failed write or sync is fatal: the journal accepts nothing more and all waiters get the error.
+write and one `fdatasync`. A batch starts with a marker line that records the last durable index.
+After a failed write or sync the journal accepts nothing more, and all waiters get the error. Only a
+write that lacked space can be taken back, by `rewind` and `resume`.
 
 During a stream of small writes the last segment is preallocated with spaces, so that a sync need
 not update the file size (decision 0008). This padding is durably truncated when the journal has
@@ -34,6 +35,7 @@ from psdb_store.log.sealing import HASH_THREAD, LINK, SealingQueue, Unsealed
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import (
     FORMAT,
+    NAME,
     Position,
     Segment,
     entry_format,
@@ -70,9 +72,9 @@ class Journal:
         end: Position of the last appended entry, durable or not.
         unsealed: The entries at the end of the log that have no line yet.
         durable: Position of the last durable entry.
-        failure: The fatal error, if a write has failed.
+        failure: The error, if a write has failed.
         on_durable: Called after each write, once `durable` is updated.
-        on_failure: Called once, when a write fails.
+        on_failure: Called when a write fails.
         is_sole_copy: No other member could take over if this disk hangs, so a fast disk may be
             written from the event loop thread (decision 0008).
         had_single_writer: The latest result of `is_single_writer`.
@@ -118,6 +120,7 @@ class Journal:
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
         self._write_done = Latch()
+        self._before_write = segments[-1], 0, 0  # a segment, and its size and format
         self._marked_index = -1  # the durable index in the last marker line
         self._idle_timer: asyncio.TimerHandle | None = None
         self._writes = 0
@@ -321,7 +324,7 @@ class Journal:
             try:
                 self._file = self._disk.run_inline(THREAD, work)
             except OSError as error:
-                self._fail(error)
+                self._fail_write(error)
             else:
                 self._advance_durable(end)
                 self._update_write_through()
@@ -336,6 +339,7 @@ class Journal:
     def _write_marker(self, *, unpad: bool) -> None:
         """Write a marker line without entries, and with `unpad`, truncate the padding."""
         segment = self.segments[-1]
+        self._before_write = segment, segment.size, segment.format
         data, cut = self._lay_out(segment, [], 0), 0
         self._busy_since = self._writes
         if unpad and self._padded:
@@ -351,6 +355,7 @@ class Journal:
     def _prepare(self, lines: list[bytes], first: int) -> Callable[[], DiskFile]:
         """Return a function that writes a batch, in a new segment if the last one is full."""
         segment, options = self.segments[-1], self.options
+        self._before_write = segment, segment.size, segment.format
         is_full = segment.size >= self._segment_bytes
         if is_full or segment.format < FORMAT:
             format_ = max(segment.format, entry_format(lines[0]))
@@ -390,6 +395,7 @@ class Journal:
         segment = self.segments[-1]
         padding_start, self._padded = self._padded and segment.size, 0
         if renewed:
+            self._before_write = segment, len(header_line(segment)), segment.format
             segment.format, segment.marks = format_, OffsetIndex()
         else:
             segment = self._next_segment(segment, format_)
@@ -409,12 +415,16 @@ class Journal:
                 file.truncate(padding_start)
                 file.fdatasync()
             target = disk.open(path)
-            if target.size():
-                target.truncate(0)
-            target.write(head)
-            _append_synced(target, data)
-            disk.fsync_dir(directory)
-            self._member.raise_log_end(first)
+            try:
+                if target.size():
+                    target.truncate(0)
+                target.write(head)
+                _append_synced(target, data)
+                disk.fsync_dir(directory)
+                self._member.raise_log_end(first)
+            except OSError:
+                target.close()
+                raise
             file.close()
             return target
 
@@ -431,7 +441,7 @@ class Journal:
         latch.open()
         error = None if future.cancelled() else future.exception()
         if future.cancelled() or error is not None:
-            self._fail(error or asyncio.CancelledError())
+            self._fail_write(error or asyncio.CancelledError())
             return
         self._file = future.result()
         self._advance_durable(end)
@@ -444,6 +454,15 @@ class Journal:
         elif self._idle_timer is None:
             self._start_idle_timer()
         self.on_durable()
+
+    def _fail_write(self, error: BaseException) -> None:
+        """Fail, and return to the layout that the segments had before the last write."""
+        segment, size, format_ = self._before_write
+        segment.size, segment.format = size, format_
+        segment.marks.drop_above(self.durable.index)
+        if self.segments[-1] is not segment:
+            self.segments.pop()
+        self._fail(error)
 
     def _fail(self, error: BaseException) -> MongoError:
         if self.failure is None:
@@ -503,9 +522,7 @@ class Journal:
 
     async def truncate(self, end: Position) -> None:
         """Remove all entries after `end`, written or not. The caller must not append meanwhile."""
-        for _ in range(min(len(self._recent), self.end.index - end.index)):
-            self._recent_bytes -= len(self._recent.pop())
-        self.end, self.write_through_bytes = end, 0
+        self._forget_after(end)
         del self._pending[max(0, end.index + 1 - self._pending_first) :]
         await self.settle()
         if self.failure is not None or self.durable.index <= end.index:
@@ -517,6 +534,29 @@ class Journal:
             return
         self.durable, self._marked_index = end, -1
 
+    async def rewind(self) -> None:
+        """Remove from the files what a failed write or truncation has left. Raises OSError."""
+        await self.settle()
+        last, size = self.segments[-1].name, self.segments[-1].size
+        for name in reversed(self._disk.list(self._directory)):
+            if NAME.fullmatch(name) and name > last:
+                await self._disk.submit(THREAD, self._last_remover(name))
+        await self._disk.submit(THREAD, partial(self._reopen_at, last, size))
+        self._padded, self._marked_index = 0, -1
+        if self.durable.index > self.end.index:
+            await self._remove_after(self.end)
+            self.durable = self.end
+
+    def resume(self) -> None:
+        """Accept entries again after `rewind`. The caller has dropped those not on disk."""
+        self._forget_after(self.durable)
+        self.failure = None
+
+    def _forget_after(self, end: Position) -> None:
+        for _ in range(min(len(self._recent), self.end.index - end.index)):
+            self._recent_bytes -= len(self._recent.pop())
+        self.end, self.write_through_bytes = end, 0
+
     async def _remove_after(self, end: Position) -> None:
         await self._disk.submit(THREAD, partial(self._member.lower_log_end, end.index))
         while self.segments[-1].before.index > end.index:
@@ -525,16 +565,15 @@ class Journal:
         segment = self.segments[-1]
         segment.size = await self._offset_of(segment, end.index + 1)
         segment.marks.drop_above(end.index)
-        path, size = f"{self._directory}/{segment.name}", segment.size
+        await self._disk.submit(THREAD, partial(self._reopen_at, segment.name, segment.size))
 
-        def work() -> DiskFile:
-            self._file.close()
-            file = self._disk.open(path)
-            file.truncate(size)
-            file.fdatasync()
-            return file
-
-        self._file = await self._disk.submit(THREAD, work)
+    def _reopen_at(self, name: str, size: int) -> None:
+        """Durably truncate the last segment, and append to it from now on."""
+        self._file.close()
+        self._file = self._disk.open(f"{self._directory}/{name}")
+        if self._file.size() > size:
+            self._file.truncate(size)
+            self._file.fdatasync()
 
     async def _offset_of(self, segment: Segment, index: int) -> int:
         """Return the offset of an entry in a segment, or the segment's size if it is absent."""

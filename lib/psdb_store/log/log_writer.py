@@ -13,6 +13,7 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.commands import CURRENT_COMMAND
 from psdb_store.log.entry import SessionPart, entry_fields
@@ -38,14 +39,15 @@ class LogWriter:
         term: The term of new entries.
         entry_format: The format of new entries. It increases once all members of the replica set
             support a newer one, and never decreases.
-        failure: The fatal error after a disk failure; nothing can be appended afterward.
+        failure: The error of a failed, full or damaged disk; nothing can be appended meanwhile.
         refusal: The error that writes currently get (not primary, or `failure`), if any.
         unit_open: Whether a write unit is in progress.
         is_closed: Whether the engine is closed or closing.
         shard_key: Returns a collection's shard key, or None if it is unsharded.
         on_append: Called with an entry's index and size in bytes once it has its line. It should
             only schedule work for the next event loop iteration.
-        on_failed: Called once, when the disk fails.
+        on_failed: Called when `failure` is set.
+        on_disk_full: Called after that, if space would end the failure.
         before_append: If set, called before an entry is appended. It may raise.
     """
 
@@ -67,6 +69,7 @@ class LogWriter:
         self.shard_key: Callable[[Collection], KeyPattern | None] = lambda _: None
         self.on_append: Callable[[int, int], None] | None = None
         self.on_failed: Callable[[], None] = lambda: None
+        self.on_disk_full: Callable[[DiskFullError], None] = lambda _: None
         self.before_append: Callable[[], None] | None = None
         self._log = world.log.bind(component="STORAGE")
         self._wall: Clock = world.clock
@@ -300,14 +303,19 @@ class LogWriter:
         self._schedule.note_entry(size_bytes)
 
     def fail(self, error: MongoError) -> None:
-        """Handle a fatal disk failure: reject all further writes and fail all commit waiters."""
-        if self.failure is not None:
+        """Reject all further writes and fail all commit waiters.
+
+        Only a `DiskFullError` is temporary, and any other error takes its place.
+        """
+        if self.failure is not None and (
+            isinstance(error, DiskFullError) or not isinstance(self.failure, DiskFullError)
+        ):
             return
         self.failure = self.refusal = error
-        self._log.error(
-            7100003, "Disk write failed; rejecting all further writes", error=error.message
-        )
-        self._schedule.stop()
+        if not isinstance(error, StorageDamagedError):  # which has been logged
+            self._log.error(7100003, "Disk write failed; rejecting writes", error=error.message)
+        if not isinstance(error, DiskFullError):  # otherwise a checkpoint may free space
+            self._schedule.stop()
         for entry in self._state.versions.tail:
             if entry.on_undo is not None:
                 entry.on_undo()
@@ -315,3 +323,5 @@ class LogWriter:
         # member may still commit their entries.
         self.on_failed()
         self._state.waiters.interrupt(-1, error)
+        if isinstance(error, DiskFullError):
+            self.on_disk_full(error)

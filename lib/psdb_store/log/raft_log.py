@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_store.errors import StorageDamagedError
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import FORMAT, entry_format, entry_term
@@ -20,8 +21,8 @@ class RaftLog:
     """Applies Raft's decisions to the log and the state machine.
 
     Attributes:
-        recovered_terms: As of startup, the (index, term) before the log and the (first index, term)
-            of each term in it.
+        recovered_terms: As of startup or `restate_terms`, the (index, term) before the log and the
+            (first index, term) of each term in it.
         on_durable: Called when more of the log becomes durable, except on a standalone member.
         on_inline_flush: Called after `commit_inline` has flushed, to advance the commit index.
         terms_to: Returns the (first index, term) of each term up to an index, oldest first. The
@@ -75,6 +76,8 @@ class RaftLog:
                 if lags:
                     state.apply_to(index)
                 state.commit_to(index)
+            except StorageDamagedError as error:
+                self._writer.fail(error.copy())  # a member then copies another's files
             except Exception as error:
                 # A committed entry could not be applied, so memory no longer matches the log.
                 self._writer.fail(
@@ -92,6 +95,14 @@ class RaftLog:
         """Return the term of the last committed entry, or of the last applied one if none yet."""
         line = self._state.versions.committed_line
         return entry_term(line) if line else self._state.applier.applied.term
+
+    def restate_terms(self, before: tuple[int, int], runs: list[tuple[int, int]]) -> None:
+        """Update `recovered_terms`, given the terms of the applied entries."""
+        applier = self._state.applier
+        for index, line in enumerate(applier.queued, applier.applied.index + 1):
+            if not runs or runs[-1][1] != entry_term(line):
+                runs.append((index, entry_term(line)))
+        self.recovered_terms = before, runs
 
     # -- follower --------------------------------------------------------------------------------
 

@@ -28,7 +28,7 @@ class Doubts:
     def __init__(self) -> None:
         self._by_rid: dict[int, _Doubt] = {}
 
-    def __contains__(self, rid: int) -> bool:
+    def __contains__(self, rid: object) -> bool:
         return rid in self._by_rid
 
     def add_line(self, where: str, line: bytes) -> bool:

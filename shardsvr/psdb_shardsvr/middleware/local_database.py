@@ -150,12 +150,14 @@ class LocalDatabase:
             storage = self._storage.unreplicated
             assert handler is not None
             assert storage is not None
+            undone = storage.engine.state.undone
             try:
                 reply: Reply = await handler(replace(request, node=view))
             except MongoError:
                 await storage.engine.committed(storage.engine.log_end)
                 raise
             await storage.engine.committed(storage.engine.log_end)
+            storage.engine.check_nothing_undone(undone)
             return reply
 
         locked = under_fsync_lock(run_here)

@@ -75,13 +75,18 @@ class WriteLayers:
             )
 
         async def settled(request: Request) -> Reply:
-            lone = self._storage.engine.journal.is_single_writer(request.connection.id)
+            engine = self._storage.engine
+            lone, undone = (
+                engine.journal.is_single_writer(request.connection.id),
+                engine.state.undone,
+            )
             try:
                 reply: Reply = await run(request)
             except MongoError:
                 await self._storage.engine.committed(self._storage.engine.log_end, lone=lone)
                 raise
             await self._storage.engine.committed(self._storage.engine.log_end, lone=lone)
+            engine.check_nothing_undone(undone)
             concern = self._write_concern(request)
             if not concern:
                 return reply

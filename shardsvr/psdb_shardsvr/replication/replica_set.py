@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_raft.messages import InstallSnapshot
-from psdb_raft.values import RoleChange
+from psdb_raft.values import Role, RoleChange
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.failpoints.registry import FailPoints
@@ -67,6 +67,10 @@ class ReplicaSet(ReplicaSetState):
         self.snapshots = Snapshots(self, self.transport)
         self.incarnation_lock = asyncio.Lock()
         self._promotion: asyncio.Task[None] | None = None
+        storage.on_engine.append(self._watch)
+
+    def _watch(self, engine: Engine) -> None:
+        engine.on_resumed = lambda: self.rejoin(engine)
 
     # -- lifecycle -------------------------------------------------------------------------------
 
@@ -83,16 +87,37 @@ class ReplicaSet(ReplicaSetState):
                     f"match command line --replSet name of {self.name}",
                 )
             await check_identity(config)
-            joined = max(config.incarnation, engine.member.marks.get(INCARNATION, 0))
-            driver = self.run(group_name(config.set_id, joined))
-            if self.is_detached:
-                driver.regroup(driver.core.group)
-            if self.has_standalone_writes:
-                self.log.warning(7200052, states.STANDALONE_WRITES)
-            self._take_config(config)
-            if driver.core.is_sole_voter:  # there is no leader to wait for
-                driver.core.campaign_now()
+            self._join(config)
         self.heartbeats.start()
+
+    def _join(self, config: ReplSetConfig) -> None:
+        joined = max(config.incarnation, self.storage.engine.member.marks.get(INCARNATION, 0))
+        driver = self.run(group_name(config.set_id, joined))
+        if self.is_detached:
+            driver.regroup(driver.core.group)
+        if self.has_standalone_writes:
+            self.log.warning(7200052, states.STANDALONE_WRITES)
+        self._take_config(config)
+        if driver.core.is_sole_voter:  # there is no leader to wait for
+            driver.core.campaign_now()
+
+    def rejoin(self, engine: Engine) -> None:
+        """Take part again as after a restart, with an engine that has recovered from a failure."""
+        old = self.driver
+        if old is not None:
+            self._on_role(RoleChange(Role.FOLLOWER, old.core.term, None, None))
+            if engine is old.engine:
+                old.restate_terms()
+        if engine is not self.storage.engine:
+            self._use_engine(engine)
+        engine.writer.refusal = engine.writer.failure or not_primary()
+        self.driver = self.config = None
+        if engine.state.memberships:
+            self._join(ReplSetConfig.parse(engine.state.memberships[-1][1]))
+        elif old is not None and engine.log_end:
+            self.run(old.core.group)  # it was being added, and has yet to get its configuration
+        self.server.topology_has_changed()
+        self.heartbeats.send_now()
 
     def run(self, group: str) -> Driver:
         """Create and start the Raft driver for the set with id `group`."""

@@ -16,6 +16,7 @@ from psdb_shardsvr.replication import (
     stepdown,
     transport,
 )
+from psdb_shardsvr.replication.healing import Healer
 from psdb_shardsvr.replication.oplog import periodic_noops
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -30,6 +31,7 @@ class ReplicationService:
     def __init__(self, node: Node, replica_set: ReplicaSet) -> None:
         self._node = node
         self.replica_set = replica_set
+        self._healer = Healer(replica_set)
 
     @property
     def handler(self) -> Handler:
@@ -41,6 +43,7 @@ class ReplicationService:
         replica_set = self.replica_set
         replica_set.heartbeats.on_reply = self._on_heartbeat_reply
         await replica_set.start(partial(identity.check, replica_set))
+        self._healer.check()
         restored.start(replica_set)
 
     async def _on_heartbeat_reply(self, host: str, view: PeerView, reply: Document) -> None:
@@ -63,5 +66,6 @@ class ReplicationService:
 
     async def stop(self) -> None:
         """Hand leadership over if possible, then stop taking part in the set."""
+        await self._healer.stop()
         await stepdown.before_stop(self.replica_set, _HANDOVER_SECONDS)
         await self.replica_set.stop()

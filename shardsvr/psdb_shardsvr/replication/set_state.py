@@ -48,6 +48,7 @@ class ReplicaSetState(ReplicationRole):
         is_forcing: This member is carrying out a forced reconfiguration.
         is_fenced: The member is superseded, but has not stored that yet.
         installing: A snapshot is being installed.
+        healing_obstacle: Why the last attempt to replace damaged files failed, or "".
         election_time: The cluster time of this member's last election win.
         election_wall: The wall time of that election, in milliseconds.
         peer_views: The last reported status of each other member, by address.
@@ -71,6 +72,7 @@ class ReplicaSetState(ReplicationRole):
         self.life = world.random.uuid().hex()
         self.is_removed = False
         self.installing = False
+        self.healing_obstacle = ""
         self.election_time = Timestamp(0, 0)
         self.election_wall = 0
         self.change_in_progress = False

@@ -1,8 +1,9 @@
 """Snapshot transfer (initial sync) for a member that is too far behind to catch up from the log.
 
 The primary pins its newest checkpoint and sends the files in acknowledged pieces. Neither side
-holds more than one piece in memory, and a slow receiver delays only its own transfer. The receiver
-verifies every file against the manifest before passing the snapshot to its Raft core.
+holds more than one piece in memory, and a slow receiver delays only its own transfer. Both sides
+verify every file against the manifest: a sender with damage heals (see `healing`), and a receiver
+removes a failed copy.
 """
 
 from __future__ import annotations
@@ -176,16 +177,18 @@ class Snapshots:
         incoming = self._opened(sender, number)
         try:
             await incoming.write(file, offset, data)
-        except OSError as error:
-            raise await self._abandon(incoming, error) from error
+        except (MongoError, OSError) as error:
+            raise await self._abandon(incoming, error) from None
 
-    async def _abandon(self, incoming: snapshot.IncomingSnapshot, error: OSError) -> MongoError:
-        """Free the disk space after a failed write, and return the error for the sender."""
+    async def _abandon(
+        self, incoming: snapshot.IncomingSnapshot, error: MongoError | OSError
+    ) -> MongoError:
+        """Remove a failed copy, and return the error for the sender."""
         if self._incoming is incoming:
             self._incoming, self._incoming_id = None, ("", 0)
         with contextlib.suppress(OSError):
             await incoming.abandon()
-        return disk_failure(error, "a snapshot")
+        return error if isinstance(error, MongoError) else disk_failure(error, "a snapshot")
 
     async def _begin(self, id_: tuple[str, int]) -> None:
         before, self._incoming = self._incoming, None
@@ -208,8 +211,13 @@ class Snapshots:
         self._incoming, self._incoming_id = None, ("", 0)
         try:
             await incoming.finish()
-        except OSError as error:
-            raise await self._abandon(incoming, error) from error
+            await self._offer(incoming, fields)
+        except (MongoError, OSError) as error:
+            raise await self._abandon(incoming, error) from None
+        with contextlib.suppress(OSError):
+            await incoming.abandon()  # if it was not installed, because the log has overtaken it
+
+    async def _offer(self, incoming: snapshot.IncomingSnapshot, fields: Document) -> None:
         message = from_fields(fields, incoming)
         driver = self._set.driver
         if driver is None or not isinstance(message, InstallSnapshot):
@@ -221,8 +229,6 @@ class Snapshots:
         driver.step(message)
         await driver.settled()
         if driver.engine.commit_index < message.index:
-            with contextlib.suppress(OSError):
-                await incoming.abandon()
             raise MongoError(Code.OPERATION_FAILED, "the snapshot was rejected")
 
     async def install(self, message: InstallSnapshot) -> Engine:

@@ -136,6 +136,15 @@ def _row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) -> D
     return _other_row(replica_set, row, view)
 
 
+def _info_message(replica_set: ReplicaSet) -> str:
+    """Say why this member is recovering, or refuses writes."""
+    if replica_set.has_standalone_writes:
+        return states.STANDALONE_WRITES
+    failure = replica_set.storage.engine.writer.failure
+    reasons = [] if failure is None else [failure.message, replica_set.healing_obstacle]
+    return "; ".join(filter(None, reasons))
+
+
 def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) -> Document:
     state = replica_set.storage.engine.state
     leader = replica_set.leader
@@ -159,7 +168,7 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
         "lastWrittenWallTime": wall,
         "syncSourceHost": "",
         "syncSourceId": -1,
-        "infoMessage": states.STANDALONE_WRITES if replica_set.has_standalone_writes else "",
+        "infoMessage": _info_message(replica_set),
     }
     if replica_set.is_primary:
         document["electionTime"] = replica_set.election_time

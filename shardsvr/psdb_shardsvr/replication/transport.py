@@ -127,7 +127,7 @@ class Transport:
         found: dict[tuple[str, int], bytes] = {}
         for to in core.progress if core.is_leader else [core.leader]:
             host = None if to is None else self.address(to)
-            if to is None or host is None:
+            if to is None or host is None or driver.is_closed:
                 continue
             head: dict[str, Any] = {
                 "group": core.group,

@@ -81,24 +81,47 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path, tmp_path
             {"drop": "c"},
         ):
             assert refusal(partial(client.shop.command, command)) == full
-        # Reads still work, by scan and by index.
-        seen = {row["_id"] for row in coll.find({}, {"_id": 1})}
-        assert seen >= set(acknowledged)
-        assert coll.count_documents({"n": 3}) == sum(i % 7 == 3 for i in seen)
+        # Reads still work, by scan and by index, and do not see the insert that failed.
+        assert [row["_id"] for row in coll.find({}, {"_id": 1})] == acknowledged
+        assert coll.count_documents({"n": 3}) == sum(i % 7 == 3 for i in acknowledged)
+        ballast.unlink()
+        wait_until(partial(is_inserted, coll, {"_id": -1, "n": 3}), "writes resume")
         client.close()  # the client would wait for its server in order to end its session
         running.kill()
-    ballast.unlink()
     with server("has_room") as running, MongoClient[dict[str, Any]](running.uri) as client:
-        coll = client.shop.c
-        held = {row["_id"] for row in coll.find({}, {"_id": 1})}
-        # No acknowledged write is lost. A rejected write may or may not be present.
-        assert set(acknowledged) <= held <= seen
+        held = [row["_id"] for row in client.shop.c.find({}, {"_id": 1})]
+        assert held == [*acknowledged, -1]
         report = client.shop.command("validate", "c", full=True)
         assert (report["valid"], report["errors"]) == (True, [])
         assert report["keysPerIndex"] == {"_id_": len(held), "n_1": len(held)}
-        coll.insert_one({"_id": -1})
         client.close()
         assert running.stop() == 0
+
+
+def is_inserted(collection: Any, document: Any) -> bool:
+    with contextlib.suppress(OperationFailure):
+        return bool(collection.insert_one(document))
+    return False
+
+
+@pytest.mark.long
+def test_deleting_data_on_a_nearly_full_disk_stops_no_write(
+    small_disk: Path, tmp_path: Path
+) -> None:
+    running = Server.up(small_disk / "db")
+    running.log_path = tmp_path / "log"
+    with running, MongoClient[dict[str, Any]](running.uri) as client:
+        coll = client.shop.c
+        coll.insert_many({"_id": i, "filler": "x" * 2000} for i in range(2400))
+        client.admin.command("fsync")
+        coll.delete_many({"_id": {"$lt": 1300}})
+        client.admin.command("fsync")
+        assert len(list(small_disk.glob("db/*/data/shop/c/*"))) == 1
+        assert "Cannot compact a data file" in running.log_text()
+        assert refusal(partial(client.shop.command, "compact", "c")) == (14031, "OutOfDiskSpace")
+        coll.delete_many({"_id": {"$lt": 2000}})
+        client.admin.command("fsync")
+        assert client.shop.command("collStats", "c")["storageSize"] < 10**6
 
 
 def test_a_failed_checkpoint_at_shutdown_is_reported(small_disk: Path, tmp_path: Path) -> None:
@@ -153,9 +176,7 @@ def test_a_replica_set_survives_a_full_disk_on_its_primary(
             written += 1
             assert written < 2000, "the disk never filled up"
         assert "no space left on device" in members[0].log_text()
-        members[0].kill()
         (small_disk / "ballast").unlink()
-        members[0].start()
         wait_until(lambda: len(client.secondaries) == 2, "the member is back")
         assert [row["_id"] for row in coll.find({}, {"_id": 1}, sort=[("_id", 1)])] == [
             *range(written)

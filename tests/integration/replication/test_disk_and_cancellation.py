@@ -68,7 +68,7 @@ def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
         stepped: list[Any] = []
 
         async def settled() -> None:
-            engine.versions.commit_index = stepped[-1].index
+            stub.engine = await stepped[-1].payload.install()
 
         stub: Any = SimpleNamespace(
             core=driver.core, engine=engine, step=stepped.append, settled=settled
@@ -91,9 +91,7 @@ def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
         assert engine.writer.failure is None, "the member's own files are whole"
         await _send(receiver, pinned, 2)
         assert [message.index for message in stepped] == [pinned.position.index]
-        engine.versions.commit_index = 0
-        installed = await stepped[0].payload.install()
-        assert state_of(installed) == state_of(leader)
+        assert state_of(stub.engine) == state_of(leader)
 
     run(main, SimDisk(1))
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from sim.planted import storage
 from sim.planted.hook import patched
 from sim.planted.known_bugs import SHOWN_BY
 from sim.planted.run import find_apart
@@ -54,7 +55,7 @@ def test_each_known_bug_has_evidence() -> None:
 
 @pytest.mark.workload
 @pytest.mark.slow
-@pytest.mark.parametrize("name", SAMPLE)
+@pytest.mark.parametrize("name", sorted({*SAMPLE, *(fault.name for fault in storage.FAULTS)}))
 def test_a_planted_fault_is_detected(name: str) -> None:
     code, text = find_apart(name)
     assert code == 0, text

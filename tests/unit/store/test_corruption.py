@@ -266,7 +266,7 @@ def _rewrite_digest(disk: SimDisk, name: str) -> None:
     digest = new_digest()
     digest.update(disk.files()[f"{DBPATH}/{name}"])
     manifest = disk.files()[f"{DBPATH}/manifest.json"]
-    after = re.escape(name).encode() + rb'","bytes":\d+,"lines":\d+,"digest":"'
+    after = re.escape(name).encode() + rb'","bytes":\d+,"lines":\d+,"garbage":\d+,"digest":"'
     fixed = re.sub(rb"(" + after + rb")\w+", rb"\g<1>" + digest.hexdigest().encode(), manifest)
     disk.put(f"{DBPATH}/manifest.json", seal(fixed[16:-1]))
 

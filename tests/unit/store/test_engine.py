@@ -486,8 +486,9 @@ def test_a_position_before_the_log_gives_a_clear_error() -> None:
 # Failures
 
 
-@pytest.mark.parametrize(("number", "code"), [(errno.EIO, 42), (errno.ENOSPC, 14031)])
-@pytest.mark.parametrize("nth", [0, 1])
+@pytest.mark.parametrize(
+    ("nth", "number", "code"), [(0, errno.EIO, 42), (1, errno.EIO, 42), (1, errno.ENOSPC, 14031)]
+)
 def test_a_failed_write_or_sync_of_the_journal_is_fatal(nth: int, number: int, code: int) -> None:
     disk = SimDisk()
 
@@ -498,6 +499,7 @@ def test_a_failed_write_or_sync_of_the_journal_is_fatal(nth: int, number: int, c
         with pytest.raises(MongoError) as first:
             await put(engine, c, {"_id": 2})
         disk.before = None  # the disk works again: that changes nothing
+        await asyncio.sleep(10)
         with pytest.raises(MongoError) as later:
             engine.unit()
         with pytest.raises(MongoError):

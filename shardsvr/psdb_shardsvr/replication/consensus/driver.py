@@ -33,6 +33,7 @@ from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS, raft_c
 from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
 from psdb_shardsvr.replication.states import not_primary, stepped_down
 from psdb_store.engine import Engine
+from psdb_store.errors import DiskFullError
 from psdb_world.ports import World
 
 DISK_FAILED: Final = "the disk failed"
@@ -124,6 +125,8 @@ class Driver:
         """Start the tick timer."""
         self._timer = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick)
         self.schedule()
+        if self.engine.writer.failure is not None:
+            self._on_failed()
 
     def close(self) -> None:
         """Stop all activity, including the liveness messages."""
@@ -191,16 +194,32 @@ class Driver:
             self.schedule()
 
     def _on_failed(self) -> None:
-        """Stop permanently, because a member with a failed disk cannot guarantee durability.
+        """Stop for good, because a member with a failed disk cannot guarantee durability.
 
         Waiting clients get a retryable error, since the other members have the write or will accept
-        it. If there are no other voters, clients get the disk error instead.
+        it. If there are no other voters, clients get the disk error instead. A member that recovers
+        gets a new driver.
         """
-        alone = len(self.core.config.voters) == 1
+        failure, alone = self.engine.writer.failure, len(self.core.config.voters) == 1
+        if isinstance(failure, DiskFullError) and self.is_serving and alone:
+            self.abandon()  # no other member could take over, so it goes on serving reads
+            return
         self.core.step_down(cause=DISK_FAILED)
-        self._end_term(self.engine.writer.failure if alone else None)
-        self.close()
+        self._end_term(failure if alone else None)
+        self.abandon()
         self.on_role(RoleChange(Role.FOLLOWER, self.core.term, None, self.core.resigned))
+
+    def restate_terms(self) -> None:
+        """Give the engine the terms of its log, for the next driver. This one has been closed.
+
+        The core may have run ahead of the disk, so only its committed entries are used.
+        """
+        log, applied = self.core.log, self.engine.state.applier.applied
+        if log.before.index < applied.index <= log.last_index:
+            runs = list(log.runs(log.before.index + 1, applied.index))
+            self.engine.raft_log.restate_terms((log.before.index, log.before.term), runs)
+        else:
+            self.engine.raft_log.restate_terms((applied.index, applied.term), [])
 
     def step(self, message: Message) -> None:
         """Process a Raft message from another member."""

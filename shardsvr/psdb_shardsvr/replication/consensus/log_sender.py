@@ -12,6 +12,7 @@ from psdb_raft.core import Raft
 from psdb_raft.messages import Append, Message
 from psdb_shardsvr.replication.consensus.raft_config import with_configs
 from psdb_store.engine import Engine
+from psdb_store.errors import StorageDamagedError
 from psdb_world.log import Logger
 
 
@@ -72,6 +73,8 @@ class LogSender:
             lines = await self._driver.engine.journal.read(after, last - after, last)
         except (MongoError, OSError) as error:
             self._driver.log.error(7200003, "Cannot read the log for a member", error=str(error))
+            if isinstance(error, StorageDamagedError):
+                self._driver.engine.damage.report(error.path, error)
             return None
         finally:
             unpin()
