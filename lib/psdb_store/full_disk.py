@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from psdb_store.errors import DiskFullError, is_disk_full
 from psdb_store.files import free_space
 from psdb_store.log.journal import THREAD
+from psdb_world.background import BackgroundTasks
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -31,29 +32,23 @@ class SpaceWaiter:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._context = copy_context()  # without the deadline of the operation that will fail
+        self._tasks = BackgroundTasks(engine.world)
         self._task: asyncio.Task[None] | None = None
 
     def begin(self, error: DiskFullError) -> None:
         self._engine.raft_log.step_down(error, error)
         if self._task is None and not self._engine.is_closed:
-            self._task = asyncio.get_running_loop().create_task(
-                self._wait(), context=self._context.copy()
-            )
+            self._task = self._context.run(self._tasks.supervise, "DiskSpaceWaiter", self._wait)
 
     async def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        await self._tasks.stop()
 
     async def _wait(self) -> None:
-        engine = self._engine
-        try:
-            await self._attempt(resumes=False)
-            while isinstance(engine.writer.failure, DiskFullError):
-                await asyncio.sleep(free_space.PROBE_SECONDS)
-                await self._attempt(resumes=True)
-        finally:
-            self._task = None
+        await self._attempt(resumes=False)
+        while isinstance(self._engine.writer.failure, DiskFullError):
+            await asyncio.sleep(free_space.PROBE_SECONDS)
+            await self._attempt(resumes=True)
+        self._task = None
 
     async def _attempt(self, *, resumes: bool) -> None:
         engine, disk = self._engine, self._engine.world.disk

@@ -1,6 +1,7 @@
 """A replica set member heals damaged files from the others, and outlasts a full disk."""
 
 import asyncio
+import errno
 
 import pytest
 from msgspec.structs import replace
@@ -116,6 +117,23 @@ def test_a_primary_that_reads_damage_steps_down_and_heals(count):
         assert (kept(node), node.member.engine.member.id) == ([content], id_)
 
     replicas_with(count).run(script)
+
+
+def test_a_member_heals_from_a_bad_sector():
+    async def script(replicas):
+        def on_read(path, _size):
+            if path == unreadable:
+                raise OSError(errno.EIO, "Input/output error")
+
+        await saved(replicas)
+        node = replicas.others()[0]
+        unreadable, node.machine.disk.on_read = path_of(node, "/data/db/c/"), on_read
+        with pytest.raises(MongoError, match="Input/output error"):
+            await read_all(node)
+        await replicas.until(lambda: kept(node))
+        await check_equal(replicas, 41)
+
+    replicas_with(3).run(script)
 
 
 MISTAKES = {

@@ -13,6 +13,7 @@ evicts its own records, not those of a small one. Reads are synchronous.
 
 from __future__ import annotations
 
+import errno
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -321,6 +322,10 @@ class CachedFile:
                 lines = self._reader.read(file, path, entries, done)
             except StorageDamagedError as error:
                 cache.damage.report(self.path, error)
+                raise
+            except MongoError as error:
+                if getattr(error.__cause__, "errno", None) == errno.EIO:  # a bad sector
+                    cache.damage.report(self.path, StorageDamagedError(path, 0, "unreadable"))
                 raise
             yield lines
             done += len(lines)

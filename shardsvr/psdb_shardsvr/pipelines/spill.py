@@ -6,6 +6,8 @@ import re
 from typing import Final
 
 from psdb_server.execution.spill import Spill
+from psdb_store.errors import DiskFullError
+from psdb_store.files.free_space import has_room
 from psdb_world.ports import World
 
 _NAME: Final = re.compile(r"[0-9a-f]{32}")
@@ -20,6 +22,12 @@ class SpillFile(Spill):
         disk.make_dirs(directory)
         self._path = f"{directory}/{world.random.uuid().hex()}"
         super().__init__(disk, disk.open(self._path))
+
+    async def append(self, data: bytes) -> int:
+        """Raises OutOfDiskSpace (14031) rather than take the space that writes need."""
+        if not has_room(self._disk, self._path, len(data)):
+            raise DiskFullError("the temporary file of a query")
+        return await super().append(data)
 
     async def close(self) -> None:
         """Remove the file."""

@@ -54,9 +54,7 @@ class Healer:
         if self._task is not None or self._is_stopped or replica_set.is_detached:
             return
         if replica_set.storage.engine.damage.errors and self._other_hosts():
-            self._task = asyncio.get_running_loop().create_task(
-                self._heal(), context=self._context.copy()
-            )
+            self._task = self._context.run(replica_set.tasks.supervise, "Healer", self._heal)
 
     async def stop(self) -> None:
         """Cancel the copying, but complete a switch of the files."""

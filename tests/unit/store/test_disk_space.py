@@ -6,6 +6,7 @@ import errno
 import pytest
 
 from psdb_base.errors import MongoError
+from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.files import manifest
 from psdb_store.maintenance import compact
@@ -138,6 +139,17 @@ def test_writes_resume_when_space_returns(nth, segment_bytes):
         state = state_of(engine)
         await engine.close(save=False)
         assert state_of(await open_engine(world)) == state
+
+    run(scenario, SimDisk())
+
+
+def test_a_query_does_not_spill_into_the_reserve():
+    async def scenario(world):
+        world.disk.capacity_bytes = 1000
+        spill = SpillFile(world, DBPATH)
+        await spill.append(bytes(950))
+        with pytest.raises(DiskFullError):
+            await spill.append(b"x")
 
     run(scenario, SimDisk())
 
