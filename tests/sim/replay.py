@@ -21,6 +21,7 @@ from sim import replica_scenario, resharding, sharded
 from sim.ambushed_commits import AmbushedCommits
 from sim.interleavings.scenario import InterleavingScenario
 from sim.loop import START_SECONDS
+from sim.operations import scenario as operations
 from sim.scenario import Scenario
 from sim.stream_consumers import StreamScenario
 from sim.transaction_workload import TransactionScenario
@@ -56,6 +57,7 @@ SHARDED: Counters = {
     "databases moved": lambda result: result.changes.get("movePrimary", 0),
     "scans": lambda result: result.scans,
 }
+OPERATIONS: Counters = {**SHARDED, "commands accepted": lambda result: sum(result.changes.values())}
 STREAMS: Counters = {**FAULTS, **MIGRATIONS, "events": lambda result: result.events}
 RESHARDINGS: Counters = {
     **SHARDED,
@@ -88,6 +90,7 @@ class Replayable:
 
 SCENARIOS = {
     "interleavings": Replayable(InterleavingScenario, {}),
+    "operations": Replayable(operations.OperationsScenario, OPERATIONS, operations.SECONDS),
     "power-cut": Replayable(Scenario, POWER_CUT),
     "replica-sets": Replayable(
         replica_scenario.ReplicaScenario, REPLICA_SET, replica_scenario.SECONDS

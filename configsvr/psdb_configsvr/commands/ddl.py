@@ -38,7 +38,7 @@ async def alter_collection(request: Request[ConfigMember]) -> Reply:
 async def join_alterations(request: Request[ConfigMember]) -> Reply:
     """Wait for the running `collMod` or `dropIndexes` of a collection, if any."""
     for change in list(request.node.coordinators.running):
-        if change.kind is ALTER and change.ns == request.target and change.stored() is not None:
+        if change.kind is ALTER and change.ns == request.target and change.has_begun:
             with suppress(MongoError):
                 await shield(change.answer)
     return {}

@@ -126,6 +126,11 @@ class Coordinator(Generic[ContextT]):
         """The collection or database that the operation changes."""
         return str(self.document.get("ns", self.document["_id"]))
 
+    @property
+    def has_begun(self) -> bool:
+        """Whether the stored state document is this one's, and not another's with the same `_id`."""
+        return (not self.is_new or "phase" in self.document) and self.stored() is not None
+
     # -- state document --------------------------------------------------------------------------
 
     def stored(self) -> Document | None:
@@ -499,7 +504,7 @@ class PrimaryOnlyService:
             known = {name: change.document.get(name) for name in document}
             if (
                 change.kind is kind
-                and change.stored() is not None
+                and change.has_begun
                 and (bson_codec.encode(known) == bson_codec.encode(document))
             ):
                 return change
