@@ -34,7 +34,9 @@ async def add(cluster: ClusterContext, host: str, args: Document, config_host: s
         if known is None:
             catalog.check_new_servers(store, host)
         name = known["_id"] if known else catalog.new_shard_name(store, host, name)
-        had_identity = engine is None and await _has_identity(store, peer, host, config_host)
+        if engine is None and await _has_identity(store, peer, host, config_host) and not known:
+            # Complete its removal, during which it was unreachable.
+            await _ask(peer, host, {"_shardsvrClearIdentity": 1})
         listed = await _ask(peer, host, {"listDatabases": 1, "nameOnly": True})
         names = [row["name"] for row in listed["databases"] if known is None]
         names = [each for each in names if each not in catalog.INTERNAL_DATABASES]
@@ -47,8 +49,6 @@ async def add(cluster: ClusterContext, host: str, args: Document, config_host: s
                 changes.append(("shards", engines.confirmed(known)))
             store.write(changes if known else changes + _rows(store, name, host, engine, names))
         else:
-            if had_identity and known is None:  # it was unreachable when it was removed
-                await peer.command("admin", {"_shardsvrClearIdentity": 1})
             identity = {"shardName": name, "configsvrConnectionString": config_host}
             await peer.command("admin", {"_shardsvrSetIdentity": 1, **identity})
             if known is None:

@@ -128,7 +128,7 @@ class Coordinator(Generic[ContextT]):
 
     @property
     def has_begun(self) -> bool:
-        """Whether the stored state document is this one's, and not another's with the same `_id`."""
+        """Whether the stored state document is its own, and not that of another operation."""
         return (not self.is_new or "phase" in self.document) and self.stored() is not None
 
     # -- state document --------------------------------------------------------------------------

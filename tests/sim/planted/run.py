@@ -24,6 +24,7 @@ from support.sources import ROOT
 STORMS_MAX = 400
 SIM_SEEDS_MAX = 40
 INTERLEAVING_SEEDS_MAX = 300
+OPERATIONS_SEEDS_MAX = 200
 
 
 def by_scripts(fault: Fault) -> str:
@@ -100,6 +101,18 @@ def by_interleavings(fault: Fault) -> str:
     return ""
 
 
+def by_operations(fault: Fault) -> str:
+    """Run the operations scenario until a seed fails."""
+    from sim.operations.scenario import OperationsScenario
+
+    for seed in range(OPERATIONS_SEEDS_MAX):
+        try:
+            OperationsScenario(seed).run()
+        except Exception as error:
+            return f"seed {seed}: {type(error).__name__} {str(error)[:200]}"
+    return ""
+
+
 def by_topologies(fault: Fault) -> str:
     """Run every command in each placement of a collection."""
     from parity.topologies import compare_commands
@@ -109,6 +122,7 @@ def by_topologies(fault: Fault) -> str:
 
 FINDERS = {
     "interleavings": by_interleavings,
+    "operations": by_operations,
     "scripts": by_scripts,
     "sim": by_sim,
     "storm": by_storm,

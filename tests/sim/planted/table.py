@@ -7,7 +7,7 @@ fault: `scripts` are the Raft scripts in tests/unit/raft, `storm` its randomized
 
 from __future__ import annotations
 
-from sim.planted import answers, storage, transactions
+from sim.planted import answers, operations, storage, transactions
 from sim.planted.fault import Fault
 
 DRIVER = "psdb_shardsvr.replication.consensus.driver"
@@ -669,4 +669,5 @@ FAULTS: tuple[Fault, ...] = (
     *transactions.FAULTS,
     *answers.FAULTS,
     *storage.FAULTS,
+    *operations.FAULTS,
 )
