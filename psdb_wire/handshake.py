@@ -33,7 +33,8 @@ X.509 client, and is accepted as a member if its subject has the same organizati
 
 `internalClient` also has the sender's `clusterId`, once the sender knows it. A server of another
 cluster then refuses the connection's commands. This guards against mistakes, and is no substitute
-for a key. Earlier releases send no id and ignore it.
+for a key. Earlier releases send no id and ignore it. A restored cluster therefore requires
+`checksClusterId: true` in the reply; see `psdb_base.identifiers.cluster_ids`.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ from psdb_base.codes import Code
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.cluster_ids import is_restored
 from psdb_wire.channel import check_reply
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
@@ -58,6 +60,7 @@ Exchange: TypeAlias = Generator[bytes, bytes, Document]
 Handshake: TypeAlias = Callable[[], Exchange]
 
 INTERNAL_CLIENT: Final[Document] = {"minWireVersion": 0, "maxWireVersion": 25}
+CHECKS_CLUSTER_ID: Final = "checksClusterId"
 NONCE_BYTES: Final = 32
 _CLIENT: Final = b"client"
 _SERVER: Final = b"server"
@@ -89,6 +92,11 @@ def member_handshake(
         if keys_of(world):
             hello["clusterKey"] = True
         answer = decode_reply((yield encode_command(1, hello)))
+        if cluster is not None and is_restored(cluster) and CHECKS_CLUSTER_ID not in answer:
+            raise MongoError(
+                Code.INCONSISTENT_SHARD_IDENTITY,
+                "the server is of an earlier version, and so not of this restored cluster",
+            )
         if world.tls is not None and world.tls.sends_x509:
             login = {"authenticate": 1, "mechanism": "MONGODB-X509"}
             decode_reply((yield encode_command(2, login, "$external")))

@@ -6,6 +6,7 @@ which a restore has none of its effects, and does not complete it either:
 | Command | Its entries are recognized by | Its time |
 |---|---|---|
 | A write | `command` (see `psdb_store.log.commands`) | that of its first entry on any shard |
+| A retryable write | its session and number | the same |
 | A transaction | its session and number | its commit time, which precedes the decision |
 | A coordinated drop or rename | the config server's record | that of the record |
 
@@ -199,7 +200,7 @@ class _Listing:
                 changes[name, ns] += count
         if not changes:
             return
-        if entry.kind == "commit" or (entry.lsid and entry.format < WITH_COMMANDS):
+        if entry.lsid is not None:  # which also covers the retries of a write
             command = entry.lsid, entry.txn_number
         elif entry.format < WITH_COMMANDS:
             command = self._guess_command(entry, command, log, changes)

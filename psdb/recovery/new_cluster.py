@@ -20,6 +20,7 @@ from psdb.launch.cluster_file import HOST
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
+from psdb_base.identifiers.cluster_ids import restored_id
 from psdb_configsvr.catalog.engines import UNCONFIRMED, confirmed
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
@@ -65,7 +66,7 @@ class NewCluster:
         placement: Placement,
         report: Callable[[str], None],
     ) -> None:
-        self._id, self._placement, self._report = cluster_id, placement, report
+        self._id, self._placement, self._report = restored_id(cluster_id), placement, report
         self._hosts = _new_hosts(configs, placement)
         self._moved: dict[str, str] = {}  # new host strings, by set name or standalone's address
         self.configs = {

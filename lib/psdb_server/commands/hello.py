@@ -25,6 +25,7 @@ from psdb_server.dispatch.operations import shutting_down
 from psdb_server.node_base import NodeBase
 from psdb_wire.compression import DEFAULT_ENABLED, negotiate
 from psdb_wire.frames import EXHAUST_ALLOWED
+from psdb_wire.handshake import CHECKS_CLUSTER_ID
 
 CLIENT_METADATA_BYTES_MAX: Final = 512
 APP_NAME_BYTES_MAX: Final = 128
@@ -37,6 +38,8 @@ async def hello(request: Request) -> Reply:
     if connection.is_balanced:
         _check_balanced(request)
     challenge = cluster_login.challenge_peer(request) if "internalClient" in request.args else {}
+    if connection.cluster_id is not None and "internalClient" in request.args:
+        challenge[CHECKS_CLUSTER_ID] = True
     if "client" in request.args:
         _store_client_metadata(request)
     login = await authentication.hello_fields(request) if _LOGIN & request.body.keys() else {}

@@ -6,7 +6,6 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from pymongo import MongoClient, UpdateOne
-from pymongo.errors import PyMongoError
 
 import psdb
 from e2e.clients.test_backup import good
@@ -155,16 +154,20 @@ def test_a_copy_beside_the_original(tmp_path):
             assert {row["host"][:2] for row in copy.config.shards.find()} == {"a/", "b/"}
         assert good_documents(client) == 100
 
-        # A copy that still has the original's addresses in its catalog gets nowhere.
-        good("restore", str(backup), "--dbpath", str(tmp_path / "careless"))
-        careless = ByHand(tmp_path / "careless")
-        with careless.running() as copy:
-            for name in SETS:
-                flag = "--configdb" if name == "config" else "--shard"
-                good("initiate", flag, careless.host(name))
-            with pytest.raises(PyMongoError, match="cluster"):
-                copy.shop.o.delete_many({})
-        assert good_documents(client) == 100
+        assert_copy_is_refused(backup, tmp_path / "careless", client)
+
+
+def assert_copy_is_refused(backup, root, client):
+    """Start a copy on other ports, with the original's addresses still in its catalog."""
+    good("restore", str(backup), "--dbpath", str(root))
+    careless = ByHand(root)
+    with careless.running() as copy:
+        for name in SETS:
+            good("initiate", "--configdb" if name == "config" else "--shard", careless.host(name))
+        everything = {"deletes": [{"q": {}, "limit": 0}], "maxTimeMS": 2000}
+        reply = copy.shop.command("delete", "o", **everything, check=False)
+        assert reply.get("writeErrors", [reply])[0]["code"] in (50, 133, 154), reply
+    assert good_documents(client) == 100
 
 
 def consecutive_ports(count):
@@ -232,6 +235,7 @@ def test_a_cluster_of_the_last_release(tmp_path):
         original.initiate()
         fill(client)
         good("backup", backup, "--uri", original.router.uri)
+        assert_copy_is_refused(backup, tmp_path / "careless", client)
         client.shop.o.update_many({}, {"$set": {"w": 1}})
         old_id = cluster_id(client)
     rows = rows_of(good(*listing))
