@@ -250,6 +250,7 @@ PARTS: dict[str, Part] = {
     "failovers": Part("rounds", 20, 4, failovers),
     "fuzz-messages": Part("messages", 200_000, 20_000, fuzz_messages),
     "kill-rounds": Part("rounds", 100, 20, kill_rounds),
+    "operations": Part("seeds", 500, 10, partial(replayed, "operations")),
     "pipelines": Part("pipelines", 20_000, 2000, pipelines),
     "power-cut": Part("seeds", 2000, 50, partial(replayed, "power-cut")),
     "query-language": Part("statements", 200_000, 25_000, statements),

@@ -82,9 +82,14 @@ def test_the_files(world: Server) -> None:
         assert done.stdout == shown, command
 
 
+ADMINISTRATION = ["Adding a shard", "Zones", "Jumbo chunks", "Removing a shard"]
+
+
 @pytest.mark.slow
-def test_the_cluster_of_processes(tmp_path: Path) -> None:
-    (commands,) = blocks(SHARDING, "sh", "Starting each server yourself")
+@pytest.mark.parametrize("more", [[], pytest.param(ADMINISTRATION, marks=pytest.mark.workload)])
+def test_the_cluster_of_processes(tmp_path: Path, more: list[str]) -> None:
+    headings = ["Starting each server yourself", *more]
+    commands = "".join(block for each in headings for block in blocks(SHARDING, "sh", each))
     ports: dict[str, int] = {}
     with contextlib.ExitStack() as stack:
         for line in commands.splitlines():
@@ -99,5 +104,6 @@ def test_the_cluster_of_processes(tmp_path: Path) -> None:
             server = stack.enter_context(Server([role, *flags], directory))
             ports[port] = server.port
         names = stack.enter_context(session())
-        for block in blocks(SHARDING, "python", "Starting each server yourself"):
-            run_python(block, ports, names)
+        for heading in headings:
+            for block in blocks(SHARDING, "python", heading):
+                run_python(block, ports, names)

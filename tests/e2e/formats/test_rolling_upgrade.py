@@ -1,4 +1,4 @@
-"""A replica set of the previous release is upgraded member by member, as the upgrade guide says.
+"""A deployment of the previous release is upgraded server by server, as the upgrade guide says.
 
 The release is extracted from the Git history, and runs with the current dependencies.
 """
@@ -9,6 +9,7 @@ import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from datetime import datetime
 from itertools import count
 from threading import Event
 
@@ -22,7 +23,7 @@ from support.servers import Server
 from support.sources import ROOT
 from support.waiting import wait_until
 
-RELEASE, RELEASE_VERSION = "ad69c461", "0.2.0"
+RELEASE, RELEASE_VERSION = "69fc1042", "0.3.0"
 SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
 DOCUMENTS = StoreOptions().eager_documents + 2000
 """Enough for the new version to page the collection at its first start."""
@@ -134,3 +135,72 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
         for member in members:
             assert ask(member, {"validate": "items", "full": True}, "shop")["valid"]
             assert list(member.dbpath.glob("derived/*/*"))
+
+
+@pytest.mark.workload
+@pytest.mark.timeout(300)
+def test_a_cluster_is_upgraded_under_writes_and_migrations(release, tmp_path):
+    with ExitStack() as stack:
+
+        def start(name, *arguments):
+            server = Server(list(arguments), tmp_path / name)
+            server.wrapper, server.program = release, ("-P", *PSDB)
+            return stack.enter_context(server)
+
+        sets, hosts = {}, {}
+        for name, role in [("config", "configsvr"), ("a", "shardsvr"), ("b", "shardsvr")]:
+            member = sets[name] = start(
+                name, role, "--replSet", name, "--dbpath", f"{tmp_path}/{name}"
+            )
+            rows = [{"_id": 0, "host": f"127.0.0.1:{member.port}"}]
+            config = {"_id": name, "members": rows, "configsvr": name == "config"}
+            ask(member, {"replSetInitiate": config})
+            hosts[name] = f"{name}/{rows[0]['host']}"
+        routers = [start(name, "router", "--configdb", hosts["config"]) for name in ("r0", "r1")]
+        client = stack.enter_context(MongoClient([f"127.0.0.1:{one.port}" for one in routers]))
+        db, admin = client.shop, client.admin
+        for name in "ab":
+            admin.command("addShard", hosts[name])
+        admin.command("enableSharding", "shop", primaryShard="a")
+        db.items.insert_many({"_id": n, "u": n, "k": 0} for n in range(DOCUMENTS))
+        db.create_collection("log")
+        admin.command("shardCollection", "shop.items", key={"_id": 1})
+        admin.command("split", "shop.items", middle={"_id": 50})
+        admin.command("shardCollection", "shop.old", key={"_id": 1})
+        db.old.create_index("t", expireAfterSeconds=1)
+        for shard in "ba":
+            admin.command("moveChunk", "shop.old", find={"_id": 0}, to=shard, _waitForDelete=True)
+        db.old.drop_index("t_1")
+        db.old.insert_one({"_id": 0, "t": datetime(2000, 1, 1)})
+
+        def indexes_on_b():
+            return [
+                row["name"]
+                for row in ask(sets["b"], {"listIndexes": "old"}, "shop")["cursor"]["firstBatch"]
+            ]
+
+        assert indexes_on_b() == ["_id_", "t_1"]
+        with writing(db) as (rounds, wait_for_more):
+            for server, shard in zip([*sets.values(), *routers], "babab", strict=True):
+                assert server.stop() == 0
+                server.wrapper = ()
+                server.start()
+                wait_for_more()
+                move = {"moveChunk": "shop.items", "find": {"_id": 0}, "to": shard}
+                wait_until(
+                    lambda move=move: admin.command(move, check=False)["ok"], "a chunk moves"
+                )
+                db.items.create_index([("u", 1), (f"after{server.port}", 1)], name="passing")
+                db.items.drop_index("passing")
+                wait_for_more()
+
+        assert db.items.count_documents({}) == DOCUMENTS + len(rounds)
+        assert sum(item["k"] for item in db.items.find({"k": {"$gt": 0}})) == len(rounds)
+        assert sorted(entry["round"] for entry in db.log.find()) == sorted(2 * rounds)
+        cluster_id = client.config.version.find_one()["clusterId"]
+        assert [ask(sets[name], "shardingState")["clusterId"] for name in "ab"] == [cluster_id] * 2
+        wait_until(lambda: indexes_on_b() == ["_id_"], "the leftover index is dropped", seconds=60)
+        admin.command("moveChunk", "shop.old", find={"_id": 0}, to="b")
+        assert db.old.count_documents({}) == 1
+        report = admin.command("checkMetadataConsistency", checkIndexes=True)
+        assert report["cursor"]["firstBatch"] == []
