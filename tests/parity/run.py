@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-from parity import saved
+from parity import operations, saved
 from parity.campaign import Campaign
 from parity.generators.areas import AREAS, generate, generate_collections
 from parity.judge import Judge
@@ -22,6 +22,9 @@ from support.mongodb import VERSION, find_mongod
 from support.sources import ROOT
 
 OUTPUT = ROOT / ".cache" / "parity" / "differences.jsonl"
+OPERATIONS = "operations"
+"""The area of `parity.operations`, whose cases are sequences on a cluster of their own."""
+SEQUENCES = 3
 UNSHARDED_EVERY = 5
 """On a cluster, one batch in this many uses unsharded collections."""
 
@@ -32,7 +35,12 @@ def parse(arguments):
     add("--seed", type=int, default=int(time.time()), help="default: the current time")
     add("--rounds", type=int, default=1, help="rounds of about 2,000 cases for each topology")
     add("--group", type=int, default=1, metavar="N", help="rounds that share their setup")
-    add("--area", action="append", choices=[*AREAS, "regressions"], help="may be repeated")
+    add(
+        "--area",
+        action="append",
+        choices=[*AREAS, OPERATIONS, "regressions"],
+        help="may be repeated",
+    )
     add("--topology", action="append", type=Topology, choices=Topology, help="may be repeated")
     add("--brief", action="store_true", help="run one batch of each area in a round")
     add("--shrink", type=int, default=2, metavar="N", help="differences to shrink of each kind")
@@ -50,7 +58,7 @@ def parse(arguments):
 def generated_batches(options, topology):
     for first in range(0, options.rounds, options.group):
         rounds = range(first, min(first + options.group, options.rounds))
-        for name in options.area or AREAS:
+        for name in [name for name in options.area or AREAS if name != OPERATIONS]:
             area = AREAS[name]
             if topology in area.topologies:
                 numbers = range(1 if options.brief else area.share)
@@ -70,6 +78,17 @@ def _batches_by_definition(name, seed, topology, serials):
         yield generate(name, label, sharded=sharded, collections=collections)
 
 
+def compare_operations(options, mongod):
+    """Run the area `operations` if the options include it, and return the number of differences."""
+    is_sharded = Topology.SHARDED in (options.topology or Topology)
+    if options.replay or options.uri or not is_sharded:
+        return 0
+    if OPERATIONS not in (options.area or [OPERATIONS]):
+        return 0
+    count = options.rounds * (1 if options.brief else SEQUENCES)
+    return operations.compare(mongod, [f"{options.seed}.{number}" for number in range(count)])
+
+
 def main(arguments=None):
     options = parse(arguments)
     mongod = find_mongod()
@@ -83,9 +102,10 @@ def main(arguments=None):
     options.output.unlink(missing_ok=True)
     campaign = Campaign(options.shrink, options.output)
     print(f"Seed {options.seed}", flush=True)
-    interrupted = False
+    interrupted, differences = False, 0
     try:
-        for topology in options.topology or Topology:
+        differences = compare_operations(options, mongod)
+        for topology in () if options.area == [OPERATIONS] else options.topology or Topology:
             batches = replayed if options.replay else generated_batches(options, topology)
             with MongoDB(topology, mongod) as mongodb, PSDB(topology, options.uri) as psdb:
                 for batch in batches:
@@ -98,7 +118,7 @@ def main(arguments=None):
         print("", *campaign.summary(), sep="\n")
     if campaign.kinds:
         print(f"The differences are in {options.output}; --replay runs them again.")
-    return 1 if campaign.kinds or interrupted else 0
+    return 1 if campaign.kinds or differences or interrupted else 0
 
 
 if __name__ == "__main__":
