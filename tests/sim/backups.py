@@ -1,7 +1,6 @@
 """Backups of a simulated cluster, and restores that start as clusters of their own.
 
-The tools run through the ports of an operator's machine. `Ledger` is a client whose writes have
-known cluster times, so it can tell what a cluster that was restored to any time must hold.
+The tools run through the ports of an operator's machine.
 """
 
 from __future__ import annotations
@@ -10,128 +9,27 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from bson.binary import Binary
-from bson.int64 import Int64
-
 from psdb.cli.argument_types import set_address
 from psdb.recovery import backup
 from psdb.recovery.journals import Source
 from psdb.recovery.new_cluster import Placement
 from psdb.recovery.restore import Restore
 from psdb.recovery.times import Limit, parse_limit
-from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_router.servers.shards import connect_over_network
-from psdb_world.hybrid_clock import timestamp_to_int
-from sim.client import ConnectionLost, SimClient
+from sim.client import SimClient
 from sim.cluster import SimNode
 from sim.replica_scenario import PORT
-from sim.replica_workload import DB, Worker
-from sim.sharded import CONFIG, ROUTER_PORT, UNKNOWN, RouterClient
-from sim.transaction_workload import TRANSIENT
+from sim.replica_workload import Worker
+from sim.sharded import CONFIG, ROUTER_PORT, RouterClient
 from sim.workload import Violation, expect
 from sim.world import SimMachine
 from support.simdisk import SimDisk
 
-LEDGER = "ledger"
-KEYS = 8
-"""The number of keys of each client. They alternate, so that each client writes to all shards."""
-CLIENTS_MAX = 10
 RECOVERY_SECONDS_MAX = 120
 _COORDINATORS = ("ddlCoordinators", "migrationCoordinators", "transaction_coordinators")
-
-
-# -- the model -------------------------------------------------------------------------------------
-
-
-@dataclass
-class Step:
-    """A write or transaction, which takes effect after one cluster time and by another."""
-
-    values: dict[int, int | None]
-    after: int
-    by: int = 1 << 64
-
-
-class Ledger(Worker):
-    """Sets and deletes its own keys, one step after another. Each step can be repeated."""
-
-    def __init__(self, books, number, client):
-        super().__init__(books, f"ledger{number}", client)
-        self.keys = [k * CLIENTS_MAX + number for k in range(KEYS)]
-        self.steps: list[Step] = []
-        self.seen: Document = {}
-        self.inner = client.inner
-        self._session = {"id": Binary(self.rng.randbytes(16), 4)}
-
-    async def step(self):
-        keys = self.rng.sample(self.keys, self.rng.choice([1, 1, 3]))
-        values = {key: None if self.rng.random() < 0.2 else len(self.steps) for key in keys}
-        after = timestamp_to_int(self.seen["$clusterTime"]["clusterTime"]) if self.seen else 0
-        self.steps.append(step := Step(values, after))
-        if len(keys) == 1:
-            reply = await self.inner.write(DB, self._statement(keys[0], values[keys[0]]))
-            expect("writeErrors" not in reply, f"{self.name}: {reply}")
-            if reply["n"] and "retriedStmtIds" not in reply:  # so the time is that of its entry
-                step.after = timestamp_to_int(reply["operationTime"]) - 1
-        else:
-            while (reply := await self._transaction(values)) is None:
-                await asyncio.sleep(self.rng.random() * 0.2)
-        step.by = timestamp_to_int(reply["operationTime"])
-        self.seen = {"$clusterTime": reply["$clusterTime"]}
-
-    def _statement(self, key, value):
-        if value is None:
-            return {"delete": LEDGER, "deletes": [{"q": {"_id": key}, "limit": 1}], **self.seen}
-        update = {"q": {"_id": key}, "u": {"$set": {"n": value}}, "upsert": True}
-        return {"update": LEDGER, "updates": [update], **self.seen}
-
-    async def _transaction(self, values):
-        """Return the reply to the commit, or None if the transaction has been aborted."""
-        self.number += 1
-        fields = {"lsid": self._session, "txnNumber": Int64(self.number), "autocommit": False}
-        start = {"startTransaction": True}
-        try:
-            for key, value in values.items():
-                reply = await self.inner.command(DB, self._statement(key, value) | fields | start)
-                if "writeErrors" in reply:
-                    return None
-                start = {}
-        except (ConnectionLost, MongoError):
-            return None
-        commit = {"commitTransaction": 1, "recoveryToken": reply["recoveryToken"], **fields}
-        while True:
-            try:
-                return await self.inner.command("admin", commit)
-            except ConnectionLost:
-                pass
-            except MongoError as error:
-                if TRANSIENT in error.labels:
-                    return None
-                if error.code not in UNKNOWN:
-                    raise
-            await asyncio.sleep(0.2)
-
-    def check(self, state):
-        self.check_before(1 << 64, state[LEDGER])
-
-    def check_before(self, until, rows):
-        """Check that the rows are the result of exactly the steps before a cluster time."""
-        found = {key: rows[key]["n"] for key in self.keys if key in rows}
-        least = max((n + 1 for n, step in enumerate(self.steps) if step.by < until), default=0)
-        model, possible = {}, []
-        for number, step in enumerate([*self.steps, None]):
-            if number >= least:
-                possible.append({key: value for key, value in model.items() if value is not None})
-                if step is None or step.after + 1 >= until:
-                    break
-            model |= step.values
-        expect(found in possible, f"{self.name} before {until}: {found}, not one of {possible}")
-
-
-# -- the tools -------------------------------------------------------------------------------------
 
 
 @dataclass
@@ -271,10 +169,11 @@ class RestoredCluster:
             await asyncio.sleep(0.5)
         await asyncio.sleep(2)  # in which ranges are deleted
 
-    async def check_placement(self, client, name, field, rows):
+    async def check_placement(self, client, db, name, fields, rows):
         """Check that a query by its shard key finds each document of a scan."""
         for row in rows.values():
-            found = await client.inner.find_all(DB, {"find": name, "filter": {field: row[field]}})
+            query = {field: row[field] for field in fields}
+            found = await client.inner.find_all(db, {"find": name, "filter": query})
             expect(row in found, f"{self.name}: {row} is not on the shard that owns it")
 
     def stop(self):
@@ -282,79 +181,51 @@ class RestoredCluster:
             node.cut_power()
 
 
-# -- the part of a scenario ------------------------------------------------------------------------
-
-
-async def _read_ledger(client):
-    """Read with causal consistency, which waits for the decisions of prepared transactions."""
-    for _ in range(RECOVERY_SECONDS_MAX):
-        try:
-            seen = (await client.inner.command(DB, {"count": LEDGER}))["$clusterTime"]
-            after = {"readConcern": {"afterClusterTime": seen["clusterTime"]}}
-            rows = await client.inner.find_all(DB, {"find": LEDGER, **after})
-        except MongoError as error:
-            if error.code not in UNKNOWN:
-                raise
-            await asyncio.sleep(1)
-        else:
-            expect(len({row["_id"] for row in rows}) == len(rows), f"duplicates in {rows}")
-            return {row["_id"]: row for row in rows}
-    raise Violation("the restored cluster cannot be read")
-
-
-class Backups:
+class Restores:
     """Adds backups to a sharded scenario, and restores them to random times when it is over.
 
+    A subclass supplies the model.
+
     Attributes:
-        restores: The number of restored clusters that were compared with the model.
+        taker: The worker that takes the backups.
+        count: The number of restored clusters that were compared with the model.
     """
 
     def __init__(self, trial):
         self.trial = trial
-        self.ledgers = [Ledger(trial.books, n, trial.router_client()) for n in range(3)]
         self.taker = BackupTaker(trial.books, trial.router_client(), trial)
-        self.restores = 0
+        self.count = 0
+
+    def moments(self) -> list[int]:
+        """Return the cluster times of the changes, around which a restore is most likely to err."""
+        raise NotImplementedError
+
+    async def compare(self, copy, client, until):
+        """Compare a restored cluster that has just started with the model before a time."""
+        raise NotImplementedError
 
     async def prepare(self):
-        """Spread the ledger over the shards, and take the first backup."""
-        trial, client, ns = self.trial, self.trial.router_client(), f"{DB}.{LEDGER}"
-        middle = {"_id": KEYS * CLIENTS_MAX // 2}
-        await trial.surely(client, {"shardCollection": ns, "key": {"_id": 1}})
-        await trial.surely(client, {"split": ns, "middle": middle})
-        await trial.surely(client, {"moveChunk": ns, "find": middle, "to": trial.shards[1]})
-        self.taker.taken.append(await take_backup(trial, client))
-        await client.close()
+        """Take the first backup, before the faults begin."""
+        self.taker.taken.append(await take_backup(self.trial, self.taker.client))
 
-    def workers(self):
-        return [*self.ledgers, self.taker]
-
-    async def check(self, nodes, check_more=None, count=3):
-        """Restore one backup as it is, and others to later times, from the stopped `nodes`.
-
-        `check_more` is given each restored cluster, its client and its time.
-        """
-        rng, taken = self.trial.rng, self.taker.taken
-        moments = [step.by for ledger in self.ledgers for step in ledger.steps]
-        for number in range(count):
-            stored = rng.choice(taken)
-            copy = RestoredCluster(self.trial, f"copy{number}", rng.choice([1, 1, 3]))
+    async def check(self):
+        """Cut the original's power. Restore one backup as it is, and two to later times."""
+        trial, rng = self.trial, self.trial.rng
+        for node in [*trial.nodes, *trial.routers]:
+            node.cut_power()
+        for number in range(3):
+            stored = rng.choice(self.taker.taken)
+            copy = RestoredCluster(trial, f"copy{number}", rng.choice([1, 1, 3]))
             until = stored.time
             if number:
-                later = [moment for moment in moments if moment > until + 8] or [until + 8]
-                until = rng.choice(later) + rng.randint(-8, 3)
-            await copy.restore(stored, *((sources_of(nodes), until) if number else ()))
-            self.trial.note(f"{copy.name} is restored until {until}: {copy.said}")
+                later = [moment for moment in self.moments() if moment > until + 8]
+                until = rng.choice(later or [until + 8]) + rng.randint(-8, 3)
+            await copy.restore(stored, *((sources_of(trial.nodes), until) if number else ()))
+            trial.note(f"{copy.name} is restored until {divmod(until, 1 << 32)}: {copy.said}")
             client = await copy.start()
-            for _ in range(2):  # clients do not wait for recovery
-                rows = await _read_ledger(client)
-                for ledger in self.ledgers:
-                    ledger.check_before(until, rows)
-                await copy.recover()
-            await copy.check_placement(client, LEDGER, "_id", rows)
+            await self.compare(copy, client, until)
             reply = await client.command("admin", {"checkMetadataConsistency": 1})
             expect(reply["cursor"]["firstBatch"] == [], f"{copy.name}: {reply}")
-            if check_more is not None:
-                await check_more(copy, client, until)
             await client.close()
             copy.stop()
-            self.restores += 1
+            self.count += 1

@@ -15,6 +15,7 @@ from typing import Any, cast
 
 from bson.binary import Binary
 from bson.int64 import Int64
+from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
@@ -75,6 +76,7 @@ class SimClient:
     Attributes:
         retries: The number of times that a retryable write was resent.
         retry_codes: Errors that an application would retry after, even without a label.
+        gossips: Whether commands carry the latest cluster time of the replies, as a driver's do.
     """
 
     def __init__(
@@ -95,6 +97,13 @@ class SimClient:
         self.lsid: Document = {"id": Binary(self._random.randbytes(16), 4)}
         self.retries = 0
         self.retry_codes: Collection[int] = ()
+        self.gossips = False
+        self._gossip: Document = {}
+
+    @property
+    def cluster_time(self) -> Timestamp:
+        """The latest cluster time of the replies, if the client `gossips`."""
+        return self._gossip["$clusterTime"]["clusterTime"] if self._gossip else Timestamp(0, 0)
 
     async def close(self) -> None:
         """Close the connection."""
@@ -121,7 +130,9 @@ class SimClient:
             ConnectionLost: The outcome is unknown.
             MongoError: The command failed.
         """
-        reply = await self._send({**body, "$db": db}, sequences)
+        reply = await self._send({**body, **self._gossip, "$db": db}, sequences)
+        if self.gossips and reply["$clusterTime"]["clusterTime"] > self.cluster_time:
+            self._gossip = {"$clusterTime": reply["$clusterTime"]}
         return check_reply(cast("Document", reply))
 
     async def reply_to(self, db: str, body: Document) -> bytes:

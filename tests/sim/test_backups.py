@@ -36,7 +36,7 @@ ITEMS_NS = f"{DB}.items"
 def test_a_restore_to_any_time_equals_the_model(seed):
     scenario = WithBackups(seed)
     scenario.run()
-    assert scenario.backups.restores == 3
+    assert scenario.restores.count == 3
 
 
 @pytest.mark.long
@@ -89,7 +89,7 @@ async def restored_items(trial, stored, until=None, nodes=None):
     client = await copy.start()
     await copy.recover()
     rows = await trial.read_all(client, "items")
-    await copy.check_placement(client, "items", "k", rows)
+    await copy.check_placement(client, DB, "items", ["k"], rows)
     await client.close()
     copy.stop()
     return {key: row["n"] for key, row in rows.items()}

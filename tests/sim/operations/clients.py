@@ -26,6 +26,7 @@ class Application(Worker):
         super().__init__(trial.books, name, trial.router_client())
         self.trial, self.data = trial, trial.data
         self.seen = Timestamp(0, 0)
+        self.client.inner.gossips = True  # so that times also grow across a router's restart
 
     def acknowledged(self, reply, documents):
         self.data.apply(self.seen, reply, documents)

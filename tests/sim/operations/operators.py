@@ -11,6 +11,7 @@ from psdb_base.errors import MongoError
 from sim.client import ConnectionLost
 from sim.operations.clients import Application
 from sim.operations.commands import DB, ZONES, Generator, Order, document
+from sim.operations.model import Change
 from sim.replica_client import UNKNOWN as LOST
 from sim.workload import expect
 
@@ -148,12 +149,18 @@ class Tenant(Operator):
             self.data.collections[to] = self.data.collections[name]
             self.names.append(to)
             self.was_repeated = was_repeated or reply is None
-            self._forget(name)
+            self._forget(name, to)
 
     async def _exists(self, name):
         return bool(await self.trial.read_all(self.client, name, DB))
 
-    def _forget(self, name):
+    def _forget(self, name, renamed_to=None):
+        rows = self.data.collections[name]
+        moved = {(renamed_to, key): row for key, row in rows.items() if renamed_to}
+        after, self.seen = self.seen, self.client.inner.cluster_time
+        self.data.history.append(
+            Change(after, self.seen, {(name, key): None for key in rows} | moved)
+        )
         self.data.collections[name] = {}
         self.names.remove(name)
         if not self.was_repeated:

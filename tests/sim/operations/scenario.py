@@ -2,7 +2,8 @@
 
 Safety: the data and the catalog equal a model, and all owners have the same definition. Liveness:
 after the faults, zones hold, drains finish, data is even, orphans are gone, and no lock is held.
-Where that is impossible, the status names the chunks in the way.
+Where that is impossible, the status names the chunks in the way. Backups that are restored to
+random times equal the model at those times.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from sim.operations import checks, model
 from sim.operations.clients import SlowReader, Transactor, Watcher, Writer
 from sim.operations.commands import DB, document
 from sim.operations.operators import Operator, Tenant
+from sim.operations.restores import OperationsRestores
 from sim.sharded import CONFIG, Plan, ShardedScenario
 from sim.sharded_transfers import nothing_left
 from sim.workload import Violation, expect
@@ -80,6 +82,8 @@ class OperationsScenario(ShardedScenario):
             "$clusterTime": reply["$clusterTime"],
         }
         await client.close()
+        self.restores = OperationsRestores(self)
+        await self.restores.prepare()
 
     def workers(self):
         self.tenant = Tenant(self, "tenant")
@@ -87,7 +91,7 @@ class OperationsScenario(ShardedScenario):
         self.scanners = [SlowReader(self, "reader")]
         self.guarded(Watcher(self, "watcher").run())
         writers = [Writer(self, "w0"), Writer(self, "w1"), Transactor(self, "transactor")]
-        return [*self.movers, *self.scanners, *writers]
+        return [*self.movers, *self.scanners, *writers, self.restores.taker]
 
     def changes(self):
         return dict(sum((mover.done for mover in self.movers), Counter()))
@@ -116,6 +120,7 @@ class OperationsScenario(ShardedScenario):
         end = self.loop.time() + CONVERGE_SECONDS_MAX
         await nothing_left(self.members, lambda: self.loop.time() > end)
         self.is_over = True
+        await self.restores.check()
 
     async def _eventually(self, problem_of):
         """Wait until a function has no problem to report."""
