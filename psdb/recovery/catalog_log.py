@@ -7,16 +7,19 @@ from typing import Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.log.history import entry_times
 
 _COORDINATORS: Final = "config.ddlCoordinators"
 END_OF_TIME: Final = 1 << 64
-_DESTRUCTIVE: Final = ("drop", "dropDatabase", "renameCollection")
+CATALOG_CHANGES: Final = ("dropDatabase", "renameCollection", "drop", "dropIndexes")
+"""The destructive ones, in the order in which they name a command that has several kinds."""
 
 
 class CoordinatedChange(Struct):
-    """A drop or rename that the config server coordinates. Once it has begun, it will complete.
+    """A drop or rename that the config server coordinates. Once it has begun, recovery resumes it.
 
     Attributes:
         ns: The collection or database.
@@ -29,6 +32,10 @@ class CoordinatedChange(Struct):
     began: int
     wall_ms: int
     ended: int = END_OF_TIME
+
+    @property
+    def may_fail(self) -> bool:
+        return self.name in ("dropIndexes", "renameCollection")
 
     def includes(self, at: int, ns: str) -> bool:
         """Return whether a shard's drop or rename at a cluster time is a part of this change."""
@@ -49,12 +56,20 @@ def coordinated_changes(lines: Iterable[bytes]) -> list[CoordinatedChange]:
     changes: list[CoordinatedChange] = []
     running: dict[int, CoordinatedChange] = {}
     for line, effect in effects_on(_COORDINATORS, lines):
-        if effect.op == "i" and (state := effect.document) and state.get("op") in _DESTRUCTIVE:
-            running[effect.rid] = CoordinatedChange(state["op"], state["_id"], *entry_times(line))
+        if effect.op == "i" and (state := effect.document) and _command(state) in CATALOG_CHANGES:
+            times = entry_times(line)
+            running[effect.rid] = CoordinatedChange(_command(state), state["_id"], *times)
             changes.append(running[effect.rid])
         elif effect.op == "d" and effect.rid in running:
             running.pop(effect.rid).ended = entry_times(line)[0]
     return changes
+
+
+def _command(state: Document) -> str:
+    """Return the name of the command that a coordinator runs."""
+    if state.get("op") == "alter":
+        return next(iter(bson_codec.decode(state["command"])))
+    return str(state.get("op"))
 
 
 def shard_changes(lines: Iterable[bytes]) -> list[tuple[int, str, bool]]:

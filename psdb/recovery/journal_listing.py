@@ -24,7 +24,7 @@ from msgspec import Struct, field
 
 from psdb.cli.messages import print_error, print_line
 from psdb.recovery import catalog_log
-from psdb.recovery.catalog_log import CoordinatedChange
+from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange
 from psdb.recovery.journals import Source, sources_in
 from psdb.recovery.times import cluster_text, wall_text
 from psdb_server.arguments.namespaces import OUT_PREFIX
@@ -36,8 +36,6 @@ from psdb_store.log.segments import START, WITH_COMMANDS, Position, entry_format
 from psdb_world.hybrid_clock import timestamp_to_int
 
 _AUTOMATIC: Final = ("capped", "migration", "rangeDeletion", "ttl")
-_CATALOG_CHANGES: Final = ("dropDatabase", "renameCollection", "drop", "dropIndexes")
-"""In the order in which they name a command that has several kinds of effects."""
 _RECORD_CHANGES: Final = {"d": "delete", "u": "update"}
 _SAME_COMMAND_MS: Final = 1000
 
@@ -58,7 +56,7 @@ class Operation(Struct):
     @property
     def name(self) -> str:
         names = {name for name, _ in self.changes}
-        return next((one for one in _CATALOG_CHANGES if one in names), "+".join(sorted(names)))
+        return next((one for one in CATALOG_CHANGES if one in names), "+".join(sorted(names)))
 
     @property
     def namespaces(self) -> list[str]:
@@ -172,7 +170,7 @@ class _Listing:
         self._coordinated = coordinated
         self._recent: dict[Hashable, tuple[int, Hashable]] = {}
         for change in coordinated:
-            if change.name != "renameCollection":  # which may yet fail
+            if not change.may_fail:
                 self._note(self._outermost(change.began + 1, change.ns) or change)
 
     def _outermost(self, at: int, ns: str) -> CoordinatedChange | None:
@@ -181,7 +179,7 @@ class _Listing:
 
     def _note(self, change: CoordinatedChange) -> Operation:
         operation = Operation(change.began, change.wall_ms)
-        if change.name != "renameCollection":
+        if not change.may_fail:
             operation.changes[change.name, change.ns] = 0
         return self.operations.setdefault(("coordinated", change.began), operation)
 
@@ -192,8 +190,7 @@ class _Listing:
             if (found := _change_of(effect)) is None:
                 continue
             name, ns, count = found
-            is_ddl = name in _CATALOG_CHANGES and name != "dropIndexes"
-            if is_ddl and (coordinated := self._outermost(at, effect.ns)):
+            if name in CATALOG_CHANGES and (coordinated := self._outermost(at, effect.ns)):
                 # The other shards log their parts as migrations, so that change streams skip them.
                 self._note(coordinated).changes[name, ns] += count
             elif effect.by not in _AUTOMATIC:
@@ -229,7 +226,7 @@ def _change_of(effect: Effect) -> tuple[str, str, int] | None:
         return _RECORD_CHANGES[effect.op], effect.ns, 1
     change = effect.document or {}
     verb = next(iter(change))
-    if verb not in _CATALOG_CHANGES:
+    if verb not in CATALOG_CHANGES:
         return None
     ns = effect.ns.partition(".")[0] if verb == "dropDatabase" else effect.ns
     if f".{OUT_PREFIX}" in ns:  # only the collection that `$out` replaces is of interest

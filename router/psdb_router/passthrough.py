@@ -31,7 +31,7 @@ from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 _WRITE_COMMANDS: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})
-_DESTRUCTIVE: Final = frozenset({"bulkWrite", "delete", "dropIndexes", "update"})
+_DESTRUCTIVE: Final = frozenset({"bulkWrite", "delete", "update"})
 """The subrequests whose log entries name the client's command, for `psdb journal`."""
 _READ: Final = frozenset({"read"})
 _WRITE: Final = frozenset({"write"})
