@@ -14,7 +14,7 @@ from typing import Final
 
 from pymongo import MongoClient
 from pymongo.database import Database
-from pymongo.errors import OperationFailure, PyMongoError
+from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
 
 from psdb.cli.columns import columns
 from psdb.cli.failures import describe
@@ -80,34 +80,31 @@ def collect(address: str) -> Document:
             status["sets"].append(_replica_set(hello["setName"], "", [address, *hello["hosts"]]))
         else:
             status["kind"] = "standalone"
-    # During a rolling change, each server may have a different setting.
-    servers = dict.fromkeys([address, *_reachable_members(status)])
-    status["unprotected"] = [server for server in servers if _is_unprotected(server)]
-    status["failedTasks"] = [f"{one}: {text}" for one in servers for text in _failed_tasks(one)]
+    _add_warnings(status)
     return status
 
 
-def _reachable_members(status: Document) -> list[str]:
-    return [
-        member["address"]
-        for replica_set in status["sets"]
-        for member in replica_set["members"]
+def _add_warnings(status: Document) -> None:
+    """Ask each server itself, because their settings differ during a rolling change."""
+    members = {
+        member["address"]: member
+        for group in status["sets"]
+        for member in group["members"]
         if member["role"] != "unreachable" and not member["address"].startswith(topology.IN_PROCESS)
-    ]
-
-
-def _is_unprotected(address: str) -> bool:
-    try:
-        with _client(address) as client:
-            return topology.has_unenforced_users(client)
-    except PyMongoError:
-        return False
-
-
-def _failed_tasks(address: str) -> list[str]:
-    with suppress(PyMongoError), _client(address) as client:
-        return balancing.failed_tasks(client.admin.command("serverStatus"))
-    return []
+    }
+    status["unprotected"], status["failedTasks"] = [], []
+    for address in dict.fromkeys([status["address"], *members]):
+        try:
+            with _client(address) as client:
+                if topology.has_unenforced_users(client):
+                    status["unprotected"].append(address)
+                tasks = balancing.failed_tasks(client.admin.command("serverStatus"))
+                status["failedTasks"] += [f"{address}: {text}" for text in tasks]
+        except ConnectionFailure:
+            # The role stays, because the member may be reachable by its peers alone.
+            members.get(address, {})["reason"] = "(does not reply; last known role)"
+        except PyMongoError:
+            continue  # the user lacks a privilege on this server
 
 
 def _add_cluster(client: MongoClient[Document], status: Document) -> None:

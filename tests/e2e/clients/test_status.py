@@ -14,7 +14,7 @@ from pymongo import MongoClient
 from e2e.cluster.up import Cluster
 from psdb.tools.addresses import addresses_of
 from psdb.tools.balancing import failed_tasks
-from psdb.tools.status import _summarize, render
+from psdb.tools.status import _add_warnings, _summarize, render
 from support.forking import run_psdb
 from support.servers import Server
 from support.waiting import wait_until
@@ -78,6 +78,13 @@ def test_an_unreachable_server() -> None:
     done = psdb_status("127.0.0.1:1")
     assert done.returncode == 1
     assert "127.0.0.1:1" in done.stderr
+
+
+@pytest.mark.workload
+def test_a_member_that_only_its_peers_report_is_marked(server: Server) -> None:
+    member = {"address": "127.0.0.1:1", "role": "SECONDARY"}
+    _add_warnings({"address": f"127.0.0.1:{server.port}", "sets": [{"members": [member]}]})
+    assert (member["role"], member["reason"]) == ("SECONDARY", "(does not reply; last known role)")
 
 
 def test_a_failed_background_task_is_named() -> None:
