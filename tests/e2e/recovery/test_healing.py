@@ -35,7 +35,7 @@ def test_a_member_heals_with_authentication(tmp_path, role):
     key.write_text("secret" * 8)
     key.chmod(0o600)
     login = {"username": "root", "password": "pw"}
-    with Replicas(tmp_path, 3, "--keyFile", str(key), role=role) as replicas:
+    with Replicas(tmp_path, 3, "--auth", "--keyFile", str(key), role=role) as replicas:
         replicas.initiate()
         primary = replicas.direct(replicas.primary())
         primary.admin.command("createUser", "root", pwd="pw", roles=["root"])

@@ -134,6 +134,8 @@ def test_writes_resume_when_space_returns(nth, segment_bytes):
             engine.unit()
         disk.room_bytes = None
         await asyncio.sleep(2)
+        with pytest.raises(DiskFullError):  # as for a command that began before the failure
+            engine.check_nothing_undone(0)
         await put(engine, c, {"_id": 2})
         assert [by_id(c, n) for n in (1, 2, 3)] == [None, {"_id": 2}, None]
         state = state_of(engine)
