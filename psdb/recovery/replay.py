@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb.recovery import catalog_log
-from psdb.recovery.catalog_log import END_OF_TIME
+from psdb.recovery.catalog_log import END_OF_TIME, CoordinatedChange
 from psdb.recovery.journals import SetLog, Source, read_tail
 from psdb.recovery.times import Limit, cluster_text, wall_text
 from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
@@ -85,6 +85,11 @@ def roll_forward(
             break
     if len(rolled) > 1 and cut < END_OF_TIME and not all(one.shares_clock for one in sources):
         _check_causal(rolled)
+    if until is not None and (change := _named_change({one.name: one for one in sets}, until)):
+        report(
+            f"{until} is a step of {change.name} on {change.ns}, which had begun at "
+            f"{cluster_text(change.began)}; stopping before that"
+        )
     count = sum(rolled[one.name].journal.end.index - one.backup.journal.end.index for one in sets)
     where = "to the end of the journal" if cut == END_OF_TIME else f"until {cluster_text(cut)}"
     last = max(one.last_times[1] for one in rolled.values())
@@ -157,7 +162,8 @@ def _cut(
         cut = _common_end(_registered(sets, members, END_OF_TIME))
         return cut, _registered(sets, members, cut)
     cut = _cluster_time(until, list(sets.values())) if until.is_wall else until.value
-    cut = min(cut, _start_of_named_change(sets, until))
+    if (change := _named_change(sets, until)) is not None:
+        cut = min(cut, change.began)
     present = _registered(sets, members, cut)
     for one in present:
         if one.backup.last_times[0] >= cut:
@@ -223,8 +229,8 @@ def _cluster_time(until: Limit, sets: list[_Set]) -> int:
     return min(after_earlier, first_later)
 
 
-def _start_of_named_change(sets: dict[str, _Set], until: Limit) -> int:
-    """If the limit is the time of a shard's drop or rename, return when that operation began.
+def _named_change(sets: dict[str, _Set], until: Limit) -> CoordinatedChange | None:
+    """If the limit is the time of a shard's drop or rename, return the whole operation.
 
     Change streams and the journal of a single shard show the shard's time. The operation has begun
     on the config server by then, so the restored cluster would complete it.
@@ -235,8 +241,8 @@ def _start_of_named_change(sets: dict[str, _Set], until: Limit) -> int:
             at, effects = entry_times(line)[0], LogEntry.parse(line).effects
             for change in changes:
                 if any(change.includes(at, effect.ns) for effect in effects):
-                    return change.began
-    return END_OF_TIME
+                    return change
+    return None
 
 
 # -- refusals --------------------------------------------------------------------------------------

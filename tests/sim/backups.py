@@ -222,6 +222,8 @@ class Restores:
                 until = rng.choice(later or [until + 8]) + rng.randint(-8, 3)
             await copy.restore(stored, *((sources_of(trial.nodes), until) if number else ()))
             trial.note(f"{copy.name} is restored until {divmod(until, 1 << 32)}: {copy.said}")
+            if "stopping before that" in copy.said[0]:  # by chance, it is the time of a drop
+                until = parse_limit(copy.said[0].partition(";")[0].split()[-1]).value
             client = await copy.start()
             await self.compare(copy, client, until)
             reply = await client.command("admin", {"checkMetadataConsistency": 1})

@@ -170,6 +170,26 @@ def assert_copy_is_refused(backup, root, client):
     assert good_documents(client) == 100
 
 
+@pytest.mark.long
+def test_a_cluster_with_authentication(tmp_path):
+    (key := tmp_path / "key").write_text("thekeyofthiscluster")
+    key.chmod(0o600)
+    original = ByHand(tmp_path / "old", flags=("--keyFile", str(key)))
+    with original.running() as client:
+        original.initiate()
+        client.admin.command("createUser", "root", pwd="p", roles=["root"])
+        with MongoClient(original.router.uri, username="root", password="p") as root:
+            root.admin.command("createUser", "saver", pwd="p", roles=["backup"])
+            fill(root)
+        uri = original.router.uri.replace("//", "//saver:p@")
+        good("backup", str(tmp_path / "backup"), "--uri", uri)
+    copy = ByHand(tmp_path / "new", members=2, flags=("--keyFile", str(key)))
+    addresses = [word for name in SETS for word in ("--address", copy.host(name))]
+    good("restore", str(tmp_path / "backup"), "--dbpath", str(tmp_path / "new"), *addresses)
+    with copy.running(), MongoClient(copy.router.uri, username="root", password="p") as root:
+        assert good_documents(root) == 100
+
+
 def consecutive_ports(count):
     while True:
         (first,) = free_ports(1)
