@@ -215,7 +215,10 @@ class Site:
 
 def member_of(name: str) -> Callable[[World], Member]:
     """Return a factory for a replica set member."""
-    options: Document = {"replication": {"replSetName": name}}
+    options: Document = {
+        "replication": {"replSetName": name},
+        "setParameter": {"orphanCleanupDelaySecs": 0},
+    }
     if name == "config":
         return lambda world: ConfigServer(world, options, "/data")
     return lambda world: Member(world, MEMBER_COMMANDS, options, "/data")
