@@ -36,9 +36,9 @@ WITHOUT_EFFECT: Final = {
         replicaSetMonitorProtocol localThresholdMs waitForSecondary* preImagesCollection*
         useSlowCollectionTruncate* *InSingleOplogEntry*""",
     "it tunes MongoDB's implementation of sharding": """
-        balancer* chunkMigration* chunkDefragmentation* migrateClone* migrationLock* rangeDeleter*
-        useBatchedDeletes* receiveChunk* autoMergerMax* autoMergerThrottling* catalogCache*
-        routingTableCache* persistedChunkCache* loadRoutingTable* enableFinerGrained*
+        balancer* chunkMigration* chunkDefragmentation* migrateClone* migrationLock*
+        rangeDeleterHigh* useBatchedDeletes* receiveChunk* autoMergerMax* autoMergerThrottling*
+        catalogCache* routingTableCache* persistedChunkCache* loadRoutingTable* enableFinerGrained*
         metadataRefresh* find*OnConfigTimeoutMS *hardedIndexConsistencyCheck* minNumChunks*
         multiUpdateCoordinator* shardRetryToken* resharding*Batch* resharding*ThreadCount
         reshardingOplog* reshardingExponential* reshardingRemaining*""",

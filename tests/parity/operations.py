@@ -11,9 +11,10 @@ from collections import Counter
 from contextlib import ExitStack
 
 from pymongo import MongoClient
+from pymongo.errors import OperationFailure
 
 from psdb.testing import ShardedCluster
-from sim.operations.commands import DB, ZONES, Generator, document
+from sim.operations.commands import DB, Generator, document
 from support.mongodb import Launcher
 
 SHARDS = ("shard0", "shard1", "shard2")
@@ -32,16 +33,9 @@ class Cluster:
         self.client = client
         self.hosts = {row["_id"]: row["host"] for row in client.config.shards.find()}
 
-    def reset(self, rows):
+    def prepare(self, rows):
         admin = self.client.admin
-        self.client.drop_database(DB)
-        self.client.config.settings.delete_many({})
         admin.command("balancerStop")
-        for shard in SHARDS:
-            admin.command("addShard", self.hosts[shard], name=shard)
-            admin.command("stopShardDraining", shard)
-            for zone in ZONES:
-                admin.command("removeShardFromZone", shard, zone=zone)
         admin.command("enableSharding", DB, primaryShard=SHARDS[0])
         for name in COLLECTIONS:
             admin.command("shardCollection", f"{DB}.{name}", key={"k": 1})
@@ -100,7 +94,6 @@ def _comparable(order):
         return None
     if order.name == "reshardCollection":  # the choice of shards is unspecified
         command["shardDistribution"] = [{"shard": SHARDS[0]}]
-        del command["numInitialChunks"]
     return order
 
 
@@ -110,14 +103,22 @@ def _differences(seed, mongodb, psdb, counts):
     rows = [document(rng, number) for number in range(60)]
     generator = Generator(rng, COLLECTIONS, SHARDS, lambda shard: shard, (1, 64))
     for cluster in (mongodb, psdb):
-        cluster.reset(rows)
+        cluster.prepare(rows)
     for order in filter(None, (_comparable(generator.draw()) for _ in range(COMMANDS))):
         (expected, why), (actual, why_not) = mongodb.answer(order), psdb.answer(order)
         counts["commands"] += 1
+        if not expected["ok"] and "code" not in expected:
+            actual.pop("code", None)  # every error of PSDB has one
         if expected != actual:
             yield f"{order.command}\n  MongoDB {expected} {why}\n  PSDB    {actual} {why_not}"
         if expected["ok"] or actual["ok"] or counts["commands"] % 5 == 0:
-            wanted, found = mongodb.catalog(), psdb.catalog()
+            try:
+                wanted = mongodb.catalog()
+            except OperationFailure as error:
+                if "is removed" not in str(error):
+                    raise
+                return  # MongoDB has lost its monitor of a shard that was added again
+            found = psdb.catalog()
             if wrong := [name for name in wanted if wanted[name] != found[name]]:
                 name = wrong[0]
                 yield f"{order.command}: {name}\n  MongoDB {wanted[name]}\n  PSDB    {found[name]}"
@@ -127,10 +128,10 @@ def _differences(seed, mongodb, psdb, counts):
 def compare(mongod, seeds):
     """Run the sequences of some seeds, print the differences, and return their number."""
     counts = Counter()
-    with ExitStack() as stack:
-        mongodb = _start_mongodb(stack, mongod)
-        psdb = Cluster(stack.enter_context(ShardedCluster(3, durability="none")).client())
-        for seed in seeds:
+    for seed in seeds:
+        with ExitStack() as stack:
+            mongodb = _start_mongodb(stack, mongod)
+            psdb = Cluster(stack.enter_context(ShardedCluster(3, durability="none")).client())
             for difference in _differences(seed, mongodb, psdb, counts):
                 counts["differences"] += 1
                 print(f"\n[operations {seed}] {difference}", flush=True)

@@ -115,7 +115,8 @@ def main(arguments=None):
     except KeyboardInterrupt:
         interrupted = True
     finally:
-        print("", *campaign.summary(), sep="\n")
+        if options.area != [OPERATIONS]:
+            print("", *campaign.summary(), sep="\n")
     if campaign.kinds:
         print(f"The differences are in {options.output}; --replay runs them again.")
     return 1 if campaign.kinds or differences or interrupted else 0

@@ -34,7 +34,7 @@ class KeyChanger(Mover):
                 {
                     "reshardCollection": ns,
                     "key": other,
-                    "forceRedistribution": True,
+                    "forceRedistribution": rng.random() < 0.4,
                     "numInitialChunks": rng.randint(1, 3),
                 },
                 {"unshardCollection": ns, "toShard": shard},

@@ -20,7 +20,9 @@ from psdb_server.dispatch.command import Command, Reply, Request
 async def _switch(store: CatalogStore, *, on: bool) -> None:
     await store.ready("settings")
     row = store.find("settings", "balancer") or {"_id": "balancer"}
-    store.write([("settings", {**row, "mode": "full" if on else "off", "stopped": not on})])
+    row = {**row, "mode": "full" if on else "off", "stopped": not on}
+    merger = store.find("settings", "automerge") or {"_id": "automerge"}
+    store.write([("settings", row), ("settings", {**merger, "enabled": on})])
     await store.note("balancer.start" if on else "balancer.stop", "", {}, collection="actionlog")
     await store.settled()
 

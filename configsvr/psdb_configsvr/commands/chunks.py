@@ -146,18 +146,19 @@ async def merge_chunks(request: Request[ConfigMember]) -> Reply:
     async with cluster.coordinators.lock(ns):
         await cluster.store.ready("chunks")
         chunk_map = chunks.map_of(cluster.store, ns)
-        for bound in bounds:
-            chunk_map.key(bound)  # validates the fields against the shard key
-        parts = chunk_map.between(bounds[0], bounds[1])
-        if not parts or parts[0]["min"] != bounds[0] or parts[-1]["max"] != bounds[1]:
+        shown = f"[{text_of(bounds[0])}, {text_of(bounds[1])})"
+        key = chunk_map.row["key"]
+        if any(list(bound) != list(key) for bound in bounds):
             raise MongoError(
-                Code.ILLEGAL_OPERATION,
-                f"could not merge chunks, collection {ns} has no chunks "
-                f"with exactly the bounds {text_of(bounds[0])} and {text_of(bounds[1])}",
+                Code.INVALID_OPTIONS,
+                f"shard key bounds {shown} are not valid for shard key pattern {text_of(key)}",
             )
-        if len({part["shard"] for part in parts}) > 1:
+        parts = chunk_map.between(bounds[0], bounds[1])
+        is_filled = bool(parts) and [parts[0]["min"], parts[-1]["max"]] == bounds
+        if not is_filled or len({part["shard"] for part in parts}) > 1:
             raise MongoError(
-                Code.ILLEGAL_OPERATION, "could not merge chunks, they are on several shards"
+                Code.STALE_CONFIG,
+                f"Shard does not contain a sequence of chunks that exactly fills the range {shown}",
             )
         if len(parts) > 1:
             chunks.merge(cluster.store, chunk_map, parts)

@@ -65,7 +65,7 @@ async def update_zone_key_range(request: Request[ConfigMember]) -> Reply:
     high = full_bound(pattern, args["max"])
     if pattern.bound_key(low) >= pattern.bound_key(high):
         raise MongoError(
-            Code.FAILED_TO_PARSE, f"max: {text_of(high)} should be greater than min: {text_of(low)}"
+            Code.BAD_VALUE, f"min: {text_of(low)} should be less than max: {text_of(high)}"
         )
     zone = args.get("zone")
     if "zone" not in request.body:

@@ -78,6 +78,13 @@ class Resharding(Coordinator[ClusterContext]):
             repeated = args.get("reshardingUUID", False) == row.get("reshardingUUID")
             if same and (repeated or not args.get("forceRedistribution")):
                 return False
+            if not same and args.get("forceRedistribution"):
+                raise MongoError(
+                    Code.INVALID_OPTIONS,
+                    "The new shard key must be the same as the original shard key when using the "
+                    "forceRedistribution option. The forceRedistribution option is meant for "
+                    "redistributing the collection to a different set of shards.",
+                )
             if "zones" not in args and zones.zones_of(self.context.store, self.ns):
                 raise MongoError(Code.BAD_VALUE, "Must specify value for zones field")
         if row is not None:

@@ -109,7 +109,7 @@ def test_split_move_merge(db: Any) -> None:
     assert moved["lastmod"].time == 2
     client.admin.command("moveRange", ns, toShard=away, min={"k": 10}, max={"k": 20})
     assert {"k": 10} in [c["min"] for c in chunks_of(client, ns) if c["shard"] == away]
-    refused(client, 20, "mergeChunks", ns, bounds=[{"k": 10}, {"k": 30}])
+    refused(client, 13388, "mergeChunks", ns, bounds=[{"k": 10}, {"k": 30}])
     client.admin.command("moveRange", ns, toShard=away, min={"k": 20}, max={"k": 30})
     client.admin.command("mergeChunks", ns, bounds=[{"k": 10}, {"k": 30}])
     client.admin.command("mergeAllChunksOnShard", ns, shard=away)
@@ -452,7 +452,7 @@ def test_options_of_the_manual(db: Any) -> None:
     with pytest.raises(OperationFailure, match="not supported through mongos") as caught:
         client.admin.command("replSetGetStatus")
     assert (caught.value.code, caught.value.details["info"]) == (125, "mongos")
-    with pytest.raises(OperationFailure, match=r"max: { k: 1 } should be greater than min: { k: 2"):
+    with pytest.raises(OperationFailure, match=r"min: { k: 2 } should be less than max: { k: 1"):
         client.admin.command("updateZoneKeyRange", ns, min={"k": 2}, max={"k": 1}, zone="z")
     db.c.create_index([("k", 1), ("j", 1)])
     client.admin.command(

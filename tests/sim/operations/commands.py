@@ -158,9 +158,12 @@ class Generator:
             key = {"k": 1, "j": 1}
             return Order({"refineCollectionShardKey": ns, "key": key}, {("key", ns): key})
         key = self.rng.choice(SHARD_KEYS)
-        command = {"reshardCollection": ns, "key": key, "zones": [], "forceRedistribution": True}
+        command = {"reshardCollection": ns, "key": key, "numInitialChunks": 1}
+        if self.rng.random() < 0.5:  # this needs another key and no zones, or does nothing
+            return Order(command, {("key", ns): key})
+        command |= {"zones": [], "forceRedistribution": True}
         ranges = {("range", ns, number): None for number in range(len(ZONE_RANGES))}
-        return Order({**command, "numInitialChunks": 1}, {("key", ns): key, **ranges})
+        return Order(command, {("key", ns): key, **ranges})
 
     def index(self, name, ns):
         rng, roll, path = self.rng, self.rng.random(), self.rng.choice(INDEXES)
