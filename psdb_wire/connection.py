@@ -54,12 +54,14 @@ class Connection:
             answer an OP_MSG without flags, either like a handler or by calling the `Send` function
             and returning `SENT`. It returns None to decline.
         certificate: The client's verified TLS certificate, if any.
+        server_name: The host name that the client indicated in its TLS handshake, or "".
         is_balanced: Whether it arrived on a port shared by several routers, so that the client's
             next connection may reach a different one.
         on_lost: Called when the connection is closed.
     """
 
     certificate: Certificate | None = None
+    server_name: str = ""
     is_balanced = False
     on_lost: Callable[[], None] | None = None
     cluster_id: ObjectId | None = None

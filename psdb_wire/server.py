@@ -49,7 +49,7 @@ from psdb_wire.states import (
 )
 from psdb_wire.traffic import Traffic
 from psdb_world.futures import shield
-from psdb_world.network.tls import peer_certificate
+from psdb_world.network.tls import indicated_name, peer_certificate
 from psdb_world.ports import Listener, World
 
 QUEUED_MESSAGES_MAX: Final = 16
@@ -146,6 +146,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             self.own_address = str((transport.get_extra_info("sockname") or ("",))[0])
         if self._server.is_encrypted:
             self.certificate = peer_certificate(transport)
+            self.server_name = indicated_name(transport)
         self.log = self._server.log.bind(
             ctx=self.context, remote=self.peer_name, connectionId=self.id
         )

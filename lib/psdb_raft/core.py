@@ -395,10 +395,10 @@ class Raft(State):
         - Execute `storage` sequentially, after the operations of earlier `Ready` objects.
         - Apply the log up to `committed` synchronously, then call `applied_to`.
 
-        When `role` is set, a new leader finishes the pending storage operations, applies the rest
-        of its log, and appends and reports a no-op. It serves clients once `is_serving` is true. A
-        former leader undoes what it applied beyond `commit` but keeps those entries in its log:
-        only a `Truncate` removes entries.
+        When `role` is set, a new leader with a priority above 0 finishes the pending storage
+        operations, applies the rest of its log, and appends and reports a no-op. It serves clients
+        once `is_serving` is true. A former leader undoes what it applied beyond `commit` but keeps
+        those entries in its log: only a `Truncate` removes entries.
         """
         if self.is_leader:
             leader.flush(self)

@@ -75,7 +75,8 @@ def tick(state: State) -> None:
 
 def _disk_hangs(state: State) -> bool:
     """Return whether the log has made no durable progress, or lacks its no-op, for too long."""
-    idle = state.log.last_term == state.term and state.durable >= state.log.last_index
+    has_begun = state.log.last_term == state.term or state.priority == 0
+    idle = has_begun and state.durable >= state.log.last_index
     state.stalled = 0 if idle else state.stalled + 1
     return state.stalled >= state.settings.disk_ticks
 
@@ -124,7 +125,7 @@ def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
     limits = state.settings
     full = progress.is_full(limits.window_messages, limits.window_bytes)
     nothing_new = progress.flow is Flow.REPLICATE and progress.next > state.log.last_index
-    if full or nothing_new or _is_backlogged(state, progress):
+    if full or nothing_new or _is_backlogged(state, to, progress):
         return False
     previous = progress.next - 1
     if state.log.term_at(previous) is None:
@@ -141,16 +142,19 @@ def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
     return progress.flow is Flow.REPLICATE and last < state.log.last_index
 
 
-def _is_backlogged(state: State, progress: PeerProgress) -> bool:
+def _is_backlogged(state: State, peer: str, progress: PeerProgress) -> bool:
     """Return whether a peer must apply some of its entries before it receives more.
 
-    A peer stores entries faster than it applies them, and keeps the difference in memory. One that
-    has applied all its committed entries is never held back, because a commit may depend on it.
+    A peer stores entries faster than it applies them, and must apply the difference before it can
+    take over. One that has applied all its committed entries, or is delayed, is never held back,
+    because a commit may depend on it.
     """
     applied = max(progress.applied, state.log.before.index)
     if progress.flow is not Flow.REPLICATE or applied >= min(progress.match, state.commit):
         return False
-    return state.log.bytes_between(applied, progress.next - 1) >= state.settings.window_bytes
+    if state.log.bytes_between(applied, progress.next - 1) < state.settings.window_bytes:
+        return False
+    return not any(member.id == peer and member.is_delayed for member in state.config.members)
 
 
 def _append(state: State, to: str, previous: int, last: int) -> Append:

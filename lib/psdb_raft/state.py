@@ -51,7 +51,7 @@ class State:
         save_ticks: Ticks taken so far by the current, or else the last, write of the hard state.
         resigned: The reason for the last step-down, until it is reported to the driver.
         unelectable: Members that declared themselves unelectable, which are never transfer targets.
-            Set by the driver.
+            If this member is one of them, its priority is 0. Set by the driver.
     """
 
     def __init__(
@@ -138,7 +138,7 @@ class State:
     def priority(self) -> float:
         """This member's priority in the configuration in effect."""
         member = self.config.find(self.id)
-        return 0 if member is None else member.priority
+        return 0 if member is None or self.id in self.unelectable else member.priority
 
     @property
     def is_caretaker(self) -> bool:
@@ -146,6 +146,7 @@ class State:
 
         A member with priority 0 can have the longest log and so block all other candidates. After a
         long time without a leader it leads, without serving, until an electable member catches up.
+        It need not append or apply any entry for that, so a member without data can do it too.
         """
         return self.priority == 0 and self.leaderless >= _LEADERLESS_TIMEOUTS
 
@@ -176,7 +177,7 @@ class State:
         return (
             member is not None
             and member.voter
-            and (member.priority > 0 or self.is_caretaker)
+            and (self.priority > 0 or self.is_caretaker)
             and not self.frozen
             and not self.installing
             and self.stalled < self.settings.disk_ticks

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, field
+from msgspec.structs import astuple, replace
 
 from psdb_raft.messages import Append, InstallSnapshot, Message
 
@@ -48,11 +49,13 @@ class Member(Struct, frozen=True):
         voter: Whether it counts toward quorums. A non-voting member is a learner.
         priority: Leadership moves to the electable member with the highest priority. A member with
             priority 0 never serves as primary.
+        is_delayed: Whether it leaves committed entries unapplied on purpose.
     """
 
     id: str
     voter: bool = True
     priority: float = 1
+    is_delayed: bool = False
 
 
 class Config(Struct, frozen=True, dict=True):
@@ -77,17 +80,18 @@ class Config(Struct, frozen=True, dict=True):
 
     def without_voters(self) -> Config:
         """Return the configuration with every member as a learner, so that none can campaign."""
-        return Config(tuple(Member(m.id, False, m.priority) for m in self.members), self.data)
+        return Config(tuple(replace(m, voter=False) for m in self.members), self.data)
 
     def to_fields(self) -> dict[str, Any]:
         """Serialize to plain values for a message, manifest or log entry."""
-        rows = [[member.id, member.voter, member.priority] for member in self.members]
+        # Earlier releases read three values, and are never in a group with a delayed member.
+        rows = [list(astuple(member))[: 3 + member.is_delayed] for member in self.members]
         return {"members": rows, "data": self.data}
 
     @classmethod
     def from_fields(cls, fields: dict[str, Any]) -> Config:
         """The inverse of `to_fields`."""
-        members = tuple(Member(id_, bool(voter), p) for id_, voter, p in fields["members"])
+        members = tuple(Member(*row) for row in fields["members"])
         return cls(members, fields.get("data"))
 
 

@@ -234,9 +234,16 @@ class NodeBase:
         changed, self.topology_changed = self.topology_changed, asyncio.Event()
         changed.set()
 
-    def describe_role(self, primary: str) -> Document:
-        """Return the role's `hello` fields. `primary` is `isWritablePrimary` or `ismaster`."""
+    def describe_role(self, primary: str, _server_name: str = "", /) -> Document:
+        """Return the role's `hello` fields for a client that has indicated a host name.
+
+        `primary` is `isWritablePrimary` or `ismaster`.
+        """
         return {primary: True}
+
+    @property
+    def is_arbiter(self) -> bool:
+        return False
 
     def status_sections(self) -> Document:
         """Return the role's own sections of `serverStatus`."""

@@ -48,6 +48,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
         7_776_000, "int", at_runtime=False, least=1, idle=_NO_KEYS
     ),
     "allowDiskUseByDefault": Parameter(True, "bool"),
+    "allowMultipleArbiters": Parameter(False, "bool", at_runtime=False),
     "authSchemaVersion": Parameter(5, "int", at_startup=False, at_runtime=False),
     "authenticationMechanisms": Parameter(
         ["MONGODB-X509", "SCRAM-SHA-1", "SCRAM-SHA-256"],
@@ -68,6 +69,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "diagnosticDataCollectionFileSizeMB": Parameter(10, "int", least=1, idle=_NO_FTDC),
     "diagnosticDataCollectionPeriodMillis": Parameter(1000, "int", least=100, idle=_NO_FTDC),
     "disableJavaScriptJIT": Parameter(True, "bool", idle="the JavaScript engine has no JIT"),
+    "disableSplitHorizonIPCheck": Parameter(False, "bool", at_runtime=False),
     "disabledOptimizations": Parameter([], "optimizations"),
     "enableFlowControl": Parameter(True, "bool", idle=_NO_LAG),
     "enableIndexSkipScans": Parameter(False, "bool"),

@@ -39,8 +39,8 @@ def healable_membership(
 ) -> tuple[int, Document] | None:
     """Return the latest legible configuration and its index, if the member can use a copy.
 
-    It cannot without its term and vote, without other members, or after writes as a standalone.
-    Nor does another member have its `local` database.
+    It cannot without its term and vote, without other data members, or after writes as a
+    standalone. Nor does another member have its `local` database.
     """
     if f"{error.path}/".startswith(f"{dbpath}/{LOCAL}/"):
         return None
@@ -51,8 +51,9 @@ def healable_membership(
     found = _latest_membership(disk, dbpath)
     if member is None or found is None or hard_state.has_standalone_writes(member, found[0]):
         return None
-    ids = found[1].get("memberIds", {}).values()
-    return found if member["id"] in ids and len(ids) > 1 else None
+    ids = found[1].get("memberIds", {})
+    sources = {ids.get(str(row["_id"])) for row in found[1]["members"] if not row["arbiterOnly"]}
+    return found if member["id"] in ids.values() and sources - {member["id"], None} else None
 
 
 def _latest_membership(disk: Disk, dbpath: str) -> tuple[int, Document] | None:

@@ -39,7 +39,7 @@ from psdb_store.full_disk import SpaceWaiter
 from psdb_store.indexes.builds import Progress
 from psdb_store.indexes.index import Index
 from psdb_store.log.entry import LogEntry
-from psdb_store.log.hard_state import has_standalone_writes
+from psdb_store.log.hard_state import OPLOG_BYTES, WITNESS, has_standalone_writes
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.raft_log import RaftLog
@@ -102,6 +102,7 @@ class Engine:
             journal,
             state,
             self.writer,
+            recovered.record_cache.damage,
             alone=options.alone,
             saved_format=recovered.saved_format,
             recovered_terms=recovered.terms,
@@ -136,6 +137,20 @@ class Engine:
         self.record_cache.other_bytes = self._other_bytes
         state.on_applied = self.schedule.note_entry
         self.record_cache.on_superseded = self.schedule.note_superseded
+        if self.is_witness:
+            self.become_witness()
+        if OPLOG_BYTES in self.member.marks:
+            self.set_oplog_retention(self.member.marks[OPLOG_BYTES], None)
+
+    @property
+    def is_witness(self) -> bool:
+        """Whether this is the store of an arbiter: it keeps the log, and skips its effects."""
+        return WITNESS in self.member.marks
+
+    def become_witness(self) -> None:
+        """Make this empty store a witness for good."""
+        self.member.marks[WITNESS] = self.state.applier.skips_effects = True
+        self.log_reader.witnessed_after = 0
 
     def _other_bytes(self) -> int:
         """Return the memory that counts toward the cache size, apart from records and pages."""
@@ -188,7 +203,9 @@ class Engine:
         options = self.options
         if options.gc_freeze:
             collector.gc_freeze()
-        if options.alone and self._is_one_of_several and not self.has_standalone_writes:
+        if options.alone and self.state.applier.applied.index < self.log_end:
+            self._keep_delay()
+        elif options.alone and self._is_one_of_several and not self.has_standalone_writes:
             self._keep_membership(commit)
         elif options.alone:
             await self._elect_itself()
@@ -206,6 +223,15 @@ class Engine:
         """Whether this member wrote as a standalone, and so left the history of its set."""
         memberships = self.state.memberships
         return bool(memberships) and has_standalone_writes(self.member.marks, memberships[-1][0])
+
+    def _keep_delay(self) -> None:
+        """Serve a delayed member's data as a standalone. A write would follow unapplied entries."""
+        self.writer.failure = self.writer.refusal = MongoError(
+            Code.ILLEGAL_OPERATION,
+            "this delayed member has log entries that it has not applied, so it is read-only "
+            "without --replSet",
+        )
+        self.writer.before_append = self.writer.check_writable
 
     def _keep_membership(self, commit: int) -> None:
         """Serve a member's data as a standalone, and change no file before the first write.

@@ -33,6 +33,7 @@ class StoreOptions(Struct, frozen=True):
             Only tests depart from the common budget.
         compact_garbage_bytes: Minimum garbage in a data file before it is compacted.
         uncommitted_bytes: `Engine.throttle` blocks while more log than this is uncommitted.
+        queue_bytes: Unapplied entries beyond this size are kept only in the journal.
         recent_bytes: Size of the in-memory cache of the latest log lines.
         block_bytes: Block size for reading files.
         cache_bytes: The memory budget; see `record_cache`.
@@ -61,6 +62,7 @@ class StoreOptions(Struct, frozen=True):
     slice_documents: int = field(default_factory=lambda: YIELD_DOCUMENTS)
     compact_garbage_bytes: int = 1024 * 1024
     uncommitted_bytes: int = 256 * 1024 * 1024
+    queue_bytes: int = 16 * 1024 * 1024
     recent_bytes: int = 4 * 1024 * 1024
     block_bytes: int = 1024 * 1024
     cache_bytes: int = 256 * 1024 * 1024

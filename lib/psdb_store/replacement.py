@@ -38,14 +38,14 @@ async def log_after(engine: Engine, position: Position) -> OwnLog:
     disk, dbpath = engine.world.disk, engine.dbpath
     await engine.journal.settle()
     try:
-        journal = await read_journal(disk, f"{dbpath}/{JOURNAL}", position, has_manifest=True)
+        journal = await read_journal(disk, f"{dbpath}/{JOURNAL}", position, True, kept_bytes=0)
         check_log_end(JOURNAL, journal, history.recorded_end(disk, dbpath))
     except StorageDamagedError:
         pass
     else:
         return OwnLog.CONTINUES
     try:
-        end = (await take_inventory(disk, dbpath)).journal.end
+        end = (await take_inventory(disk, dbpath, kept_bytes=0)).journal.end
     except StorageDamagedError:
         return OwnLog.UNKNOWN
     return OwnLog.COVERED if end.index <= position.index else OwnLog.UNKNOWN

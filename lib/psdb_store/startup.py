@@ -10,20 +10,21 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files import relocation
 from psdb_store.files.damage import Damage
 from psdb_store.files.file_writer import remove_leftovers
-from psdb_store.files.inventory import JOURNAL, data_paths, file_number, take_inventory
+from psdb_store.files.inventory import JOURNAL, Inventory, data_paths, file_number, take_inventory
 from psdb_store.files.loading import Loader
 from psdb_store.files.manifest import entry_format_of, membership_of, time_of
 from psdb_store.files.session_file import SessionFile, load_sessions, session_record
 from psdb_store.log.hard_state import HardState
 from psdb_store.log.journal import Journal
 from psdb_store.log.recovery import open_journal, recovered_terms, refresh_journal, report
+from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import Position
 from psdb_store.options import StoreOptions
 from psdb_store.pages.pager import Pager
 from psdb_store.records.record_cache import RecordCache
 from psdb_store.state_machine import StateMachine
 from psdb_world.hybrid_clock import HybridClock
-from psdb_world.ports import World
+from psdb_world.ports import Disk, World
 
 
 class Recovered(Struct):
@@ -38,7 +39,7 @@ class Recovered(Struct):
         next_file: Number of the next data file.
         unproven: Data files that the first checkpoint will make obsolete.
         commit: The highest commit index that the log records.
-        log_bytes: Size of the log after the checkpoint.
+        log_bytes: Size of the log that was replayed or queued.
         terms: The (index, term) before the log, and the (first index, term) of each term in it,
             oldest first.
     """
@@ -69,7 +70,9 @@ async def recover(
     disk, directory, started = world.disk, f"{dbpath}/{JOURNAL}", world.clock.monotonic()
     relocation.finish(disk, dbpath)
     await refresh_journal(disk, directory)
-    inventory = await take_inventory(disk, dbpath)
+    inventory = await take_inventory(disk, dbpath, options.queue_bytes)
+    if options.alone:
+        inventory.check_has_data()
     manifest, log = inventory.manifest, inventory.journal
     state = StateMachine(clock, options, log.base, time_of(manifest))
     record_cache = RecordCache(disk, dbpath, options.cache_bytes, Damage(dbpath, world.log))
@@ -78,11 +81,12 @@ async def recover(
     await loader.load(state.catalog, inventory)
     session_file = await _load(world, record_cache, manifest, state, options)
     state.prepared.load(manifest["prepared"], log.base.index, state.last_wall)
-    for line in log.lines:
-        state.enqueue(line)
+    state.applier.skips_effects = inventory.is_witness
+    for line in log.landmarks:
+        state.note_membership(line)
     if options.leaves_set:
         state.memberships.clear()
-    await state.replay(log.end.index if options.alone else log.commit)
+    log_bytes = await _replay(disk, inventory, state, options)
 
     if inventory.member is None:
         member = await HardState.create(world, dbpath)
@@ -107,9 +111,32 @@ async def recover(
         unproven,
         session_file,
         log.commit,
-        sum(map(len, log.lines)),
+        log_bytes,
         recovered_terms(log, [(first, term) for first, term in manifest.get("terms", ())]),
     )
+
+
+async def _replay(
+    disk: Disk, inventory: Inventory, state: StateMachine, options: StoreOptions
+) -> int:
+    """Apply the entries that are due, a queue at a time. Return the size of those it has read."""
+    log = inventory.journal
+    target = log.end.index if options.alone else log.commit
+    seconds, after = state.delay_of((inventory.member or {}).get("id", ""))
+    if seconds:
+        target = max(log.applied, min(after, log.commit))
+    target = min(target, log.end.index)
+    reader = SegmentReader(disk, f"{inventory.dbpath}/{JOURNAL}", log.segments, options.block_bytes)
+    size, lines, log.lines = 0, log.lines, []
+    while True:
+        size += sum(map(len, lines))
+        for line in lines:
+            state.applier.add(line)
+        await state.replay(target)
+        if state.applier.applied.index >= target:
+            return size
+        lines = await reader.read(state.applier.end, target, log.end.index, options.queue_bytes)
+        assert lines, "the verified log has become shorter"
 
 
 async def _load(

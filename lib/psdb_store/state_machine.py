@@ -72,11 +72,24 @@ class StateMachine:
         """`last_at` as a timestamp."""
         return int_to_timestamp(self.last_at)
 
-    def enqueue(self, line: bytes) -> None:
-        """Queue a log entry to be applied later."""
-        self.applier.add(line)
+    def note_membership(self, line: bytes) -> None:
+        """Record the configuration of a new log entry, if it has one."""
         if is_membership(line):
             self.memberships.append(membership_in(line))
+
+    def delay_of(self, member_id: str) -> tuple[int, int]:
+        """Return a member's `secondaryDelaySecs`, and the index after which entries wait for it.
+
+        The entries before the configuration that delayed it are its initial sync, and do not wait.
+        """
+        seconds = after = 0
+        for index, config in reversed(self.memberships):
+            ids = config.get("memberIds", {})
+            rows = [row for row in config["members"] if ids.get(str(row["_id"])) == member_id]
+            if not rows or not rows[0].get("secondaryDelaySecs"):
+                break
+            seconds, after = seconds or int(rows[0]["secondaryDelaySecs"]), index
+        return seconds, after
 
     def apply_to(self, index: int) -> None:
         """Apply the queued entries up to `index`."""
@@ -135,7 +148,7 @@ class StateMachine:
         self.catalog_index = min(self.catalog_index, index)
 
     def drop_above(self, index: int) -> Position:
-        """Undo and discard the entries after `index`; return the new end position."""
+        """Undo and discard the entries after `index`; return the last position in memory."""
         self.undo_to(index)
         while self.memberships and self.memberships[-1][0] > index:
             self.memberships.pop()

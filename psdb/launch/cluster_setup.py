@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import zip_longest
 from typing import Final, TypeAlias, TypeVar
 
 from psdb.launch import first_user
@@ -79,14 +80,16 @@ class SetupSteps:
         """Return the server's `hello` response."""
         return await self.retry(f"{host} to respond", partial(self._run, host, _HELLO))
 
-    async def initiate(self, name: str, hosts: Sequence[str], *, configsvr: bool) -> list[str]:
-        """Initiate a replica set unless it exists. Return the hosts that already belonged to it."""
+    async def initiate(
+        self, name: str, hosts: Sequence[str], *, configsvr: bool, fields: Sequence[Document] = ()
+    ) -> list[str]:
+        """Initiate a replica set unless it exists. Return the hosts that already belonged to it.
+
+        `fields` are further configuration fields of the first members.
+        """
         members = [host for host in hosts if "setName" in await self.wait_for_server(host)]
         if not members:
-            config: Document = {
-                "_id": name,
-                "members": [{"_id": number, "host": host} for number, host in enumerate(hosts)],
-            }
+            config: Document = {"_id": name, "members": member_rows(hosts, fields)}
             if configsvr:
                 config["configsvr"] = True
             await self.retry(f"{name} to be initiated", partial(self._initiate, hosts, config))
@@ -129,6 +132,12 @@ class SetupSteps:
         await self.retry(f"{name} to be added as a shard through {router}", attempt)
 
 
+def member_rows(hosts: Sequence[str], fields: Sequence[Document]) -> list[Document]:
+    """Return the `members` of a new replica set's configuration."""
+    pairs = enumerate(zip_longest(hosts, fields))
+    return [{**(more or {}), "_id": number, "host": host} for number, (host, more) in pairs]
+
+
 class ClusterBootstrap:
     """Forms a cluster from the running processes of a layout.
 
@@ -142,6 +151,7 @@ class ClusterBootstrap:
         greeting: The connection handshake. With `--auth` it must authenticate as a cluster member.
         user: The name and password of the first administrator.
         is_progressing: See `SetupSteps`.
+        member_fields: Further configuration fields of the members of each set that stores data.
     """
 
     def __init__(
@@ -155,8 +165,10 @@ class ClusterBootstrap:
         greeting: Handshake = AS_CLIENT,
         user: tuple[str, str] | None = None,
         is_progressing: Callable[[], bool] = lambda: False,
+        member_fields: Sequence[Document] = (),
     ) -> None:
         self._greeting = greeting
+        self._member_fields = member_fields
         self._first_user = user
         self._network = network
         self._layout = layout
@@ -182,7 +194,21 @@ class ClusterBootstrap:
         for router in routers:
             await self._steps.wait_for_server(router.address)
         for name in shards:
-            await self._steps.add_shard(routers[0].address, name, self._layout.set_address(name))
+            router = routers[0].address
+            if not await self._steps.retry("the catalog", partial(self._was_removed, router, name)):
+                await self._steps.add_shard(router, name, self._shard_address(name))
+
+    async def _was_removed(self, router: str, name: str) -> bool:
+        query = {"what": "removeShard", "details.shard": name}
+        reply = await self._command(router, {"count": "changelog", "query": query}, "config")
+        return bool(reply["n"])
+
+    def _shard_address(self, name: str) -> str:
+        """Return a shard's connection string, without the members that `hello` does not list."""
+        hosts = [member.address for member in self._layout.replica_sets()[name]]
+        rows = member_rows(hosts, self._member_fields)
+        shown = [row for row in rows if not row.get("hidden") and not row.get("secondaryDelaySecs")]
+        return f"{name}/{','.join(row['host'] for row in shown)}"
 
     async def add_shards(self, names: Sequence[str]) -> None:
         """Form replica sets of the layout, and add them to the running cluster."""
@@ -193,7 +219,9 @@ class ClusterBootstrap:
 
     async def _form_set(self, name: str, members: list[Process]) -> None:
         hosts = [member.address for member in members]
-        existing = await self._steps.initiate(name, hosts, configsvr=members[0].role == "configsvr")
+        configsvr = members[0].role == "configsvr"
+        fields = () if configsvr else self._member_fields
+        existing = await self._steps.initiate(name, hosts, configsvr=configsvr, fields=fields)
         await self._steps.wait_for_primary(name, hosts)
         if len(existing) < len(hosts) > 1:  # a restored set may have initiated itself meanwhile
             await self._steps.retry(f"new members of {name}", partial(self._add_members, hosts))
@@ -221,7 +249,7 @@ class ClusterBootstrap:
         if not (await self._command(primary, {"count": "shards"}, "config"))["n"]:
             configdb = self._layout.set_address("config")
             for name in shards:
-                command = {"addShard": self._layout.set_address(name), "name": name}
+                command = {"addShard": self._shard_address(name), "name": name}
                 await self._command(primary, command | {"configdb": configdb})
         return True
 

@@ -71,6 +71,8 @@ def _from_files(world: World, target: Path, dbpath: Path) -> Index:
         if found.in_transit:
             raise DirectoryError(f"{dbpath} has unfinished work. {data_directory.remedy(dbpath)}")
         members = {name or SINGLE: member for name, member in found.members.items()}
+        for member in members.values():
+            member.check_has_data()
         size = backup_files.data_bytes(member.manifest for member in members.values())
         with Progress("psdb backup", size) as progress:
             for name, member in members.items():

@@ -24,7 +24,8 @@ from psdb_base.identifiers.cluster_ids import restored_id
 from psdb_configsvr.catalog.engines import UNCONFIRMED, confirmed
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
-from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_store.engine import Engine
 from psdb_wire.connectors import addresses, set_name
 

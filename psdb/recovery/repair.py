@@ -30,6 +30,7 @@ from psdb_store.files.damage import KEPT
 from psdb_store.files.durable import make_durable_dirs, replace_file
 from psdb_store.files.inventory import LOCK_NAME
 from psdb_store.log import history
+from psdb_store.log.hard_state import is_witness
 from psdb_store.repair.rebuild import rebuild
 from psdb_world.files import ownership
 from psdb_world.ports import World
@@ -55,6 +56,11 @@ def repair(directory: Path, *, dry_run: bool) -> int:
         if not found.faults:
             print_line(f"{directory} is whole")
             return 0
+        if is_witness(DISK, str(directory)):
+            raise DirectoryError(
+                f"{directory} belongs to an arbiter, which has no data to repair. Start it with an "
+                "empty directory, at a time when the primary is running"
+            )
         sets = _salvage(found)
         for one in sets.values():
             _report(found, one, dry_run=dry_run)

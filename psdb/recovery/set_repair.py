@@ -8,6 +8,7 @@ from pathlib import Path
 from psdb.launch import data_directory
 from psdb.launch.data_directory import Classification, State
 from psdb_base.identifiers.namespaces import LOCAL
+from psdb_store.log.hard_state import is_witness
 from psdb_store.repair.salvage import Salvage
 from psdb_world.ports import World
 
@@ -31,7 +32,10 @@ class SetRepair:
         sound = found.sound(names)
         self._has_majority = bool(sound) and found.has_majority(names)
         self._states: dict[str, Salvage] = {}
-        candidates = [*list(sound)[:1], *([] if self._has_majority else own)]
+        arbiters = [name for name in names if is_witness(world.disk, str(found.path / name))]
+        best = [name for name in sound if name not in arbiters][:1]
+        own = [] if self._has_majority else [name for name in own if name not in arbiters]
+        candidates = [*best, *own]
         if len(candidates) > 1:
             candidates.sort(key=self._rank, reverse=True)
         self.source = next(iter(candidates), None)

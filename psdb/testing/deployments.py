@@ -7,6 +7,7 @@ import contextlib
 import weakref
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
+from itertools import zip_longest
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
@@ -48,14 +49,16 @@ class Deployment:
         port: int,
         durability: Durability,
         parameters: Mapping[str, object] | None,
+        member_config: Sequence[Mapping[str, Any]] = (),
         **numbers: int,
     ) -> None:
         values = {name: _format_parameter(value) for name, value in (parameters or {}).items()}
-        self._spec = {
+        self._spec: dict[str, Any] = {
             "kind": kind,
             "port": port,
             "durability": durability,
             "parameters": values,
+            "member_config": [dict(fields) for fields in member_config],
             **numbers,
         }
         self._shared: tuple[str, str] | None = None
@@ -361,10 +364,12 @@ class ReplicaSet(_MultiServerDeployment):
     """A replica set.
 
     Args:
-        members: The number of members. Every member can become primary.
+        members: The number of members.
         port: The port of the first member, or 0 for any free port.
         durability: "none" acknowledges writes before they reach the disk.
         parameters: Server parameters by name, as for `--setParameter`.
+        member_config: Fields of each member's configuration, in the order of `members`. For
+            example, `[{}, {}, {"arbiterOnly": True}]` makes the third member an arbiter.
     """
 
     def __init__(
@@ -374,8 +379,11 @@ class ReplicaSet(_MultiServerDeployment):
         port: int = 0,
         durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
+        member_config: Sequence[Mapping[str, Any]] = (),
     ) -> None:
-        super().__init__("replica_set", port, durability, parameters, members=members)
+        super().__init__(
+            "replica_set", port, durability, parameters, member_config, members=members
+        )
 
     @property
     def primary(self) -> str:
@@ -384,9 +392,11 @@ class ReplicaSet(_MultiServerDeployment):
 
     @property
     def secondaries(self) -> list[str]:
-        """The addresses of all members except the primary."""
-        primary = self.primary
-        return [member for member in self.members if member != primary]
+        """The addresses of all members except the primary and the arbiters of `member_config`."""
+        primary, pairs = self.primary, zip_longest(self.members, self._spec["member_config"])
+        return [
+            one for one, more in pairs if one != primary and not (more or {}).get("arbiterOnly")
+        ]
 
     def wait_for_primary(self, timeout: float = _WAIT_SECONDS) -> str:
         """Wait up to `timeout` seconds for a primary and return its address."""
@@ -415,6 +425,7 @@ class ShardedCluster(_MultiServerDeployment):
         port: The port of the first router, or 0 for any free port.
         durability: "none" acknowledges writes before they reach the disk.
         parameters: Server parameters by name, as for `--setParameter`.
+        member_config: As for `ReplicaSet`. It applies to each shard.
     """
 
     def __init__(
@@ -427,12 +438,14 @@ class ShardedCluster(_MultiServerDeployment):
         port: int = 0,
         durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
+        member_config: Sequence[Mapping[str, Any]] = (),
     ) -> None:
         super().__init__(
             "sharded_cluster",
             port,
             durability,
             parameters,
+            member_config,
             shards=shards,
             members=replicas,
             routers=routers,

@@ -15,7 +15,7 @@ from msgspec import Struct, field
 from psdb.cli.options import parse
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap
+from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap, member_rows
 from psdb.launch.fork_server import Child, Launcher
 from psdb.launch.layout import Layout, Process
 from psdb.launch.ports import Ports
@@ -24,6 +24,7 @@ from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
+from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_wire.handshake import client_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.real import RealClock, real_world
@@ -52,6 +53,7 @@ class Spec(Struct, frozen=True):
         port: The port of the first server that clients use, or 0 for any free port.
         durability: The value of `--durability`.
         parameters: Server parameters, as for `--setParameter`.
+        member_config: Further configuration fields of those members, by position.
         scan_report: The file in which the servers list their collection scans, or "".
     """
 
@@ -63,6 +65,7 @@ class Spec(Struct, frozen=True):
     port: int = 0
     durability: str = "disk"
     parameters: dict[str, str] = field(default_factory=dict)
+    member_config: list[Document] = field(default_factory=list)
     scan_report: str = ""
 
     def flags(self) -> list[str]:
@@ -87,6 +90,7 @@ class Spec(Struct, frozen=True):
                     f"{name.replace('_', ' ')} must be 1 to {MEMBERS_MAX}, not "
                     f"{getattr(self, name)}"
                 )
+        self._check_member_config()
         wanted = iter([self.port])  # the server that clients use is planned first
 
         def free_port() -> int:
@@ -105,6 +109,18 @@ class Spec(Struct, frozen=True):
             )
         return Layout.plan(directory, shape, 0, free_port)
 
+    def _check_member_config(self) -> None:
+        """Raise ValueError now for what `replSetInitiate` would refuse until a timeout."""
+        if len(self.member_config) > self.members:
+            raise ValueError(f"member_config has more than {self.members} members")
+        rows = member_rows([f"member{n}" for n in range(self.members)], self.member_config)
+        try:
+            config = ReplSetConfig.parse({"_id": REPLICA_SET, "members": rows})
+        except MongoError as error:
+            raise ValueError(f"member_config is invalid: {error.message}") from None
+        if not config.members[0].priority:
+            raise ValueError("member_config is invalid: the first member must be electable")
+
 
 class Deployment:
     """Starts, stops and queries the processes of one layout.
@@ -118,6 +134,7 @@ class Deployment:
     def __init__(self, spec: Spec, directory: Path, launcher: Launcher, ports: Ports) -> None:
         self._launcher = launcher
         self._ports = ports
+        self._member_config = spec.member_config
         self._directory = directory
         clock_file = directory.with_suffix(".clock")
         self._options = parse(["up", *spec.flags(), "--testClock", str(clock_file)])
@@ -151,6 +168,7 @@ class Deployment:
             ),
             poll_seconds=POLL_SECONDS,
             is_progressing=lambda: not patience.has_run_out(),
+            member_fields=self._member_config,
         )
         forming = asyncio.ensure_future(bootstrap.form())
         watching = [
@@ -263,7 +281,9 @@ class Deployment:
                 self.describe(self.processes[address], f"exited with code {code}")
             )
         hello = await self.command(address, {"hello": 1})
-        return bool(hello["isWritablePrimary"] or hello.get("secondary"))
+        return bool(
+            hello["isWritablePrimary"] or hello.get("secondary") or hello.get("arbiterOnly")
+        )
 
     # -- commands --------------------------------------------------------------------------------
 

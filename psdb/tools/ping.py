@@ -43,7 +43,7 @@ def ping(addresses: list[str], timeout_seconds: float, *, ready: bool = False) -
 def _check_ready(run: Callable[[Document], Document]) -> Document:
     """Return an ok reply if the server can serve clients, otherwise a reply with the reason."""
     hello = run({"hello": 1, "$db": "admin"})
-    if not hello.get("isWritablePrimary") and not hello.get("secondary"):
+    if not any(map(hello.get, ("isWritablePrimary", "secondary", "arbiterOnly"))):
         return {"ok": 0.0, "errmsg": "neither primary nor secondary yet"}
     if hello.get("msg") != "isdbgrid":
         return hello

@@ -36,6 +36,8 @@ def role_of(hello: Document) -> str:
         return "STANDALONE" if not hello.get("isreplicaset") else "NOT INITIATED"
     if hello.get("isWritablePrimary"):
         return "PRIMARY"
+    if hello.get("arbiterOnly"):
+        return "ARBITER"
     return "SECONDARY" if hello.get("secondary") else "RECOVERING"
 
 

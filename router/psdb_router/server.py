@@ -195,7 +195,7 @@ class Router(Node):
             raise MongoError(Code.ILLEGAL_OPERATION, "Can't use 'local' database through mongos")
         super().check_database(name)
 
-    def describe_role(self, primary: str) -> Document:
+    def describe_role(self, primary: str, _server_name: str = "", /) -> Document:
         """Return the `hello` fields by which drivers recognize a mongos."""
         return {primary: True, "msg": "isdbgrid"}
 

@@ -26,7 +26,7 @@ from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.catalog.settings import Settings
+from psdb_shardsvr.catalog.settings import Settings, default_concern
 from psdb_shardsvr.change_streams.stream import ChangeStreams
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
@@ -638,10 +638,19 @@ class Member(Node):
             return self.storage.engine.versions.committed_at
         return self.storage.engine.state.last_at
 
-    def describe_role(self, primary: str) -> Document:
+    def describe_role(self, primary: str, server_name: str = "", /) -> Document:
         """Return the role fields of `hello`."""
         service = self._replication_service
-        return {primary: True} if service is None else service.describe_role(primary)
+        return {primary: True} if service is None else service.describe_role(primary, server_name)
+
+    @property
+    def is_arbiter(self) -> bool:
+        return self.storage.engine.is_witness
+
+    def needs_default_write_concern(self) -> bool:
+        """Return whether this replica set decides its own default write concern, and has none."""
+        concern = default_concern(self.settings, "defaultWriteConcern")
+        return not concern and not self.identity.is_shard
 
     def default_host(self) -> str:
         """Return this member's address for `replSetInitiate` without a configuration."""

@@ -115,9 +115,10 @@ def _differences(seed, mongodb, psdb, counts):
             try:
                 wanted = mongodb.catalog()
             except OperationFailure as error:
-                if "is removed" not in str(error):
+                # It cannot use a setting, or has lost its monitor of a shard that was added again.
+                if "balancer settings" not in str(error) and "is removed" not in str(error):
                     raise
-                return  # MongoDB has lost its monitor of a shard that was added again
+                return
             found = psdb.catalog()
             if wrong := [name for name in wanted if wanted[name] != found[name]]:
                 name = wrong[0]

@@ -176,7 +176,7 @@ class InvariantChecker:
         end = driver.engine.journal.end
         files = self._disk_of(name).files()
         for path in sorted(files):
-            if "/journal/" not in path:
+            if not path.startswith("/data/journal/"):
                 continue
             for line in files[path].split(b"\n"):
                 index = entry_index(line) if has_valid_checksum(line) else 0

@@ -24,6 +24,7 @@ from psdb_base.errors import MongoError
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_world.ports import World
+from sim import member_kinds
 from sim.client import ConnectionLost
 from sim.cluster import SimNode
 from sim.loop import START_SECONDS, PowerLost, SimLoop, run
@@ -141,6 +142,7 @@ class ReplicaScenario(Trial):
         loop = SimLoop(seed, shuffles=plan.shuffles, expected=expected, seconds_max=600.0)
         super().__init__(rng, plan, loop, Fabric(loop, seed))
         self._nodes = [self._machine(number, seed) for number in range(self.plan.members)]
+        self.kinds = member_kinds.draw(seed, self.nodes)
         for node in self.nodes:
             node.machine.disk.delay_seconds = self.plan.disk_seconds
             node.machine.clock.skew_ms = rng.choice([0, 0, -5000, 60_000])
@@ -250,8 +252,8 @@ class ReplicaScenario(Trial):
     async def initiate(self) -> None:
         """Found the set."""
         hosts = [{"_id": n, "host": f"{node.name}:{PORT}"} for n, node in enumerate(self.nodes)]
-        for row in hosts:
-            row["priority"] = self.rng.choice([1, 1, 1, 2])
+        for row, node in zip(hosts, self.nodes, strict=True):
+            row |= {"priority": self.rng.choice([1, 1, 1, 2]), **self.kinds.get(node.name, {})}
         client = self.client()
         first = next(iter(client.members.values()))
         config = {
@@ -262,6 +264,8 @@ class ReplicaScenario(Trial):
         await first.command("admin", {"replSetInitiate": config})
         async with asyncio.timeout(PRIMARY_SECONDS_MAX):
             await client.find_primary()
+        if self.kinds:
+            await client.sure("admin", member_kinds.DEFAULT_CONCERN)
         await client.close()
 
     def workers(self) -> list[Worker]:
@@ -292,6 +296,7 @@ class ReplicaScenario(Trial):
         for task in self._background:
             await task
         self._background.clear()
+        member_kinds.end_delays(self.kinds, self.nodes)
         for node in self.nodes:
             node.machine.disk.before = None
             node.machine.disk.sync_seconds = 0.0
@@ -541,7 +546,8 @@ class ReplicaScenario(Trial):
         others = [row for row in rows if row["host"] != f"{node.name}:{PORT}"]
         if absent:
             number = max(row["_id"] for row in rows) + 1
-            rows.append({"_id": number, "host": f"{absent[0].name}:{PORT}"})
+            name = absent[0].name
+            rows.append({"_id": number, "host": f"{name}:{PORT}", **self.kinds.get(name, {})})
         elif roll < 0.4 and len(rows) > 2:
             rows.remove(self.rng.choice(others))
         elif roll < 0.7:
@@ -564,6 +570,10 @@ class ReplicaScenario(Trial):
         await self.same_state()
         hashes = {}
         for node in self.present():
+            if "arbiterOnly" in self.kinds.get(node.name, ()):
+                engine = node.member.engine
+                expect(set(engine.databases()) <= {"local"}, f"an arbiter has {engine.databases()}")
+                continue
             member = client.members[node.name, PORT]
             preference: Document = {"$readPreference": {"mode": "secondaryPreferred"}}
             reply = await member.command(DB, {"dbHash": 1, **preference})

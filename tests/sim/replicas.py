@@ -51,13 +51,15 @@ class SimReplicas:
         hosts = [(node.name, PORT) for node in nodes or self.nodes]
         return SetClient(self.fabric, f"client{'-'.join(h for h, _ in hosts)}", hosts, 7, 60.0)
 
-    def run(self, script: Callable[[SimReplicas], Awaitable[None]]) -> None:
-        """Start all members, initiate the set, and run the script."""
+    def run(self, script: Callable[[SimReplicas], Awaitable[None]], fields=()) -> None:
+        """Start all members, initiate the set with more `fields` for each, and run the script."""
 
         async def main() -> None:
             for node in self.nodes:
                 await node.start()
             rows = [{"_id": n, "host": address(node)} for n, node in enumerate(self.nodes)]
+            for row, more in zip(rows, fields, strict=False):
+                row |= more
             first = next(iter(self.client.members.values()))
             await first.command("admin", {"replSetInitiate": {"_id": "rs0", "members": rows}})
             await self.settled()
@@ -98,7 +100,10 @@ class SimReplicas:
             len(ids) == len(on)
             and all(_votes(config, id_, host) for id_, host in ids.items())
             and len({engine.log_end for engine in engines}) == 1
-            and all(engine.commit_index == engine.log_end for engine in engines)
+            and all(
+                one.commit_index == one.log_end or config.by_member_id(one.member.id).delay_seconds
+                for one in engines
+            )
         )
 
 

@@ -69,6 +69,8 @@ def draw_store_options(rng: random.Random) -> StoreOptions:
         unpaged_ratio=0,
         pad_after_writes=aside.choice([0, 3, 32]),
         pad_bytes=6000,
+        queue_bytes=aside.choice([1, 2000, 10**7]),
+        recent_bytes=aside.choice([1000, 10**6, 10**6]),
         segment_bytes=rng.choice([2000, 20_000, 10**7]),
         oplog_bytes=rng.choice([0, 30_000, 10**8]),
         checkpoint_log_bytes=rng.choice([5000, 50_000, 10**7]),

@@ -27,6 +27,7 @@ from psdb_router.servers.shards import connect_over_network
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_world.ports import World
+from sim import member_kinds
 from sim.client import ConnectionLost, SimClient, statement_errors
 from sim.cluster import SimNode
 from sim.loop import START_SECONDS, PowerLost, SimLoop, run
@@ -425,6 +426,7 @@ class ShardedScenario(ReplicaScenario):
             CONFIG: self._set(CONFIG, plan.config_servers, seed),
             **{name: self._set(name, plan.members, seed) for name in self.shards},
         }
+        self.kinds = self.draw_kinds()
         self.routers = [self._router(name, seed) for name in ROUTERS]
         self.group: list[SimNode] | None = None
         self.kept_off: set[str] = set()
@@ -443,6 +445,11 @@ class ShardedScenario(ReplicaScenario):
 
     def copied(self, source: str, target: str) -> None:
         """Do nothing, because no invariant checker observes these logs."""
+
+    def draw_kinds(self) -> Document:
+        """Choose the shards' arbiters and delayed members."""
+        drawn = [member_kinds.draw(self.plan.seed, self.groups[name]) for name in self.shards]
+        return {name: fields for kinds in drawn for name, fields in kinds.items()}
 
     def parameters(self) -> Document:
         """Return the server parameters of the members."""
@@ -487,14 +494,18 @@ class ShardedScenario(ReplicaScenario):
 
     def host_of(self, name: str) -> str:
         """Return the connection string of a set."""
-        return f"{name}/{','.join(f'{node.name}:{PORT}' for node in self.groups[name])}"
+        return self._connection_string(name, self.groups[name])
+
+    def _connection_string(self, name: str, nodes: list[SimNode]) -> str:
+        shown = [one for one in nodes if "secondaryDelaySecs" not in self.kinds.get(one.name, ())]
+        return f"{name}/{','.join(f'{node.name}:{PORT}' for node in shown)}"
 
     def present_host_of(self, name: str) -> str:
         """Return the connection string of the members that a set has now, as far as is known."""
         before, self.group = self.group, self.groups[name]
         found = self.present() or self.group
         self.group = before
-        return f"{name}/{','.join(f'{node.name}:{PORT}' for node in found)}"
+        return self._connection_string(name, found)
 
     @property
     def nodes(self) -> list[SimNode]:
@@ -588,7 +599,10 @@ class ShardedScenario(ReplicaScenario):
         config = {
             "_id": name,
             "settings": {"electionTimeoutMillis": 1000},
-            "members": [{"_id": n, "host": f"{node.name}:{PORT}"} for n, node in enumerate(group)],
+            "members": [
+                {"_id": n, "host": f"{node.name}:{PORT}", **self.kinds.get(node.name, {})}
+                for n, node in enumerate(group)
+            ],
         }
         if name == CONFIG:
             config["configsvr"] = True
@@ -665,6 +679,7 @@ class ShardedScenario(ReplicaScenario):
             await task
         self._background.clear()
         self.fabric.heal()
+        member_kinds.end_delays(self.kinds, self.nodes)
         for node in [*self.nodes, *self.routers]:
             node.machine.disk.before = None
             if node.is_on and node.machine.log.expected:

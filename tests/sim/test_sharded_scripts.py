@@ -39,6 +39,9 @@ class Scripted(ShardedScenario):
         self.script = script
         self.first = first
 
+    def draw_kinds(self):
+        return {}
+
     async def main(self) -> None:
         for node in [*self.nodes, *self.routers]:
             await node.start()

@@ -6,11 +6,12 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from pymongo.errors import OperationFailure
+from pymongo.errors import NotPrimaryError, OperationFailure
 
 
 def code_of(call: Callable[..., object], /, *arguments: Any, **options: Any) -> int | None:
     """Make a driver call that must fail, and return the server's error code."""
-    with pytest.raises(OperationFailure) as caught:
+    with pytest.raises((NotPrimaryError, OperationFailure)) as caught:
         call(*arguments, **options)
-    return caught.value.code
+    error = caught.value
+    return error.code if isinstance(error, OperationFailure) else error.details["code"]

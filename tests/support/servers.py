@@ -173,3 +173,13 @@ class Server:
     ) -> None:
         if self.process is not None and self.process.poll() is None:
             self.stop()
+
+
+class Launched(Server):
+    """A server whose first argument is `mongod` or `mongos`, as the launchers start it."""
+
+    program = ("-m", "psdb.mongod")
+
+    def start(self) -> None:
+        self.dbpath.mkdir(parents=True, exist_ok=True)  # as for MongoDB, it must exist
+        super().start()

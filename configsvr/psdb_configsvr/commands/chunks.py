@@ -6,6 +6,7 @@ from typing import Final
 
 from bson.timestamp import Timestamp
 
+from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import chunks
@@ -62,6 +63,7 @@ async def move_range(request: Request[ConfigMember]) -> Reply:
     low, high = args.get("min"), args.get("max")
     if low is None and high is None:
         raise MongoError(Code.INVALID_OPTIONS, "Must specify at least one of min and max")
+    _check_bounds(chunk_map, low, high)
     size = chunks.chunk_bytes(cluster.store, chunk_map.row)
     if low is not None:
         chunk = chunk_map.at(low)
@@ -79,6 +81,17 @@ async def move_range(request: Request[ConfigMember]) -> Reply:
         raise MongoError(Code.BAD_VALUE, "the range must lie within one chunk")
     await _move(request, chunk_map, part, recipient, 2 * size)
     return {}
+
+
+def _check_bounds(chunk_map: chunks.ChunkMap, low: Document | None, high: Document | None) -> None:
+    key = chunk_map.row["key"]
+    for name, bound in (("min", low), ("max", high)):
+        if bound is not None and list(bound) != list(key):
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                f"The '{name}' bound {text_of(bound)} is not valid for shard key pattern "
+                f"{text_of(key)}",
+            )
 
 
 async def split_chunk(request: Request[ConfigMember]) -> Reply:
@@ -143,16 +156,14 @@ async def merge_chunks(request: Request[ConfigMember]) -> Reply:
     bounds = args["bounds"]
     if len(bounds) != 2 or any(type(bound) is not dict for bound in bounds):
         raise MongoError(Code.BAD_VALUE, "Invalid bounds: two documents are needed")
+    if order.compare(*bounds) >= 0:
+        low, high = map(text_of, bounds)
+        raise MongoError(Code.BAD_VALUE, f"min: {low} should be less than max: {high}")
     async with cluster.coordinators.lock(ns):
         await cluster.store.ready("chunks")
         chunk_map = chunks.map_of(cluster.store, ns)
         shown = f"[{text_of(bounds[0])}, {text_of(bounds[1])})"
-        key = chunk_map.row["key"]
-        if any(list(bound) != list(key) for bound in bounds):
-            raise MongoError(
-                Code.INVALID_OPTIONS,
-                f"shard key bounds {shown} are not valid for shard key pattern {text_of(key)}",
-            )
+        _check_bounds(chunk_map, *bounds)
         parts = chunk_map.between(bounds[0], bounds[1])
         is_filled = bool(parts) and [parts[0]["min"], parts[-1]["max"]] == bounds
         if not is_filled or len({part["shard"] for part in parts}) > 1:

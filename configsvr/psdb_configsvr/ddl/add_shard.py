@@ -31,6 +31,9 @@ async def add(cluster: ClusterContext, host: str, args: Document, config_host: s
     async with cluster.coordinators.lock(TOPOLOGY):
         await cluster.linearize()  # a deposed primary could take a registered shard for a leftover
         known = catalog.existing_shard(store, host, name)
+        if name == catalog.CONFIG_SHARD:
+            reason = "use of shard replica set with name 'config' is not allowed"
+            raise MongoError(Code.BAD_VALUE, reason)
         if known is None:
             catalog.check_new_servers(store, host)
         name = known["_id"] if known else catalog.new_shard_name(store, host, name)
@@ -115,10 +118,6 @@ def _check_arguments(host: str, args: Document) -> None:
         raise MongoError(40415, "BSON field 'addShard.maxSize' is an unknown field.")
     if args.get("name") == "":
         raise MongoError(Code.BAD_VALUE, "shard name cannot be empty")
-    if args.get("name") == catalog.CONFIG_SHARD:
-        raise MongoError(
-            Code.BAD_VALUE, "use of shard replica set with name 'config' is not allowed"
-        )
     if not host or not all(addresses(host)):
         raise MongoError(Code.FAILED_TO_PARSE, f"'{host}' names no host of a shard")
 

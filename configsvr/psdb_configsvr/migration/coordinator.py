@@ -18,7 +18,7 @@ from psdb_configsvr.catalog import chunks, routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS, CatalogStore
 from psdb_configsvr.catalog.zones import Zones
-from psdb_configsvr.shards.participants import command_on, shard_row
+from psdb_configsvr.shards.participants import command_on, receiving_shard
 from psdb_query.describe import text_of
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 
@@ -54,9 +54,7 @@ async def move(
         if donor == recipient:
             return
         chunks.check_may_migrate(chunk_map.row)
-        target = shard_row(cluster.store, recipient)
-        if target.get("draining"):
-            raise MongoError(Code.ILLEGAL_OPERATION, f"Shard {recipient} is currently draining")
+        target = receiving_shard(cluster.store, recipient)
         command: Document = {
             "_shardsvrMoveRange": 1,
             "id": Binary(cluster.store.world.random.uuid(), 4),

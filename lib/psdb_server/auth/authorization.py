@@ -28,20 +28,20 @@ if TYPE_CHECKING:
 
 _Run = Callable[[Request], Coroutine[Any, Any, Any]]
 
-_LOCALHOST: Final = Account(
-    Name("", ""),
-    [],
-    EffectiveRoles(
-        [],
-        {
-            ("admin", ""): frozenset({"createUser", "grantRole"}),
-            (EXTERNAL, ""): frozenset({"createUser"}),
-            CLUSTER: frozenset({"addShard", "replSetConfigure", "replSetGetStatus"}),
-        },
-        [],
-    ),
-)
+
+def _local_account(*cluster_actions: str) -> Account:
+    privileges = {
+        ("admin", ""): frozenset({"createUser", "grantRole"}),
+        (EXTERNAL, ""): frozenset({"createUser"}),
+        CLUSTER: frozenset({"addShard", "replSetConfigure", "replSetGetStatus", *cluster_actions}),
+    }
+    return Account(Name("", ""), [], EffectiveRoles([], privileges, []))
+
+
+_LOCALHOST: Final = _local_account()
 """The privileges of the localhost exception, with which a client sets up the first user."""
+_ON_ARBITER: Final = _local_account("getCmdLineOpts", "getParameter", "serverStatus", "shutdown")
+"""An arbiter never has users, so the exception is the only way to monitor and stop it."""
 
 
 def is_restricted(command: Command, *, enforces_auth: bool) -> bool:
@@ -103,7 +103,7 @@ async def _authorize_after_lookup(request: Request) -> None:
     localhost = node.localhost_exception
     if account is None and localhost.may_cover(connection):
         localhost.has_users = not await node.accounts.is_empty() or localhost.has_users
-        account = None if localhost.has_users else _LOCALHOST
+        account = None if localhost.has_users else _ON_ARBITER if node.is_arbiter else _LOCALHOST
     if account is None:
         raise _needs_authentication(request.command)
     _check(request, account)

@@ -126,7 +126,7 @@ def _describe(request: Request) -> Document:
     if request.args.get("helloOk"):
         document["helloOk"] = True
     primary = "isWritablePrimary" if request.command.name == "hello" else "ismaster"
-    document |= node.describe_role(primary)
+    document |= node.describe_role(primary, connection.server_name)
     document |= {
         "topologyVersion": node.topology_version(),
         "maxBsonObjectSize": limits.DOCUMENT_BYTES_MAX,

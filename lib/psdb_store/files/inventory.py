@@ -7,12 +7,14 @@ the journal for the existence of `member.json`.
 
 from __future__ import annotations
 
+import math
 import posixpath
 from collections.abc import Container
 from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import LOCAL
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import data_file, relocation
@@ -31,6 +33,8 @@ JOURNAL: Final = "journal"
 RESTORING: Final = "restore.incomplete"
 """A file that exists while `psdb restore` writes the directory."""
 METADATA: Final = (manifests.NAME, hard_state.NAME)
+_STARTUP_BYTES: Final = 64 * 1024 * 1024
+"""How much of the log a check before startup keeps. A delayed member's may exceed its memory."""
 _SERVER_DATABASES: Final = frozenset({"admin", "config", LOCAL})
 
 
@@ -58,7 +62,7 @@ class Inventory(Struct, frozen=True):
 
     @property
     def _membership(self) -> tuple[int, dict[str, Any]] | None:
-        for line in reversed(self.journal.lines):
+        for line in reversed(self.journal.landmarks):
             if is_membership(line):
                 return membership_in(line)
         return manifests.membership_of(self.manifest)
@@ -74,6 +78,20 @@ class Inventory(Struct, frozen=True):
         return has_copies or db in _SERVER_DATABASES or name.startswith("system.")
 
     @property
+    def is_witness(self) -> bool:
+        """Whether the directory is an arbiter's, whose checkpoints have no collections."""
+        return hard_state.WITNESS in (self.member or {})
+
+    def check_has_data(self) -> None:
+        """Raise IllegalOperation (20) for an arbiter's directory, which would pass for empty."""
+        if self.is_witness:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                f"{self.dbpath} belongs to an arbiter, which has no collections and runs only "
+                "with --replSet",
+            )
+
+    @property
     def has_standalone_writes(self) -> bool:
         """Whether the member has left the history of its replica set."""
         found = self._membership
@@ -82,14 +100,14 @@ class Inventory(Struct, frozen=True):
     @property
     def entry_format(self) -> int:
         """The format of the last entry."""
-        lines = self.journal.lines
-        return entry_format(lines[-1]) if lines else manifests.entry_format_of(self.manifest)
+        line = self.journal.last_line
+        return entry_format(line) if line else manifests.entry_format_of(self.manifest)
 
     @property
     def last_times(self) -> tuple[int, int]:
         """The cluster time and wall time of the last entry. A manifest has only the first."""
-        if self.journal.lines:
-            return entry_times(self.journal.lines[-1])
+        if self.journal.last_line:
+            return entry_times(self.journal.last_line)
         at = timestamp_to_int(manifests.time_of(self.manifest))
         # A cluster time runs ahead of the wall clock after a restart, but a header does not.
         return at, min([(at >> 32) * 1000, *(one.wall_ms for one in self.journal.segments)])
@@ -129,13 +147,17 @@ def has_pending_moves(disk: Disk, dbpath: str) -> bool:
     return disk.exists(f"{dbpath}/{relocation.NAME}")
 
 
-async def take_inventory(disk: Disk, dbpath: str) -> Inventory:
-    """Read a directory's metadata and journal. Raises StorageDamagedError if it is incomplete."""
+async def take_inventory(disk: Disk, dbpath: str, kept_bytes: float = math.inf) -> Inventory:
+    """Read a directory's metadata and journal. Raises StorageDamagedError if it is incomplete.
+
+    For `kept_bytes`, see `read_journal`.
+    """
     member = hard_state.read_member(disk, dbpath)
     has_manifest = disk.exists(f"{dbpath}/{manifests.NAME}")
     manifest = manifests.read_manifest(disk, dbpath)
     directory = f"{dbpath}/{JOURNAL}"
-    journal = await read_journal(disk, directory, manifests.position_of(manifest), has_manifest)
+    base = manifests.position_of(manifest)
+    journal = await read_journal(disk, directory, base, has_manifest, kept_bytes)
     has_files = not has_manifest and bool(data_paths(disk, dbpath))
     if not journal.segments and (has_files or (member and member["term"] and not journal.obsolete)):
         names = f"the journal and {manifests.NAME} are" if has_files else "the journal is"
@@ -182,7 +204,7 @@ async def inspect(disk: Disk, dbpath: str, *, for_startup: bool = False) -> Inve
 
     `for_startup` skips the content of the files whose damage would not end a startup.
     """
-    inventory = await take_inventory(disk, dbpath)
+    inventory = await take_inventory(disk, dbpath, _STARTUP_BYTES if for_startup else math.inf)
     unread = {
         file["path"]
         for row in (inventory.manifest["collections"] if for_startup else ())

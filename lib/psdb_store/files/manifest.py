@@ -89,6 +89,11 @@ def membership_of(manifest: dict[str, Any]) -> tuple[int, Document] | None:
     return manifest.get("membershipIndex", manifest["index"]), read_document(dict(value))[1]
 
 
+def without_data(manifest: dict[str, Any]) -> dict[str, Any]:
+    """Return the manifest of a witness at the same log position."""
+    return manifest | {"collections": [], "sessions": [], "prepared": []}
+
+
 def entry_format_of(manifest: dict[str, Any]) -> int:
     """Return the format of the last log entry that the checkpoint covers."""
     return int(manifest.get("entries", 1))

@@ -41,6 +41,7 @@ from psdb_store.files.manifest import (
     line_of,
     position_of,
     with_normalized_paths,
+    without_data,
 )
 from psdb_store.log.journal import THREAD as JOURNAL_THREAD
 from psdb_store.log.recovery import NEW_SUFFIX
@@ -75,6 +76,11 @@ class PinnedSnapshot(Struct):
     def files(self) -> list[dict[str, Any]]:
         """The manifest entries of the snapshot's files."""
         return files_of(self.manifest)
+
+    def omit_data(self) -> None:
+        """Reduce the snapshot to its log position and configuration, for a witness."""
+        self.manifest = without_data(self.manifest)
+        self.line = line_of(self.manifest).rstrip(b"\n")
 
     async def read(self, file: dict[str, Any], offset: int, size_bytes: int) -> bytes:
         """Read a chunk of a file, stopping at its length in the snapshot.
@@ -118,6 +124,8 @@ class PinnedSnapshot(Struct):
 async def pin(engine: Engine) -> PinnedSnapshot:
     """Pin the latest checkpoint, which is empty if none has run, and the log after it."""
     engine.check_not_damaged()
+    if engine.is_witness:
+        raise MongoError(Code.NOT_PRIMARY_OR_SECONDARY, "an arbiter has no data to copy")
     checkpointer = engine.checkpointer
     # Pin the log before reading the manifest: a checkpoint that finishes meanwhile must not trim
     # the entries that follow the snapshot.
@@ -151,7 +159,7 @@ class IncomingSnapshot:
     def __init__(self, engine: Engine, line: bytes) -> None:
         self._engine = engine
         self._disk = engine.world.disk
-        self.manifest = _parse(line)
+        self.manifest = without_data(_parse(line)) if engine.is_witness else _parse(line)
         self.position = position_of(self.manifest)
         self._files = files_of(self.manifest)
         next_file_number = engine.checkpointer.next_file_number

@@ -9,6 +9,7 @@ the uncommitted end of its log. Invariants:
   effects are applied.
 - Catalog changes and the outcomes of prepared transactions take effect when their entry is
   committed, never earlier.
+- The queue continues the applied entries without a gap, but the journal may have further ones.
 """
 
 from __future__ import annotations
@@ -43,15 +44,16 @@ from psdb_store.indexes.builds import refill, refill_in_slices
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.log.entry import parse_in_slices
+from psdb_store.log.history import entry_times, position_at
 from psdb_store.log.lines import line_hash
 from psdb_store.log.record_effects import apply_changes, apply_inserts, plan_effects
-from psdb_store.log.segments import Position, entry_index, entry_previous, entry_term, is_catalog
+from psdb_store.log.segments import Position, entry_commit, entry_previous, is_catalog
 from psdb_store.records.catalog import Catalog, attach_index
 from psdb_store.records.change_set import ChangeSet, NotPlannableError
 from psdb_store.records.mvcc import TailEntry
 from psdb_store.records.sessions import SessionTable, read_runs
 from psdb_store.transactions.prepared import KINDS, PreparedTransactions
-from psdb_world.hybrid_clock import timestamp_to_int
+from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
 """The kinds of entries that do not belong to prepared transactions.
@@ -74,6 +76,8 @@ class Applier:
         applied: Position of the last applied entry.
         last_time: Cluster time of the last entry that this applier applied.
         effects: Number of applied effects, by `op`.
+        queued_bytes: Size of the queued entries.
+        skips_effects: Entries only advance the position, as on a witness.
     """
 
     def __init__(
@@ -92,6 +96,8 @@ class Applier:
         self._built: tuple[int, dict[bytes, Index]] = (0, {})
         self._planned: tuple[bytes, str, dict[str, Any], ChangeSet | None] | None = None
         self.effects: Counter[str] = Counter()
+        self.queued_bytes = 0
+        self.skips_effects = False
 
     def __len__(self) -> int:
         return len(self._lines)
@@ -102,24 +108,26 @@ class Applier:
         return self._lines[0]
 
     @property
-    def queued(self) -> Iterator[bytes]:
-        """The lines of the entries that are not applied yet."""
-        return iter(self._lines)
+    def end(self) -> int:
+        """Index of the last queued entry, or of the last applied one if the queue is empty."""
+        return self.applied.index + len(self._lines)
 
     def add(self, line: bytes) -> None:
         """Queue the line of the next entry."""
         self._lines.append(line)
+        self.queued_bytes += len(line)
 
     def rollback(self, undone: list[TailEntry]) -> None:
         """Requeue entries, oldest first, that were undone in memory but remain in the log."""
         if undone:
             self._lines.extendleft(reversed([entry.line for entry in undone]))
+            self.queued_bytes += sum(len(entry.line) for entry in undone)
             self.applied = undone[0].before
 
     def next_to_prepare(self, index: int) -> int | None:
         """Return the position of the next queued entry up to `index` that needs `prepare`."""
         for position, line in enumerate(self._lines, self.applied.index + 1):
-            if position > index:
+            if position > index or self.skips_effects:
                 return None
             if _new_indexes(_parse(line)) if is_catalog(line) else self._is_large(line):
                 return position
@@ -142,13 +150,20 @@ class Applier:
         return size
 
     def within_bytes(self, index: int) -> int:
-        """Return the last position up to `index` that belongs in one batch of entries."""
+        """Return the last queued position up to `index` that belongs in one batch of entries."""
         size = 0
         for position, line in enumerate(self._lines, self.applied.index + 1):
             size += len(line) + self._changed_bytes(line)
             if position >= index or size >= LARGE_ENTRY_BYTES:
                 return position
-        return index
+        return min(index, self.end)
+
+    def written_until(self, index: int, wall_ms: int) -> int:
+        """Return the last queued position up to `index` before any entry newer than a wall time."""
+        for position, line in enumerate(self._lines, self.applied.index + 1):
+            if position > index or entry_times(line)[1] > wall_ms:
+                return position - 1
+        return self.end
 
     async def prepare(self, slice_documents: int) -> None:
         """Do most of the next entry's work in slices: build its indexes or plan its changes.
@@ -187,13 +202,10 @@ class Applier:
         self._built = body["index"], built
 
     def drop_above(self, index: int) -> Position:
-        """Discard the queued entries after `index`; return the new end position."""
-        while self._lines and self.applied.index + len(self._lines) > index:
-            self._lines.pop()
-        if not self._lines:
-            return self.applied
-        last = self._lines[-1]
-        return Position(entry_index(last), entry_term(last), line_hash(last))
+        """Discard the queued entries after `index`; return the position of the last one left."""
+        while self._lines and self.end > index:
+            self.queued_bytes -= len(self._lines.pop())
+        return position_at(self._lines[-1]) if self._lines else self.applied
 
     def apply_to(self, index: int, commit_to: Callable[[int], None]) -> Iterator[TailEntry]:
         """Apply the entries up to `index`, yielding the undo information of each.
@@ -204,6 +216,10 @@ class Applier:
         """
         while self._lines and self.applied.index < index:
             line = self._lines.popleft()
+            self.queued_bytes -= len(line)
+            if self.skips_effects:
+                yield self._skip(line, commit_to)
+                continue
             planned, self._planned = self._planned, None
             if planned is not None and planned[0] is line:
                 _, digest, body, changes = planned
@@ -216,6 +232,12 @@ class Applier:
             link = entry_previous(self._lines[0]) if self._lines else digest or line_hash(line)
             self.applied = Position(body["index"], body["term"], link)
             yield entry
+
+    def _skip(self, line: bytes, commit_to: Callable[[int], None]) -> TailEntry:
+        commit_to(min(entry_commit(line), self.applied.index))
+        at, wall_ms = entry_times(line)
+        before, self.applied, self.last_time = self.applied, position_at(line), int_to_timestamp(at)
+        return TailEntry(self.applied.index, before, line, wall_ms, at)
 
     def _apply(self, line: bytes, body: dict[str, Any], planned: ChangeSet | None) -> TailEntry:
         kind = body["kind"]

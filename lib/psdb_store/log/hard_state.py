@@ -8,20 +8,24 @@ A log cannot show that its own end is missing. `logEnd` is therefore raised with
 and checkpoint, and lowered before entries are removed. Invariant: the durable log, or the manifest,
 reaches `logEnd`. `localLogEnd` does the same for the subdirectory `local`.
 
-Three optional fields record the member's standing in its replica set:
+Optional fields record the member's standing in its replica set:
 
 | field | meaning |
 |---|---|
 | `incarnation` | the incarnation that it has joined, if a reconfiguration was ever forced |
 | `supersededBy` | the latest incarnation that it has heard of |
 | `leftAt` | the `[term, index]` of the last entry before its first write as a standalone |
+| `witness` | true in the directory of an arbiter, which skips the effects of all entries |
+| `oplogBytes` | the size that `replSetResizeOplog` has set |
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from psdb_store.errors import StorageDamagedError
 from psdb_store.files.durable import metadata_line, read_metadata_file, replace_file
 from psdb_world.ports import Disk, World
 
@@ -33,7 +37,9 @@ LOCAL_LOG_END: Final = "localLogEnd"
 INCARNATION: Final = "incarnation"
 SUPERSEDED_BY: Final = "supersededBy"
 LEFT_AT: Final = "leftAt"
-_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT)
+WITNESS: Final = "witness"
+OPLOG_BYTES: Final = "oplogBytes"
+_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES)
 _FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END, *_MARKS)
 
 
@@ -47,6 +53,13 @@ def member_line(fields: dict[str, Any]) -> bytes:
     return metadata_line("member", FORMAT, fields)
 
 
+def is_witness(disk: Disk, dbpath: str) -> bool:
+    """Return whether a directory, which may be damaged, is known to be an arbiter's."""
+    with suppress(StorageDamagedError):
+        return WITNESS in (read_member(disk, dbpath) or {})
+    return False
+
+
 def has_standalone_writes(fields: dict[str, Any], membership_index: int) -> bool:
     """Return whether a member wrote as a standalone after the given configuration entry."""
     return LEFT_AT in fields and fields[LEFT_AT][1] >= membership_index
@@ -58,8 +71,8 @@ class HardState:
     Attributes:
         id: 16 random bytes in hex.
         vote: Id of the member voted for in the current term, if any.
-        marks: The optional fields about the replica set. A new member's `incarnation` is stored
-            with its first term.
+        marks: The optional fields about the replica set. A new member's `incarnation` and `witness`
+            are stored with its first term, and so before it is sent any entry.
     """
 
     def __init__(self, disk: Disk, dbpath: str, fields: dict[str, Any]) -> None:
@@ -110,8 +123,9 @@ class HardState:
 
     async def _save(self) -> None:
         fields = {"id": self.id, "term": self.term, "vote": self.vote}
-        if INCARNATION in self.marks and INCARNATION not in self._stored:
-            fields[INCARNATION] = self.marks[INCARNATION]
+        for name in (INCARNATION, WITNESS):
+            if name in self.marks and name not in self._stored:
+                fields[name] = self.marks[name]
         await self._disk.submit(THREAD, partial(self._store, fields))
 
     async def record(self, index: int, field: str = LOG_END) -> None:

@@ -97,7 +97,7 @@ class Journal:
         self._member = member
         self._disk = world.disk
         self._clock = world.clock
-        self._directory = directory
+        self.directory = directory
         self.configure(options)
         self.segments = segments
         self._file = file
@@ -403,7 +403,7 @@ class Journal:
         head = header_line(segment)
         segment.size = len(head)
         data = self._lay_out(segment, lines, first)
-        file, disk, directory = self._file, self._disk, self._directory
+        file, disk, directory = self._file, self._disk, self.directory
         path = f"{directory}/{segment.name}"
 
         def work() -> DiskFile:
@@ -538,7 +538,7 @@ class Journal:
         """Remove from the files what a failed write or truncation has left. Raises OSError."""
         await self.settle()
         last, size = self.segments[-1].name, self.segments[-1].size
-        for name in reversed(self._disk.list(self._directory)):
+        for name in reversed(self._disk.list(self.directory)):
             if NAME.fullmatch(name) and name > last:
                 await self._disk.submit(THREAD, self._last_remover(name))
         await self._disk.submit(THREAD, partial(self._reopen_at, last, size))
@@ -570,14 +570,14 @@ class Journal:
     def _reopen_at(self, name: str, size: int) -> None:
         """Durably truncate the last segment, and append to it from now on."""
         self._file.close()
-        self._file = self._disk.open(f"{self._directory}/{name}")
+        self._file = self._disk.open(f"{self.directory}/{name}")
         if self._file.size() > size:
             self._file.truncate(size)
             self._file.fdatasync()
 
     async def _offset_of(self, segment: Segment, index: int) -> int:
         """Return the offset of an entry in a segment, or the segment's size if it is absent."""
-        path = f"{self._directory}/{segment.name}"
+        path = f"{self.directory}/{segment.name}"
         data = await self._disk.submit(THREAD, lambda: self._disk.read(path))
         offset = 0
         for line in data[: segment.size].split(b"\n"):
@@ -594,13 +594,13 @@ class Journal:
         """
 
         def work() -> None:
-            self._disk.remove(f"{self._directory}/{name}")
-            self._disk.fsync_dir(self._directory)
+            self._disk.remove(f"{self.directory}/{name}")
+            self._disk.fsync_dir(self.directory)
 
         return work
 
     def _remover(self, name: str) -> Callable[[], None]:
-        return lambda: self._disk.remove(f"{self._directory}/{name}")
+        return lambda: self._disk.remove(f"{self.directory}/{name}")
 
     # -- reading and retention -------------------------------------------------------------------
 
@@ -646,20 +646,24 @@ class Journal:
         """
         await self._reader.verify_chain(self.durable.index)
 
-    async def trim(self, checkpointed: int, needed_after: int) -> None:
+    async def trim(
+        self, checkpointed: int, needed_after: int, *, keeps_window: bool = True
+    ) -> None:
         """Remove the segments that are checkpointed, unpinned and outside the oplog window.
 
         Args:
             checkpointed: The manifest's log index.
             needed_after: Entries after this index are pinned by a reader or a snapshot transfer.
+            keeps_window: False if nobody reads this member's oplog.
         """
         kept = self.size_bytes
         bound = min(checkpointed, needed_after)
         horizon_ms = self._clock.now_ms() - self.options.oplog_retention_ms
         removed: list[Segment] = []
-        while len(self.segments) > 1 and kept > self.options.oplog_bytes:
+        while len(self.segments) > 1:
             oldest, following = self.segments[0], self.segments[1]
-            if following.before.index > bound or following.wall_ms > horizon_ms:
+            is_in_window = kept <= self.options.oplog_bytes or following.wall_ms > horizon_ms
+            if following.before.index > bound or (is_in_window and keeps_window):
                 break
             kept -= oldest.size
             removed.append(self.segments.pop(0))

@@ -14,13 +14,18 @@ from psdb_world.hybrid_clock import timestamp_to_int
 
 
 class LogReader:
-    """Reads committed entries. Segments that hold pinned entries are not removed."""
+    """Reads committed entries. Segments that hold pinned entries are not removed.
+
+    Attributes:
+        witnessed_after: On a witness, the entries after this index are the only ones retained.
+    """
 
     def __init__(self, journal: Journal, versions: MvccStore) -> None:
         self._journal = journal
         self._versions = versions
         self._pins: dict[int, int] = {}
         self._pin_number = 0
+        self.witnessed_after: int | None = None
 
     @pausable
     async def read(
@@ -81,4 +86,6 @@ class LogReader:
     async def trim(self, checkpointed: int) -> None:
         """Remove the segments that are no longer needed after a checkpoint at `checkpointed`."""
         needed = min(self._pins.values(), default=self._journal.end.index)
-        await self._journal.trim(checkpointed, needed)
+        if self.witnessed_after is not None:
+            needed = min(needed, self.witnessed_after)
+        await self._journal.trim(checkpointed, needed, keeps_window=self.witnessed_after is None)

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import math
 import posixpath
 from functools import partial
 from typing import Final
@@ -46,8 +47,9 @@ class JournalContents(Struct):
         base: The manifest's log position.
         end: The position of the last valid entry.
         segments: The chain of segments, each with its valid size. Empty if there is no log yet.
-        lines: The entry lines after `base`, without newlines.
+        lines: The entry lines after `base`, without newlines, as far as `read_journal` keeps them.
         commit: The highest commit index recorded in the log.
+        applied, landmarks, last_line: See `Scan`.
         cut: The file, line and reason of a torn tail, if there is one.
         obsolete: The names of the files that are not part of the log.
         is_installing: The only segment still has the name of an interrupted snapshot installation.
@@ -58,6 +60,9 @@ class JournalContents(Struct):
     segments: list[Segment] = field(default_factory=list)
     lines: list[bytes] = field(default_factory=list)
     commit: int = 0
+    applied: int = 0
+    landmarks: list[bytes] = field(default_factory=list)
+    last_line: bytes = b""
     cut: tuple[str, int, str] | None = None
     obsolete: list[str] = field(default_factory=list)
     is_installing: bool = False
@@ -78,10 +83,11 @@ async def refresh_journal(disk: Disk, directory: str) -> None:
 
 
 async def read_journal(
-    disk: Disk, directory: str, base: Position, has_manifest: bool
+    disk: Disk, directory: str, base: Position, has_manifest: bool, kept_bytes: float = math.inf
 ) -> JournalContents:
     """Verify the journal in `directory`. Entries up to `base` are already checkpointed.
 
+    The result has the later entries until their size reaches `kept_bytes`.
     Raises StorageDamagedError if durable data is corrupt or missing.
     """
     contents = JournalContents(base, base)
@@ -100,7 +106,7 @@ async def read_journal(
         return contents
     torn = _read_headers(disk, directory, names, contents)
     if contents.segments:
-        await _scan(disk, directory, contents, torn, has_manifest)
+        await _scan(disk, directory, contents, torn, has_manifest, kept_bytes)
     elif base.index:
         if torn:
             raise StorageDamagedError(f"{directory}/{torn[0]}", 1, "the header line is missing")
@@ -220,7 +226,12 @@ def _start_segment(segments: list[Segment], base: Position) -> int | None:
 
 
 async def _scan(
-    disk: Disk, directory: str, contents: JournalContents, torn: list[str], has_manifest: bool
+    disk: Disk,
+    directory: str,
+    contents: JournalContents,
+    torn: list[str],
+    has_manifest: bool,
+    kept_bytes: float,
 ) -> None:
     """Verify the segments after the checkpoint. Note a torn tail, or raise on corruption."""
     segments, base = contents.segments, contents.base
@@ -234,6 +245,7 @@ async def _scan(
             + (f"ends at entry {base.index}" if has_manifest else "is missing"),
         )
     scan = Scan(segments[start].before, base, passed_base=segments[start].before == base)
+    scan.room_bytes = kept_bytes
     for position, segment in enumerate(segments[start:], start):
         path = f"{directory}/{segment.name}"
         if scan.end != segment.before:
@@ -258,6 +270,8 @@ async def _scan(
             else "the journal and manifest.json come from different data directories",
         )
     contents.end, contents.lines, contents.commit = scan.end, scan.lines, scan.commit
+    contents.applied, contents.landmarks = scan.applied, scan.landmarks
+    contents.last_line = scan.last_line
 
 
 def recovered_terms(
@@ -277,7 +291,7 @@ def recovered_terms(
         runs = []
     elif not runs or runs[0][0] != before.index + 1:
         before, runs = opened.base, []  # the manifest's terms do not cover the log
-    for line in opened.lines:
+    for line in opened.landmarks:
         term = entry_term(line)
         if not runs or runs[-1][1] != term:
             runs.append((entry_index(line), term))
@@ -297,7 +311,7 @@ def report(world: World, opened: JournalContents, catalog: Catalog, started: flo
         "Recovery completed",
         collections=len(catalog.by_uuid),
         documents=sum(c.count for c in catalog.all()),
-        entriesReplayed=len(opened.lines),
+        entriesReplayed=opened.end.index - opened.base.index,
         lastIndex=opened.end.index,
         seconds=round(world.clock.monotonic() - started, 3),
     )

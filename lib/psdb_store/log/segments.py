@@ -17,6 +17,7 @@ names the file and line. Otherwise a crash tore the tail, and the log is truncat
 
 from __future__ import annotations
 
+import math
 import re
 from typing import Any, Final
 
@@ -33,6 +34,8 @@ WITH_PREPARED: Final = 3
 """The first entry format that supports prepared transactions."""
 WITH_CAUSAL_TIMES: Final = 4
 """The first entry format whose time is later than that of its causes in other replica sets."""
+WITH_MEMBER_KINDS: Final = 4
+"""The first entry format whose configurations may have arbiters, delays and horizons."""
 WITH_COMMANDS: Final = 4
 """The first entry format that has the field `command`."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
@@ -171,6 +174,10 @@ def is_membership(line: bytes) -> bool:
     return _is_of(line, b'"config"')
 
 
+def is_noop(line: bytes) -> bool:
+    return _is_of(line, b'"noop"')
+
+
 def is_catalog(line: bytes) -> bool:
     """Return whether an entry line holds catalog changes."""
     return _is_of(line, b'"catalogue"')
@@ -208,8 +215,12 @@ class Scan(Struct):
     Attributes:
         end: Position of the last valid entry.
         commit: The highest commit index recorded in valid lines.
+        applied: The highest commit index in a marker line, up to which this member had applied.
         base: The manifest's position. The entries after it are collected in `lines`.
         lines: The collected lines, without newlines.
+        room_bytes: No more lines are collected once their size reaches this.
+        landmarks: Of all entries after `base`, the configurations and the first of each term.
+        last_line: The last entry after `base`, or b"".
         bad: The path, 1-based line number, offset and reason of the first bad line, if any.
         passed_base: Whether one of the valid entries is the one at `base`.
     """
@@ -217,7 +228,11 @@ class Scan(Struct):
     end: Position
     base: Position
     commit: int = 0
+    applied: int = 0
     lines: list[bytes] = field(default_factory=list)
+    room_bytes: float = math.inf
+    landmarks: list[bytes] = field(default_factory=list)
+    last_line: bytes = b""
     bad: tuple[str, int, int, str] | None = None
     passed_base: bool = False
 
@@ -243,19 +258,25 @@ class Scan(Struct):
         if not has_valid_checksum(line):
             return "the line is damaged (checksum)"
         if line.startswith(_LOCAL, PREFIX_BYTES):
-            self.commit = max(self.commit, orjson.loads(line)["local"]["commit"])
+            self.applied = max(self.applied, orjson.loads(line)["local"]["commit"])
+            self.commit = max(self.commit, self.applied)
             return ""
         index = entry_index(line)
         if index != self.end.index + 1:
             return f"expected entry {self.end.index + 1}, found {index or 'none'}"
         if entry_previous(line) != self.end.hash:
             return f"entry {index} does not continue the hash chain"
-        self.end = Position(index, entry_term(line), line_hash(line))
+        before, self.end = self.end, Position(index, entry_term(line), line_hash(line))
         segment.mark(index, offset)
         self.passed_base |= self.end == self.base
         if index > self.base.index:
             self.commit = max(self.commit, entry_commit(line))
-            self.lines.append(line)
+            if not self.last_line or before.term != self.end.term or is_membership(line):
+                self.landmarks.append(line)
+            self.last_line = line
+            if self.room_bytes > 0:
+                self.room_bytes -= len(line)
+                self.lines.append(line)
         return ""
 
 

@@ -91,6 +91,7 @@ class Tls:
         )
         if options.without_certificates and not options.invalid_certificates:
             incoming.verify_mode = ssl.CERT_OPTIONAL
+        incoming.sni_callback = _note_name
         key_file, password = options.certificate_key_file, options.password
         if options.cluster_file is not None:
             key_file, password = options.cluster_file, options.cluster_password
@@ -130,6 +131,15 @@ class Tls:
         """Return whether a certificate subject belongs to a server of this cluster."""
         cluster = membership(self.certificate.subject)
         return bool(cluster) and membership(subject) == cluster
+
+
+def _note_name(connection: Any, name: str | None, _context: ssl.SSLContext) -> None:
+    connection.indicated_name = name or ""
+
+
+def indicated_name(transport: Any) -> str:
+    """Return the host name that a client sent by Server Name Indication, or ""."""
+    return getattr(transport.get_extra_info("ssl_object"), "indicated_name", "")
 
 
 def peer_certificate(transport: Any) -> Certificate | None:

@@ -151,7 +151,8 @@ class ClusterMonitor:
         known = {server.name for server in self._servers.values() if server.last_response}
         for seed in self._seeds:
             server = self._servers[seed]
-            wanted.update(dict.fromkeys(server.hello.get("hosts", ())))
+            for kind in ("hosts", "passives", "arbiters"):
+                wanted.update(dict.fromkeys(server.hello.get(kind, ())))
         for router in self._catalog.routers:
             if router not in known:
                 wanted[router] = None

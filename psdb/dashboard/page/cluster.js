@@ -7,7 +7,7 @@ import {TimeChart} from "./time_chart.js";
 import {timeline} from "./timeline.js";
 
 const KEPT = 300;
-const GOOD = new Set(["PRIMARY", "SECONDARY", "ROUTER", "STANDALONE"]);
+const GOOD = new Set(["PRIMARY", "SECONDARY", "ARBITER", "ROUTER", "STANDALONE"]);
 const SEGMENTS_MAX = 400;
 
 const sum = (...names) => (point) => names.reduce((total, name) => total + point[name], 0);

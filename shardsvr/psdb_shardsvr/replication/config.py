@@ -9,20 +9,21 @@ once a reconfiguration was forced. Field names, limits and messages follow Mongo
 
 from __future__ import annotations
 
+from collections import Counter
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
 from bson.int64 import Int64
 from bson.objectid import ObjectId
-from msgspec import Struct, field, structs
+from msgspec import Struct, structs
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet, is_number
+from psdb_shardsvr.replication.member_config import MemberConfig, bad_value, host_name
 
 MEMBERS_MAX: Final = 50
 VOTERS_MAX: Final = 7
-PRIORITY_MAX: Final = 1000
 MEMBER_IDS: Final = "memberIds"
 NO_LINEAGE: Final = -1
 """The lineage of a log that does not reach the configuration of the member's incarnation."""
@@ -40,22 +41,6 @@ _CONFIG_FIELDS: Final = FieldSet(
         Field("settings", "object"),
         Field(MEMBER_IDS, "object"),
         Field("fork", "object"),
-    ),
-)
-_MEMBER_FIELDS: Final = FieldSet(
-    "MemberConfig",
-    (
-        Field("_id", "int", required=True),
-        Field("host", "string", required=True),
-        Field("arbiterOnly", "safe bool"),
-        Field("buildIndexes", "safe bool"),
-        Field("hidden", "safe bool"),
-        Field("newlyAdded", "safe bool"),
-        Field("priority", "number"),
-        Field("tags", "object"),
-        Field("secondaryDelaySecs", "int"),
-        Field("slaveDelay", "int"),
-        Field("votes", "number"),
     ),
 )
 _SETTINGS_FIELDS: Final = FieldSet(
@@ -126,53 +111,6 @@ def split_group(group: str) -> tuple[str, int]:
     return set_id, int(incarnation) if incarnation.isdecimal() else 0
 
 
-class MemberConfig(Struct, frozen=True):
-    """One element of the configuration's `members` array.
-
-    Attributes:
-        id: The `_id` field.
-        host: `name:port`.
-        member_id: The id of the member's data directory, or "" while unknown.
-        newly_added: The member does not vote until it has caught up.
-        votes: The configured number of votes, 0 or 1, regardless of `newly_added`.
-    """
-
-    id: int
-    host: str
-    hidden: bool = False
-    priority: float = 1
-    tags: Document = field(default_factory=dict)
-    votes: int = 1
-    newly_added: bool = False
-    member_id: str = ""
-
-    @property
-    def is_voter(self) -> bool:
-        """Whether the member currently votes."""
-        return self.votes == 1 and not self.newly_added and bool(self.member_id)
-
-    def document(self, *, internal: bool) -> Document:
-        """Return the member's document, with the fields in MongoDB's order."""
-        row: Document = {
-            "_id": self.id,
-            "host": self.host,
-            "arbiterOnly": False,
-            "buildIndexes": True,
-            "hidden": self.hidden,
-            "priority": float(self.priority),
-            "tags": dict(self.tags),
-            "secondaryDelaySecs": Int64(0),
-            "votes": self.votes,
-        }
-        if internal and self.newly_added:
-            row["newlyAdded"] = True
-        return row
-
-
-def _tidy(number: float) -> Any:
-    return int(number) if number == int(number) else number
-
-
 class ReplSetConfig(Struct, frozen=True):
     """A validated replica set configuration.
 
@@ -212,22 +150,23 @@ class ReplSetConfig(Struct, frozen=True):
     def _parse(cls, document: Document) -> ReplSetConfig:
         given = _CONFIG_FIELDS.parse(document)
         if not given["_id"]:
-            raise _bad("Replica set configuration must have non-empty '_id' field")
+            raise bad_value("Replica set configuration must have non-empty '_id' field")
         version = given.get("version", 1)
         if not 1 <= version <= 2**31 - 1:
-            raise _bad(f"BSON field 'version' value must be >= 1, actual value '{version}'")
+            raise bad_value(f"BSON field 'version' value must be >= 1, actual value '{version}'")
         if given.get("protocolVersion", 1) != 1:
-            raise _bad(
+            raise bad_value(
                 f"Support for replication protocol version {given['protocolVersion']} was removed "
                 "in MongoDB 4.0. Downgrade to MongoDB version 3.6 and upgrade your protocol "
                 "version to 1 before upgrading your MongoDB version"
             )
         if given.get("writeConcernMajorityJournalDefault", True) is not True:
-            raise _bad("writeConcernMajorityJournalDefault: false is not supported by PSDB")
+            raise bad_value("writeConcernMajorityJournalDefault: false is not supported by PSDB")
         ids = given.get(MEMBER_IDS, {})
         settings, set_id = _parse_settings(given.get("settings", {}))
         members = tuple(
-            _parse_member(row, str(ids.get(str(row.get("_id")), ""))) for row in given["members"]
+            MemberConfig.parse(row, str(ids.get(str(row.get("_id")), "")))
+            for row in given["members"]
         )
         config = cls(
             given["_id"],
@@ -246,43 +185,63 @@ class ReplSetConfig(Struct, frozen=True):
         """Check the constraints that span members."""
         count = len(self.members)
         if not 1 <= count <= MEMBERS_MAX:
-            raise _bad(
+            raise bad_value(
                 f"Replica set configuration contains {count} members, but must have at least 1 and "
                 f"no more than  {MEMBERS_MAX}"
             )
         self._check_unique()
         votes = sum(member.votes for member in self.members)
         if votes > VOTERS_MAX:
-            raise _bad(
+            raise bad_value(
                 f"Replica set configuration contains {votes} voting members, but must be at least "
                 f"1 and no more than {VOTERS_MAX}"
             )
         if not votes:
-            raise _bad("Replica set configuration must contain at least 1 voting member")
+            raise bad_value("Replica set configuration must contain at least 1 voting member")
         if not any(member.priority > 0 for member in self.members):
-            raise _bad(
+            raise bad_value(
                 "Replica set configuration must contain at least one non-arbiter member with "
                 "priority > 0"
             )
         self._check_modes()
+        self._check_horizons()
+        used = "replica set configurations being used for config servers"
+        if self.configsvr and any(member.is_arbiter for member in self.members):
+            raise bad_value(f"Arbiters are not allowed in {used}")
+        if self.configsvr and any(member.delay_seconds for member in self.members):
+            raise bad_value(f"Members in {used} cannot have a non-zero secondaryDelaySecs")
+
+    def _check_horizons(self) -> None:
+        names = Counter(name for member in self.members for name in member.horizons)
+        if missing := sorted(name for name, count in names.items() if count < len(self.members)):
+            raise bad_value(
+                "Saw a replica set member with a different horizon mapping than the others.  The "
+                f"following horizons were not universally present: {', '.join(missing)}"
+            )
+        hosts = Counter(host for row in self.members for host in (row.host, *row.horizons.values()))
+        if repeated := sorted(host for host, count in hosts.items() if count > 1):
+            raise bad_value(
+                "The following hostnames are not unique across all horizons and host "
+                f"specifications in the replica set: {', '.join(repeated)}"
+            )
 
     def _check_unique(self) -> None:
         for place, member in enumerate(self.members):
             for other_place in range(place):
                 other = self.members[other_place]
                 if member.id == other.id:
-                    raise _bad(
+                    raise bad_value(
                         f"Found two member configurations with same _id field, members."
                         f"{other_place}._id == members.{place}._id == {member.id}"
                     )
                 if member.host == other.host:
-                    raise _bad(
+                    raise bad_value(
                         f"Found two member configurations with same host field, members."
                         f"{other_place}.host == members.{place}.host == {member.host}"
                     )
         local = [member.host for member in self.members if _is_local(member.host)]
         if local and len(local) != len(self.members):
-            raise _bad(
+            raise bad_value(
                 "Either all host names in a replica set configuration must be localhost "
                 f"references, or none must be; found {len(local)} out of {len(self.members)}"
             )
@@ -290,11 +249,11 @@ class ReplSetConfig(Struct, frozen=True):
     def _check_modes(self) -> None:
         for mode, constraints in self.settings["getLastErrorModes"].items():
             if mode in ("majority", "$majority") or mode.startswith("$"):
-                raise _bad(f"Write concern mode '{mode}' is reserved")
+                raise bad_value(f"Write concern mode '{mode}' is reserved")
             rows = CHECKS["object"](constraints, f"settings.getLastErrorModes.{mode}")
             for tag, least in rows.items():
                 if not is_number(least) or int(least) <= 0:
-                    raise _bad(
+                    raise bad_value(
                         f"Value of settings.getLastErrorModes.{mode}.{tag} must be positive, but "
                         f"found {least}"
                     )
@@ -355,6 +314,17 @@ class ReplSetConfig(Struct, frozen=True):
         """The number of voters that form a majority."""
         return len(self.voters) // 2 + 1
 
+    @property
+    def data_members(self) -> list[MemberConfig]:
+        return [member for member in self.members if not member.is_arbiter]
+
+    @property
+    def depends_on_arbiters(self) -> bool:
+        """Whether MongoDB's implicit default write concern would be `w: 1`, not a majority."""
+        votes = sum(member.votes for member in self.members)
+        arbiters = len(self.members) - len(self.data_members)
+        return bool(arbiters) and votes - arbiters <= votes // 2 + 1
+
     def by_member_id(self, member_id: str) -> MemberConfig | None:
         for member in self.members:
             if member.member_id == member_id:
@@ -368,69 +338,19 @@ class ReplSetConfig(Struct, frozen=True):
         return None
 
 
-def _parse_member(row: Document, member_id: str) -> MemberConfig:
-    given = _MEMBER_FIELDS.parse(row)
-    _refuse_unsupported(given)
-    identifier, host = given["_id"], given["host"]
-    if not 0 <= identifier <= 255:
-        raise _bad(f"BSON field '_id' value must be >= 0 and <= 255, actual value '{identifier}'")
-    name, _, port = host.rpartition(":")
-    if not name:
-        host, name, port = f"{host}:27017", host, "27017"
-    if not name or not port.isdigit() or not 0 < int(port) < 65536:
-        raise _bad(f"Invalid host in replica set configuration: {given['host']}")
-    votes = int(given.get("votes", 1))
-    if votes not in (0, 1):
-        raise _bad(f"votes field value is {votes} but must be 0 or 1")
-    priority = float(given.get("priority", 1))
-    if not 0 <= priority <= PRIORITY_MAX:
-        raise _bad(f"Member priority must be between 0 and {PRIORITY_MAX}, found {_tidy(priority)}")
-    hidden = given.get("hidden", False)
-    if priority and hidden:
-        raise _bad("priority must be 0 when hidden=true")
-    if priority and not votes:
-        raise _bad(f"priority must be 0 when non-voting (votes:0), found {_tidy(priority)}")
-    tags = given.get("tags", {})
-    for tag, value in tags.items():
-        CHECKS["string"](value, f"tags.{tag}")
-    return MemberConfig(
-        identifier,
-        host,
-        hidden,
-        priority,
-        dict(tags),
-        votes,
-        given.get("newlyAdded", False),
-        member_id,
-    )
-
-
-def _refuse_unsupported(given: Document) -> None:
-    if given.get("arbiterOnly"):
-        member = f'{{_id: {given["_id"]}, host: "{given["host"]}", priority: 0, hidden: true}}'
-        raise _bad(
-            "arbiters are not supported by PSDB: every member holds the data. For a member that "
-            f"votes but serves no clients, use {member}"
-        )
-    if given.get("secondaryDelaySecs") or given.get("slaveDelay"):
-        raise _bad("delayed members (secondaryDelaySecs) are not supported by PSDB")
-    if given.get("buildIndexes", True) is False:
-        raise _bad("buildIndexes: false is not supported by PSDB")
-
-
 def _parse_settings(document: Document) -> tuple[Document, ObjectId | None]:
     given = _SETTINGS_FIELDS.parse(document)
     set_id = given.pop("replicaSetId", None)
     if set_id is not None and type(set_id) is not ObjectId:
-        raise _bad("replicaSetId field value of settings must be an ObjectId")
+        raise bad_value("replicaSetId field value of settings must be an ObjectId")
     for name in ("heartbeatIntervalMillis", "heartbeatTimeoutSecs", "electionTimeoutMillis"):
         if given.get(name, 1) <= 0:
-            raise _bad(f"BSON field '{name}' value must be > 0, actual value '{given[name]}'")
+            raise bad_value(f"BSON field '{name}' value must be > 0, actual value '{given[name]}'")
     if not given.get("chainingAllowed", True):
         given["chainingAllowed"] = False  # members replicate from the primary in any case
     defaults = given.get("getLastErrorDefaults")
     if defaults is not None and dict(defaults) != {"w": 1, "wtimeout": 0}:
-        raise _bad(
+        raise bad_value(
             "Default write concerns set with settings.getLastErrorDefaults are no longer "
             "supported. Use the setDefaultRWConcern command instead."
         )
@@ -439,9 +359,5 @@ def _parse_settings(document: Document) -> tuple[Document, ObjectId | None]:
 
 
 def _is_local(host: str) -> bool:
-    name = host.rpartition(":")[0].strip("[]")
+    name = host_name(host)
     return name in ("localhost", "::1") or name.startswith("127.")
-
-
-def _bad(message: str) -> MongoError:
-    return MongoError(Code.BAD_VALUE, message)

@@ -3,8 +3,8 @@
 The member that receives the command chooses the number of the next incarnation (see
 `incarnations`), and has every reachable member of the new configuration stop taking part in the old
 one. Their logs are then final. The most up-to-date voter becomes the seed, which logs the new
-configuration. Addresses that are only in the old configuration are never contacted: they may belong
-to the set of which this member is a copy.
+configuration. Addresses that are only in the old configuration do not learn of the new one: they
+may belong to the set of which this member is a copy.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication import incarnations, log_format, membership
-from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication import incarnations, log_format, membership, states
+from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, ReplSetConfig
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_world.futures import shield
 
@@ -50,7 +51,7 @@ async def reconfigure(replica_set: ReplicaSet, document: Document) -> None:
             f"new config set name: {new.name}, old config set name: {old.name}",
         )
     version = min(max(old.version, new.version) + _JUMP, _VERSION_MAX - _JUMP)
-    membership.check_compatible(old, new)
+    membership.check_compatible(replica_set, old, new)
     membership.check_role(replica_set, new)
     new = replace(new, version=version, term=-1, set_id=old.set_id)
     if replica_set.is_forcing:
@@ -68,6 +69,7 @@ async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     try:
         views = await _poll(replica_set, new.members)
         _check_members(replica_set, new, views)
+        await _check_witnesses(replica_set, new, views)
         known = max(replica_set.latest_incarnation, *(v.latest_incarnation for v in views.values()))
         # The time orders incarnations that were forced without knowledge of each other.
         now = replica_set.world.clock.now_ms() * 1000 + replica_set.world.random.below(1000)
@@ -98,7 +100,30 @@ def _check_members(replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str,
     for host, view in views.items():
         membership.check_same_set(replica_set, host, view)
         log_format.check_reads_forced_configuration(host, view)
-    _survivors(replica_set, new, views)
+    log_format.check_member_kinds(new, {host: view.entry_format for host, view in views.items()})
+
+
+async def _check_witnesses(
+    replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView]
+) -> None:
+    """Refuse a configuration that would leave acknowledged entries on an arbiter alone."""
+    survivors = _survivors(replica_set, new, views)
+    best = max(views[row.host].log_position for row in survivors if not row.is_arbiter)
+    old = replica_set.current_config
+    if old is None or replica_set.state == states.REMOVED or replica_set.is_detached:
+        return  # this may be a copy, and the arbiters those of the original
+    if replica_set.leader is not None:
+        return  # the primary has the entries too
+    arbiters = tuple(row for row in old.voters if row.is_arbiter)
+    for host, view in (await _poll(replica_set, arbiters)).items():
+        can_hand_over = any(row.host == host for row in survivors) and view.log_start <= best
+        if view.lineage == replica_set.lineage and view.log_position > best and not can_hand_over:
+            raise MongoError(
+                Code.NEW_REPLICA_SET_CONFIGURATION_INCOMPATIBLE,
+                f"The arbiter {host} has log entries that no reachable data member of the new "
+                "configuration has. Keep it in the configuration until it has handed them over, "
+                "or stop it to discard them",
+            )
 
 
 def _survivors(
@@ -109,7 +134,7 @@ def _survivors(
     found: dict[str, MemberConfig] = {}
     for row in sorted(new.members, key=lambda row: -row.priority):
         view = views.get(row.host)
-        if view is None or not row.votes:
+        if view is None or not row.votes or view.is_witness != row.is_arbiter:
             continue
         is_related = view.lineage == lineage != NO_LINEAGE and not view.has_standalone_writes
         if view.life == replica_set.life or is_related:

@@ -24,7 +24,7 @@ from psdb_shardsvr.replication import states, stepdown
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_store import replacement
 from psdb_store.engine import Engine
-from psdb_store.files.manifest import membership_of
+from psdb_store.files.manifest import files_of, membership_of
 from psdb_store.files.snapshot import IncomingSnapshot
 from psdb_store.replacement import OwnLog
 
@@ -68,7 +68,7 @@ class Healer:
         config, own = self._set.current_config, self._set.own
         if config is None or own is None:
             return []
-        return [row.host for row in config.members if row.member_id != own.member_id]
+        return [row.host for row in config.data_members if row.member_id != own.member_id]
 
     async def _heal(self) -> None:
         replica_set = self._set
@@ -142,7 +142,7 @@ class Healer:
 
     async def _download(self, host: str, begun: Document, copy: IncomingSnapshot) -> None:
         try:
-            for number, file in enumerate(begun["files"]):
+            for number, file in enumerate(files_of(copy.manifest)):  # none for a witness
                 offset = 0
                 while offset < file["bytes"]:
                     read = {"_psdbBackupRead": begun["backup"], "file": number, "offset": offset}

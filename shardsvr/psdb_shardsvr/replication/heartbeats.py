@@ -133,22 +133,13 @@ class Heartbeats:
         view.lineage = int(status.get("lineage", 0))
         view.log_position = int(status.get("lastTerm", 0)), int(status.get("lastIndex", 0))
         view.has_standalone_writes = bool(status.get("standaloneWrites", False))
+        view.is_witness = "startIndex" in status
+        view.log_start = int(status.get("startTerm", 0)), int(status.get("startIndex", 0))
         time: Any = status.get("time")
         if type(time) is Timestamp:
             self._set.clock.observe(time)
-        self._report_frozen()
+        self._set.report_unelectable()
         log_format.upgrade(self._set)
-
-    def _report_frozen(self) -> None:
-        """Report to the core which members are frozen and will not stand for election."""
-        config, driver = self._set.config, self._set.driver
-        if config is None or driver is None:
-            return
-        driver.core.unelectable = tuple(
-            row.member_id
-            for row in config.members
-            if row.host in self.views and self.views[row.host].frozen
-        )
 
     def received(self, status: Document) -> None:
         """Process an incoming heartbeat request, which carries the same status as a reply."""
@@ -168,6 +159,8 @@ def describe(replica_set: ReplicaSetState) -> Document:
     driver = replica_set.driver
     last_term, last_index = replica_set.log_position
     fork = None if config is None or replica_set.is_detached else config.fork
+    start = engine.journal.segments[0].before
+    witnessed = {"startTerm": Int64(start.term), "startIndex": Int64(start.index)}
     return {
         "set": replica_set.name,
         "setId": replica_set.set_id,
@@ -186,7 +179,7 @@ def describe(replica_set: ReplicaSetState) -> Document:
         "electionTime": replica_set.election_time,
         "electionWall": Int64(replica_set.election_wall),
         "syncSource": "" if replica_set.is_primary or leader is None else leader.host,
-        "frozen": driver is not None and driver.core.frozen > 0,
+        "frozen": driver is not None and driver.core.frozen + replica_set.maintenance > 0,
         "entryFormat": FORMAT,
         "time": replica_set.clock.now,
         "latestIncarnation": Int64(replica_set.latest_incarnation),
@@ -195,4 +188,5 @@ def describe(replica_set: ReplicaSetState) -> Document:
         "lastIndex": Int64(last_index),
         "standaloneWrites": replica_set.has_standalone_writes,
         "fork": None if fork is None else fork.document(),
+        **(witnessed if engine.is_witness else {}),
     }

@@ -19,7 +19,8 @@ from psdb_shardsvr.replication.heartbeats import describe
 from psdb_world.futures import shield
 
 if TYPE_CHECKING:
-    from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+    from psdb_shardsvr.replication.config import ReplSetConfig
+    from psdb_shardsvr.replication.member_config import MemberConfig
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _REQUEST_SECONDS: Final = 1.0

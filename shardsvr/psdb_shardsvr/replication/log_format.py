@@ -10,9 +10,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.set_state import ReplicaSetState
-from psdb_store.log.segments import FORMAT, entry_format
+from psdb_store.log.segments import FORMAT, WITH_MEMBER_KINDS, entry_format
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.peer_view import PeerView
@@ -69,6 +70,26 @@ def check_reads_forced_configuration(host: str, view: PeerView) -> None:
             f"{host} is of an older version, which cannot read a forced configuration: "
             "upgrade it first",
         )
+
+
+def check_member_kinds(config: ReplSetConfig, formats: dict[str, int]) -> None:
+    """Raise IncompatibleServerVersion (188) if a member could not read a configuration.
+
+    `formats` has the newest entry format that each address reads.
+    """
+    older = [host for host, newest in formats.items() if newest < WITH_MEMBER_KINDS]
+    if older and not all(row.is_plain for row in config.members):
+        raise MongoError(
+            Code.INCOMPATIBLE_SERVER_VERSION,
+            "arbiters, delayed members and horizons need version 0.4.0 on every member: upgrade or "
+            f"start {', '.join(older)} first",
+        )
+
+
+def formats_of(replica_set: ReplicaSetState, config: ReplSetConfig) -> dict[str, int]:
+    """Return the newest format that each address reads. All can read the format of the log."""
+    least = _needed(replica_set) if replica_set.config is not None else DEFAULT_FORMAT
+    return {row.host: max(least, _read_by(replica_set, row)) for row in config.members}
 
 
 def _needed(replica_set: ReplicaSetState) -> int:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -15,7 +16,8 @@ import msgspec
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.replication import identity, log_format
-from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.member_config import MemberConfig, host_name
 from psdb_shardsvr.replication.peer_view import PeerView
 
 if TYPE_CHECKING:
@@ -42,6 +44,7 @@ async def initiate(replica_set: ReplicaSet, document: Document | None) -> None:
     try:
         config = _first_config(replica_set, document or {})
         config = await _with_member_ids(replica_set, config)
+        log_format.check_member_kinds(config, log_format.formats_of(replica_set, config))
         if replica_set.driver is not None:
             raise MongoError(Code.ALREADY_INITIALIZED, "already initialized")
         await replica_set.initiate(config)
@@ -75,6 +78,8 @@ def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
     if replica_set.server.is_config_server and "configsvr" not in document:
         config = msgspec.structs.replace(config, configsvr=True)
     check_role(replica_set, config)
+    if reason := _needs_parameter(replica_set, config):
+        raise _invalid(reason)
     set_id = replica_set.world.random.object_id()
     return msgspec.structs.replace(config, version=1, term=1, set_id=set_id, fork=None)
 
@@ -91,6 +96,26 @@ def check_role(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
             "Nodes being used for config servers must be started with the --configsvr flag, and "
             "configsvr:true must be set in the replica set configuration"
         )
+
+
+def _needs_parameter(replica_set: ReplicaSet, config: ReplSetConfig) -> str | None:
+    """Return why a configuration is refused unless a server parameter allows it, if it is."""
+    parameters = replica_set.server.parameters
+    arbiters = len(config.members) - len(config.data_members)
+    if arbiters > 1 and not parameters["allowMultipleArbiters"]:
+        return (
+            "Multiple arbiters are not allowed unless all nodes were started with with "
+            "--setParameter 'allowMultipleArbiters=true'"
+        )
+    for place, row in enumerate(() if parameters["disableSplitHorizonIPCheck"] else config.members):
+        for horizon, address in row.horizons.items():
+            with contextlib.suppress(ValueError):
+                ipaddress.ip_address(host_name(address))  # TLS does not indicate an IP address
+                return (
+                    "Found split horizon configuration using IP address, which is disallowed: "
+                    f'members.{place}.horizons contains entry {{"{horizon}": "{address}"}}'
+                )
+    return None
 
 
 async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> ReplSetConfig:
@@ -183,19 +208,20 @@ async def _one_change(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     try:
         old = replica_set.config
         assert old is not None
-        check_compatible(old, new)
+        check_compatible(replica_set, old, new)
         _check_single_change(old, new)
         check_role(replica_set, new)
         new = await _known_ids(replica_set, old, new)
         new = msgspec.structs.replace(new, term=replica_set.term, set_id=old.set_id, fork=old.fork)
         _check_own(replica_set, new)
         await _check_quorum(replica_set, new)
+        log_format.check_member_kinds(new, log_format.formats_of(replica_set, new))
         await replica_set.change(new)
     finally:
         replica_set.change_in_progress = False
 
 
-def check_compatible(old: ReplSetConfig, new: ReplSetConfig) -> None:
+def check_compatible(replica_set: ReplicaSet, old: ReplSetConfig, new: ReplSetConfig) -> None:
     """Check a new configuration, forced or not, against the one in effect."""
     if new.name != old.name:
         raise _incompatible(
@@ -211,7 +237,14 @@ def check_compatible(old: ReplSetConfig, new: ReplSetConfig) -> None:
         raise _incompatible(
             "New and old configurations differ in the setting of the configsvr field"
         )
+    if reason := _needs_parameter(replica_set, new):
+        raise _incompatible(reason)
     for row in new.members:
+        if any(one.id == row.id and one.is_arbiter != row.is_arbiter for one in old.members):
+            raise _incompatible(
+                "New and old configurations differ in the setting of the arbiterOnly field for "
+                f"member {row.host}; to make this change, remove then re-add the member"
+            )
         before = old.by_host(row.host)
         if before is not None and before.id != row.id:
             raise _incompatible(
@@ -219,6 +252,13 @@ def check_compatible(old: ReplSetConfig, new: ReplSetConfig) -> None:
                 f"new configuration the _id field is {row.id} and in the old configuration it is "
                 f"{before.id} for replica set {old.name}"
             )
+    changes_default = old.depends_on_arbiters != new.depends_on_arbiters
+    if changes_default and replica_set.server.needs_default_write_concern():
+        raise _incompatible(
+            "Reconfig attempted to install a config that would change the implicit default write "
+            "concern. Use the setDefaultRWConcern command to set a cluster-wide write concern and "
+            "try the reconfig again."
+        )
 
 
 def _check_single_change(old: ReplSetConfig, new: ReplSetConfig) -> None:
@@ -370,9 +410,9 @@ async def on_heartbeat(replica_set: ReplicaSet, host: str, view: PeerView) -> No
 
 async def _replace_row(replica_set: ReplicaSet, config: ReplSetConfig, new: MemberConfig) -> None:
     rows = tuple(new if row.id == new.id else row for row in config.members)
-    changed = msgspec.structs.replace(
-        config, version=config.version + 1, term=replica_set.term, members=rows
-    )
+    # MongoDB's arbiter votes at once, so scripts expect no further version after adding one.
+    version = config.version if new.is_arbiter else config.version + 1
+    changed = msgspec.structs.replace(config, version=version, term=replica_set.term, members=rows)
     replica_set.change_in_progress = replica_set.is_auto_reconfig = True
     try:
         await replica_set.change(changed)

@@ -27,6 +27,8 @@ class PeerView(Struct):
         is_too_old: The member cannot read the log, and a warning has been logged.
         knows_incarnations: The member's version has forced reconfiguration.
         latest_incarnation, lineage, log_position, has_standalone_writes: See `ReplicaSetState`.
+        is_witness: The data directory is an arbiter's.
+        log_start: On a witness, the term and index before its oldest entry.
         error: The reason why the last heartbeat failed.
     """
 
@@ -59,6 +61,8 @@ class PeerView(Struct):
     lineage: int = 0
     log_position: tuple[int, int] = (0, 0)
     has_standalone_writes: bool = False
+    is_witness: bool = False
+    log_start: tuple[int, int] = (0, 0)
     error: str = ""
 
 

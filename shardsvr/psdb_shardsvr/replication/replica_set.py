@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -36,6 +37,8 @@ from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
+_NOT_SERVING: Final = "not in primary or recovering state"
+
 
 class ReplicaSet(ReplicaSetState):
     """The replication subsystem of one member.
@@ -60,13 +63,16 @@ class ReplicaSet(ReplicaSetState):
         super().__init__(name, server, world, clock, storage)
         self.tasks = tasks
         self.fail_points = fail_points
-        self.transport = Transport(self, fail_points, self.run, self.discard_seed_data)
+        self.transport = Transport(
+            self, fail_points, self.run, self.discard_seed_data, self._change_kind
+        )
         self.waiters = ReplicationWaiters(self, self.transport.peers)
         self.heartbeats = Heartbeats(self, self.transport.peers)
         self.local = LocalCollections(storage)
         self.snapshots = Snapshots(self, self.transport)
         self.incarnation_lock = asyncio.Lock()
         self._promotion: asyncio.Task[None] | None = None
+        self._was_syncing = False
         storage.on_engine.append(self._watch)
 
     def _watch(self, engine: Engine) -> None:
@@ -106,8 +112,6 @@ class ReplicaSet(ReplicaSetState):
         old = self.driver
         if old is not None:
             self._on_role(RoleChange(Role.FOLLOWER, old.core.term, None, None))
-            if engine is old.engine:
-                old.restate_terms()
         if engine is not self.storage.engine:
             self._use_engine(engine)
         engine.writer.refusal = engine.writer.failure or not_primary()
@@ -179,6 +183,21 @@ class ReplicaSet(ReplicaSetState):
         finally:
             self.change_in_progress = False
 
+    def _change_kind(self) -> None:
+        """Start over, because a witness was added as a data member or the reverse."""
+        if not self.change_in_progress:
+            self.change_in_progress = True
+            self.tasks.keep(self._start_over_as_other_kind())
+
+    async def _start_over_as_other_kind(self) -> None:
+        was = "an arbiter" if self.storage.engine.is_witness else "a data member"
+        self.log.warning(
+            7200082,
+            f"This member was {was}, and has been added as another kind. Its files were moved "
+            "aside, and it starts empty",
+            directory=await self.start_over(),
+        )
+
     async def start_over(self) -> str:
         """Become an empty member of no set. Return the path under which the old files are kept."""
         assert self.driver is not None
@@ -210,6 +229,7 @@ class ReplicaSet(ReplicaSetState):
         self.is_removed = False
         if self.driver is not None:
             self.driver.core.settings = settings_of(config)
+        self.report_unelectable()
         self.transport.keep_links()
         self.transport.update_liveness()
         self.local.show()
@@ -251,7 +271,11 @@ class ReplicaSet(ReplicaSetState):
         driver = self.driver
         if driver is not None and driver.is_serving and not self.is_primary:
             if self._promotion is None:
-                self._promotion = asyncio.get_running_loop().create_task(self._promote())
+                self._promotion = self.tasks.keep(self._promote())
+        if not self.is_primary and self._was_syncing != self.is_syncing:
+            self._was_syncing = not self._was_syncing
+            self.server.topology_has_changed()
+            self.heartbeats.send_now()
         self.waiters.wake()
 
     async def _promote(self) -> None:
@@ -313,10 +337,9 @@ class ReplicaSet(ReplicaSetState):
             return
         if command.secondary_ok or self.is_primary or request.db == "local":
             return
-        if self.state != states.SECONDARY:
-            raise MongoError(
-                Code.NOT_PRIMARY_OR_SECONDARY, "node is not in primary or recovering state"
-            )
+        if (state := self.state) != states.SECONDARY:
+            how = "recovering" if state == states.RECOVERING else _NOT_SERVING
+            raise MongoError(Code.NOT_PRIMARY_OR_SECONDARY, f"node is {how}")
         preference = request.generic.read_preference
         if preference is None or preference["mode"] == "primary":
             raise MongoError(Code.NOT_PRIMARY_NO_SECONDARY_OK, "not primary and secondaryOk=false")
@@ -328,6 +351,21 @@ class ReplicaSet(ReplicaSetState):
             check_write(request.db, target, request.command.name)
         elif OPLOG in (target, request.args.get("collection")) or target is None:
             self.local.measure()
+
+    def set_maintenance(self, *, enters: bool) -> None:
+        """Enter or leave maintenance mode, in which the member replicates but serves no reads.
+
+        Raises NotSecondary (95) on a primary, or OperationFailed (96) if there is nothing to leave.
+        """
+        assert self.driver is not None
+        if self.driver.core.is_leader and self.driver.core.priority > 0:
+            raise MongoError(Code.NOT_SECONDARY, "primaries can't modify maintenance mode")
+        if not enters and not self.maintenance:
+            raise MongoError(Code.OPERATION_FAILED, "already out of maintenance mode")
+        self.maintenance += 1 if enters else -1
+        self.report_unelectable()
+        self.server.topology_has_changed()
+        self.heartbeats.send_now()
 
     # -- membership ------------------------------------------------------------------------------
 
@@ -349,6 +387,12 @@ class ReplicaSet(ReplicaSetState):
         engine, driver = self.storage.engine, self.driver
         assert driver is not None
         engine.state.apply_to(engine.log_end)
+        while engine.raft_log.has_backlog:
+            await engine.schedule.throttle()
+            await engine.raft_log.load()
+            if engine.writer.failure is not None:
+                raise engine.writer.failure.copy()
+            engine.state.apply_to(engine.log_end)
         driver.regroup(config.group)
         position = driver.core.bootstrap(raft_config(config), after_term)
         driver.bootstrap(config.document(internal=True), engine.raft_log.log_format())

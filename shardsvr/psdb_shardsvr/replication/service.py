@@ -56,9 +56,9 @@ class ReplicationService:
             self.replica_set.storage, self.replica_set, self._node.parameters
         )
 
-    def describe_role(self, primary: str) -> Document:
+    def describe_role(self, primary: str, server_name: str) -> Document:
         """Return the role fields of `hello`."""
-        return status.describe(self.replica_set, primary)
+        return status.describe(self.replica_set, primary, server_name)
 
     async def before_shutdown(self, *, force: bool, timeout_seconds: int) -> None:
         """Transfer leadership. Raises ExceededTimeLimit (262) on failure, unless `force` is set."""

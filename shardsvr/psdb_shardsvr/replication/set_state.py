@@ -6,11 +6,13 @@ from typing import Protocol
 
 from bson.timestamp import Timestamp
 
+from psdb_server.parameters import Parameters
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication import states
-from psdb_shardsvr.replication.config import NO_LINEAGE, MemberConfig, ReplSetConfig, split_group
+from psdb_shardsvr.replication.config import MEMBER_IDS, NO_LINEAGE, ReplSetConfig, split_group
 from psdb_shardsvr.replication.consensus.driver import Driver
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_store.log.hard_state import LEFT_AT, SUPERSEDED_BY
 from psdb_world.hybrid_clock import HybridClock
@@ -23,6 +25,9 @@ class LocalServer(Protocol):
     host: str
     started: float
     is_config_server: bool
+    parameters: Parameters
+
+    def needs_default_write_concern(self) -> bool: ...
 
     def default_host(self) -> str: ...
 
@@ -48,6 +53,8 @@ class ReplicaSetState(ReplicationRole):
         is_forcing: This member is carrying out a forced reconfiguration.
         is_fenced: The member is superseded, but has not stored that yet.
         installing: A snapshot is being installed.
+        is_full: This witness has no room for more entries.
+        maintenance: How many times maintenance mode has been entered and not left.
         healing_obstacle: Why the last attempt to replace damaged files failed, or "".
         election_time: The cluster time of this member's last election win.
         election_wall: The wall time of that election, in milliseconds.
@@ -72,6 +79,8 @@ class ReplicaSetState(ReplicationRole):
         self.life = world.random.uuid().hex()
         self.is_removed = False
         self.installing = False
+        self.is_full = False
+        self.maintenance = 0
         self.healing_obstacle = ""
         self.election_time = Timestamp(0, 0)
         self.election_wall = 0
@@ -150,13 +159,27 @@ class ReplicaSetState(ReplicationRole):
         """MongoDB's numeric member state."""
         if self.driver is None or self.config is None:
             return states.STARTUP if self.driver is None else states.STARTUP2
-        if self.own is None or self.is_removed or self.is_superseded or self.lineage == NO_LINEAGE:
+        if self.is_removed or self.is_superseded or self.lineage == NO_LINEAGE:
             return states.REMOVED
+        if (own := self.own) is None:  # a new member receives the older configurations first
+            return states.STARTUP2 if self.driver.core.has_active_leader else states.REMOVED
         if self.is_primary:
             return states.PRIMARY
         if self.storage.engine.writer.failure is not None or self.has_standalone_writes:
             return states.RECOVERING
-        return states.STARTUP2 if self.installing else states.SECONDARY
+        if own.is_arbiter:
+            return states.ARBITER
+        if self.installing or self.is_syncing:
+            return states.STARTUP2
+        return states.RECOVERING if self.maintenance else states.SECONDARY
+
+    @property
+    def is_syncing(self) -> bool:
+        """Whether the member has yet to apply the log up to the configuration that added it."""
+        engine = self.storage.engine
+        if not engine.state.last_at or not engine.state.memberships:
+            return True
+        return engine.member.id not in engine.state.memberships[0][1][MEMBER_IDS].values()
 
     @property
     def state_name(self) -> str:
@@ -170,11 +193,23 @@ class ReplicaSetState(ReplicationRole):
             return None
         if driver.core.leader == self.storage.engine.member.id and not self.is_primary:
             return None
-        return self.config.by_member_id(driver.core.leader)
+        row = self.config.by_member_id(driver.core.leader)
+        return row if row is not None and row.priority > 0 else None
 
     @property
     def term(self) -> int:
         return self.storage.engine.member.term if self.driver is None else self.driver.core.term
+
+    def report_unelectable(self) -> None:
+        """Tell the core which members are frozen or in maintenance mode."""
+        if self.config is None or self.driver is None:
+            return
+        core, views = self.driver.core, self.peer_views
+        frozen = [
+            row for row in self.config.members if row.host in views and views[row.host].frozen
+        ]
+        others = tuple(row.member_id for row in frozen if row.member_id != core.id)
+        core.unelectable = (*others, core.id) if self.maintenance else others
 
     def was_removed(self) -> None:
         """Record that the primary's configuration no longer includes this member."""

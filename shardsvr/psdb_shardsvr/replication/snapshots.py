@@ -17,6 +17,7 @@ from bson.binary import Binary
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_raft.messages import InstallSnapshot, from_fields, to_fields
+from psdb_shardsvr.replication import witness
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.consensus.raft_config import raft_config
 from psdb_shardsvr.replication.set_state import ReplicaSetState
@@ -55,9 +56,9 @@ class Snapshots:
 
     def send(self, member_id: str) -> None:
         """Start sending a snapshot to a member, unless a transfer to it is running."""
-        if member_id not in self._sending:
-            task = asyncio.get_running_loop().create_task(self._send(member_id))
-            self._sending[member_id] = task
+        driver = self._set.driver
+        if driver is not None and member_id not in self._sending:
+            self._sending[member_id] = driver.tasks.keep(self._send(member_id))
 
     async def _send(self, member_id: str) -> None:
         driver = self._set.driver
@@ -97,6 +98,8 @@ class Snapshots:
             pinned.release()
             await driver.engine.checkpoint()
             pinned = await snapshot.pin(driver.engine)
+        if witness.envelope_fields(self._set, member_id):
+            pinned.omit_data()
         try:
             for offset in range(0, len(pinned.line), PIECE_BYTES):
                 self._check_term(term)

@@ -11,6 +11,7 @@ PRIMARY: Final = 1
 SECONDARY: Final = 2
 RECOVERING: Final = 3
 STARTUP2: Final = 5
+ARBITER: Final = 7
 DOWN: Final = 8
 REMOVED: Final = 10
 NAMES: Final = {
@@ -19,6 +20,7 @@ NAMES: Final = {
     SECONDARY: "SECONDARY",
     RECOVERING: "RECOVERING",
     STARTUP2: "STARTUP2",
+    ARBITER: "ARBITER",
     DOWN: "(not reachable/healthy)",
     REMOVED: "REMOVED",
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from bson.datetime_ms import DatetimeMS
@@ -10,12 +11,14 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
-from psdb_shardsvr.replication import states
-from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication import states, witness
+from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView, op_time
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _NO_TIME = Timestamp(0, 0)
+_POSITION = re.compile("optime|last.*WallTime")
 
 
 def election_id(term: int) -> ObjectId:
@@ -23,8 +26,13 @@ def election_id(term: int) -> ObjectId:
     return ObjectId(b"\x7f\xff\xff\xff" + term.to_bytes(8, "big"))
 
 
-def describe(replica_set: ReplicaSet, primary: str) -> Document:
-    """Return the role fields of `hello`. `primary` is the name of the writability field."""
+def describe(replica_set: ReplicaSet, primary: str, server_name: str = "") -> Document:
+    """Return the role fields of `hello`.
+
+    Args:
+        primary: The name of the writability field.
+        server_name: The host name that the client gave in its TLS handshake. It selects a horizon.
+    """
     config, own = replica_set.config, replica_set.own
     if config is None or own is None or replica_set.state == states.REMOVED:
         return {
@@ -33,7 +41,8 @@ def describe(replica_set: ReplicaSet, primary: str) -> Document:
             "info": "Does not have a valid replica set config",
             "isreplicaset": True,
         }
-    document = _hosts(config)
+    horizon = own.horizon_of(server_name)
+    document = _hosts(config, horizon)
     document |= {
         "setName": config.name,
         "setVersion": config.version,
@@ -42,14 +51,18 @@ def describe(replica_set: ReplicaSet, primary: str) -> Document:
     }
     leader = replica_set.leader
     if leader is not None:
-        document["primary"] = leader.host
-    if own.priority == 0:
+        document["primary"] = leader.address_in(horizon)
+    if own.is_arbiter:
+        document["arbiterOnly"] = True
+    elif own.priority == 0:
         document["passive"] = True
     if own.hidden:
         document["hidden"] = True
+    if own.delay_seconds:
+        document["secondaryDelaySecs"] = own.delay_seconds
     if own.tags:
         document["tags"] = dict(own.tags)
-    document["me"] = own.host
+    document["me"] = own.address_in(horizon)
     if replica_set.is_primary:
         document["electionId"] = election_id(replica_set.term)
     document["lastWrite"] = _last_write(replica_set)
@@ -58,13 +71,13 @@ def describe(replica_set: ReplicaSet, primary: str) -> Document:
     return document
 
 
-def _hosts(config: ReplSetConfig) -> Document:
-    shown = [row for row in config.members if not row.hidden]
-    document: Document = {"hosts": [row.host for row in shown if row.priority > 0]}
-    passives = [row.host for row in shown if row.priority == 0]
-    if passives:
-        document["passives"] = passives
-    return document
+def _hosts(config: ReplSetConfig, horizon: str) -> Document:
+    lists: dict[str, list[str]] = {"hosts": [], "passives": [], "arbiters": []}
+    for row in config.members:
+        if not row.hidden and not row.delay_seconds:
+            name = "hosts" if row.priority > 0 else "arbiters" if row.is_arbiter else "passives"
+            lists[name].append(row.address_in(horizon))
+    return {name: addresses for name, addresses in lists.items() if addresses}
 
 
 def _last_write(replica_set: ReplicaSet) -> Document:
@@ -83,7 +96,8 @@ def status(replica_set: ReplicaSet) -> Document:
     config = replica_set.config
     assert config is not None
     leader = replica_set.leader
-    source = leader if leader is not None and not replica_set.is_primary else None
+    source = None if replica_set.is_primary or replica_set.state == states.ARBITER else leader
+    writable = sum(not row.is_arbiter for row in config.voters)
     document: Document = {
         "set": config.name,
         "date": DatetimeMS(replica_set.world.clock.now_ms()),
@@ -93,9 +107,9 @@ def status(replica_set: ReplicaSet) -> Document:
         "syncSourceId": -1 if source is None else source.id,
         "heartbeatIntervalMillis": Int64(config.settings["heartbeatIntervalMillis"]),
         "majorityVoteCount": config.majority,
-        "writeMajorityCount": config.majority,
+        "writeMajorityCount": min(config.majority, writable),
         "votingMembersCount": len(config.voters),
-        "writableVotingMembersCount": len(config.voters),
+        "writableVotingMembersCount": writable,
         "optimes": _optimes(replica_set),
         "lastStableRecoveryTimestamp": replica_set.storage.engine.versions.committed_time,
     }
@@ -131,15 +145,22 @@ def _optimes(replica_set: ReplicaSet) -> Document:
 
 def _row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) -> Document:
     if row.member_id == replica_set.storage.engine.member.id:
-        return _own_row(replica_set, config, row)
-    view = replica_set.heartbeats.view(row.host)
-    return _other_row(replica_set, row, view)
+        document = _own_row(replica_set, config, row)
+    else:
+        document = _other_row(replica_set, row, replica_set.heartbeats.view(row.host))
+    if not row.is_arbiter:
+        return document
+    # Tools compute a replication lag for each member that has an optime or a sync source.
+    shown = {name: value for name, value in document.items() if not _POSITION.match(name)}
+    return shown | {"syncSourceHost": "", "syncSourceId": -1}
 
 
 def _info_message(replica_set: ReplicaSet) -> str:
     """Say why this member is recovering, or refuses writes."""
     if replica_set.has_standalone_writes:
         return states.STANDALONE_WRITES
+    if replica_set.is_full:
+        return witness.FULL
     failure = replica_set.storage.engine.writer.failure
     reasons = [] if failure is None else [failure.message, replica_set.healing_obstacle]
     return "; ".join(filter(None, reasons))
@@ -168,6 +189,7 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
         "lastWrittenWallTime": wall,
         "syncSourceHost": "",
         "syncSourceId": -1,
+        **({"maintenanceMode": replica_set.maintenance} if replica_set.maintenance else {}),
         "infoMessage": _info_message(replica_set),
     }
     if replica_set.is_primary:

@@ -17,7 +17,7 @@ from psdb_server.arguments.fields import CHECKS
 from psdb_server.dispatch import templates
 from psdb_server.failpoints.registry import FailPoints
 from psdb_server.node import Node
-from psdb_shardsvr.replication import log_format
+from psdb_shardsvr.replication import log_format, witness
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.fragments import Lines, Reassembler, with_lines
 from psdb_shardsvr.replication.links import Peers
@@ -47,11 +47,14 @@ class Transport:
         fail_points: FailPoints,
         start_driver: Callable[[str], Driver],
         before_join: Callable[[], None],
+        change_kind: Callable[[], None],
     ) -> None:
         self._set = replica_set
         self._fail_points = fail_points
         self._start_driver = start_driver
         self._before_join = before_join
+        self._change_kind = change_kind
+        self._retention = witness.Retention(replica_set)
         self.peers = Peers(replica_set.world, self._on_down)
         self._addresses: dict[str, str] = {}
 
@@ -70,21 +73,28 @@ class Transport:
         except (KeyError, TypeError, ValueError, AssertionError) as error:
             raise MongoError(Code.FAILED_TO_PARSE, f"malformed Raft message: {error}") from None
         replica_set = self._set
-        if (
-            body.get("set") != replica_set.name
-            or message.to != replica_set.storage.engine.member.id
-        ):
+        engine = replica_set.storage.engine
+        if body.get("set") != replica_set.name or message.to != engine.member.id:
             return
         driver = replica_set.driver
         if driver is None:
             self._before_join()  # the leader repeats its message
-            if replica_set.change_in_progress or replica_set.storage.engine.log_end:
+            if replica_set.change_in_progress or engine.log_end:
                 return  # a member with standalone data cannot join a set
+            if witness.FIELD in body:
+                engine.become_witness()
             driver = self._start_driver(message.group)
         if message.group != driver.core.group or replica_set.is_detached:
             return
         if type(time) is Timestamp:
             replica_set.clock.observe(time)
+        if type(message) is Append and engine.is_witness != (witness.FIELD in body):
+            self._change_kind()
+            return
+        if engine.is_witness and not self._retention.admits(
+            body.get(witness.FIELD, {}), message.term, lines or []
+        ):
+            return
         if lines and self._fail_points.fire("stopReplProducer") is not None:
             return  # drop the entries; heartbeats from the leader still arrive
         if self._addresses.get(message.sender) != sender and not self._is_configured(
@@ -151,6 +161,7 @@ class Transport:
             "host": self._set.own_host,
             "time": self._set.clock.now,
             "m": to_fields(message),
+            **witness.envelope_fields(self._set, message.to),
             "$db": "admin",
         }
 

@@ -11,8 +11,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_shardsvr.replication import write_concern as concerns
-from psdb_shardsvr.replication.config import MemberConfig
 from psdb_shardsvr.replication.links import Peers
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_shardsvr.replication.states import stepped_down
 from psdb_world.futures import retrieve_error
@@ -130,10 +130,13 @@ class ReplicationWaiters:
     def has_reached(self, row: MemberConfig, index: int) -> bool:
         """Return whether the leader knows that a member has applied the log up to `index`.
 
-        Applied entries are both durable and visible to reads on that member.
+        Applied entries are both durable and visible to reads on that member. A delayed member
+        counts as soon as it has flushed them.
         """
         if row.member_id == self._set.storage.engine.member.id:
             return True
         driver = self._set.driver
         progress = None if driver is None else driver.core.progress.get(row.member_id)
-        return progress is not None and progress.applied >= index
+        if progress is None:
+            return False
+        return (progress.match if row.delay_seconds else progress.applied) >= index

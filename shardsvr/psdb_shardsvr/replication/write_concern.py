@@ -1,7 +1,7 @@
 """Evaluation of write concerns against a replica set configuration.
 
 Every acknowledged write is already durable on a majority. Only stricter concerns need further
-waiting: a larger number of members, or a mode from `settings.getLastErrorModes`.
+waiting: a larger number of data members, or a mode from `settings.getLastErrorModes`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of
 from psdb_server.arguments.fields import is_number
-from psdb_shardsvr.replication.config import MemberConfig, ReplSetConfig
+from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.write_replies import failure, unknown
 
 Reached = Callable[[MemberConfig], bool]
@@ -22,7 +23,7 @@ Reached = Callable[[MemberConfig], bool]
 def is_more_than_majority(config: ReplSetConfig, w: Any) -> bool:
     """Return whether `w` may require more than the majority that every write reaches."""
     if is_number(w):
-        return int(w) > config.majority
+        return int(w) > max(1, config.majority - sum(row.is_arbiter for row in config.voters))
     return bool(w != "majority")
 
 
@@ -30,7 +31,7 @@ def unsatisfiable(config: ReplSetConfig, concern: Document) -> Document | None:
     """Return the `writeConcernError` if this set can never meet the concern, or else None."""
     w = concern.get("w", 1)
     if is_number(w):
-        if int(w) <= len(config.members):
+        if int(w) <= len(config.data_members):
             return None
         return failure(Code.UNSATISFIABLE_WRITE_CONCERN, "Not enough data-bearing nodes", concern)
     if w == "majority":
@@ -48,7 +49,7 @@ def unsatisfiable(config: ReplSetConfig, concern: Document) -> Document | None:
 def is_met(config: ReplSetConfig, w: Any, reached: Reached) -> bool:
     """Return whether the members that have the write satisfy `w`."""
     if is_number(w):
-        return sum(1 for row in config.members if reached(row)) >= int(w)
+        return sum(1 for row in config.data_members if reached(row)) >= int(w)
     if w == "majority":
         return sum(1 for row in config.voters if reached(row)) >= config.majority
     mode = _mode(config, w)

@@ -187,6 +187,7 @@ def check_rest(cluster: Cluster, client: Client, shards: list[str]) -> None:
             primary = cluster.primary(cluster.addresses(shard))
             if primary is None:
                 return False
+            cluster.direct(primary).admin.command("cleanupOrphaned", NS, check=False)
             held += cluster.direct(primary).balanced.items.count_documents({})
         return held == total
 

@@ -14,6 +14,7 @@ from psdb.launch.layout import Layout
 from psdb.launch.shape import Shape
 from support.forking import run_psdb
 from support.servers import Server
+from support.waiting import wait_until
 
 
 def scale(dbpath, shards):
@@ -104,3 +105,12 @@ def test_the_shares_of_a_sharded_cluster(monkeypatch, gigabytes, member):
     monkeypatch.setattr(cache_size, "memory_total_bytes", lambda: gigabytes * 2**30)
     roles = [role for _, role, _ in Shape(shards=2, replicas=3, config_servers=3).processes()]
     assert [cache_size.of_member(role, roles) for role in ("shardsvr", "configsvr")] == [member, 64]
+
+
+@pytest.mark.workload
+def test_a_restart_does_not_add_a_removed_shard_back(tmp_path):
+    with Cluster(tmp_path / "data", "--shards", "2") as cluster:
+        admin = cluster.client().admin
+        wait_until(lambda: admin.command("removeShard", "shard1")["state"] == "completed")
+    with Cluster(tmp_path / "data", "--shards", "2") as cluster:
+        assert shard_names(cluster.client()) == ["shard0"]

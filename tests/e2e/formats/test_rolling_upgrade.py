@@ -115,6 +115,14 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
         db.items.insert_many({"_id": n, "u": n, "k": 0} for n in range(DOCUMENTS))
         db.create_collection("log")
 
+        def delay(member):
+            """Return the error code of a reconfiguration that delays a member, if it has one."""
+            leader = next(filter(is_primary, members))
+            config = ask(leader, "replSetGetConfig")["config"]
+            config["members"][members.index(member)] |= {"priority": 0, "secondaryDelaySecs": 1}
+            config["version"] += 1
+            return ask(leader, {"replSetReconfig": config}, check=False).get("code")
+
         with writing(db) as (rounds, wait_for_more):
             *secondaries, primary = sorted(members, key=is_primary)
             for member in secondaries:
@@ -122,7 +130,9 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
                 wait_for_more()
             ask(primary, {"replSetStepDown": 60, "secondaryCatchUpPeriodSecs": 30})
             wait_for_more()  # the old member now follows a new one
+            assert delay(primary) == 188
             upgrade(primary)
+            wait_until(lambda: delay(primary) is None, "the set accepts a delayed member")
             wait_for_more()
 
         assert db.items.count_documents({}) == DOCUMENTS + len(rounds)

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +22,7 @@ from psdb.mongod.program import main
 from psdb_base.limits import MONGODB_VERSION
 from support.errors import code_of
 from support.forking import run_psdb
-from support.servers import Server
+from support.servers import Launched, Server
 from support.waiting import wait_until
 
 
@@ -293,3 +293,32 @@ def test_repair(tmp_path: Path, module: str, monkeypatch: pytest.MonkeyPatch) ->
     assert run(*repair).returncode == 0
     with server, MongoClient[Any](server.uri) as client:
         assert client.shop.items.count_documents({}) == 10
+
+
+@pytest.mark.workload
+def test_the_steps_of_a_tutorial_with_a_key_file_add_a_shard(tmp_path):
+    """It omits `configsvr`, and adds the shard before the first user. `--shardsvr` is needed."""
+    (key := tmp_path / "key").write_text("asharedsecret")
+    key.chmod(0o600)
+    with ExitStack() as stack:
+
+        def start(name, *arguments):
+            server = stack.enter_context(
+                Launched([*arguments, "--keyFile", str(key)], tmp_path / name)
+            )
+            host = f"127.0.0.1:{server.port}"
+            return host, stack.enter_context(MongoClient(host, directConnection=True)).admin
+
+        sets = {}
+        for name, role in {"c": ["--configsvr"], "s": ["--shardsvr"], "plain": []}.items():
+            host, admin = start(
+                name, "mongod", "--replSet", name, f"--dbpath={tmp_path / name}", *role
+            )
+            admin.command("replSetInitiate", {"_id": name, "members": [{"_id": 0, "host": host}]})
+            wait_until(lambda admin=admin: admin.command("hello")["isWritablePrimary"])
+            sets[name] = f"{name}/{host}"
+        _, admin = start("router", "mongos", "--configdb", sets["c"])
+        assert admin.command("addShard", sets["s"])["shardAdded"] == "s"
+        assert code_of(admin.command, "addShard", sets["plain"]) == 20
+        admin.command("createUser", "root", pwd="secret", roles=["root"])
+        assert code_of(admin.command, "addShard", sets["s"]) == 13

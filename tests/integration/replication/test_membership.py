@@ -73,7 +73,7 @@ def test_invalid_configurations_do_not_initiate_a_set(tmp_path: Path) -> None:
             admin.command("replSetGetStatus")
         assert caught.value.code == 94
         config = replicas.configuration()
-        arbiter = {**config["members"][1], "arbiterOnly": True}
+        arbiter = {**config["members"][1], "arbiterOnly": True, "votes": 0}
         for bad, code in (
             ({**config, "_id": "other"}, 93),
             ({**config, "members": [config["members"][1]]}, 93),

@@ -35,7 +35,9 @@ def test_seed_18_a_failed_snapshot_is_requested_again(monkeypatch: pytest.Monkey
             raise MongoError(Code.HOST_UNREACHABLE, "gone")
 
         replica_set: Any = SimpleNamespace(
-            driver=SimpleNamespace(snapshot_finished=finished),
+            driver=SimpleNamespace(
+                snapshot_finished=finished, tasks=SimpleNamespace(keep=asyncio.ensure_future)
+            ),
             log=ListLog().logger.bind(component="REPL"),
             transport=SimpleNamespace(address=lambda _: "there:1"),
         )
@@ -113,6 +115,7 @@ def test_seed_182_a_snapshot_does_not_outlive_its_term(
                 core=core, engine=SimpleNamespace(member=SimpleNamespace(id="a"))
             ),
             transport=SimpleNamespace(peers=SimpleNamespace(request=request)),
+            config=None,
         )
         sender = snapshots.Snapshots(replica_set, replica_set.transport)
         end = InstallSnapshot(

@@ -35,7 +35,8 @@ def registers(config, parts):
         ]
     for row in config["settings"]:
         names = [name for name in row if name not in ("_id", "mode", "stopped")]
-        found |= {("setting", row["_id"], name): row[name] for name in names}
+        if row["_id"] != "automerge":  # it follows the balancer's state
+            found |= {("setting", row["_id"], name): row[name] for name in names}
         if row["_id"] == "balancer":
             found["balancer",] = not row.get("stopped")
     found["primary",] = next(row["primary"] for row in config["databases"] if row["_id"] == DB)

@@ -23,6 +23,9 @@ class Cluster(ShardedScenario):
         super().__init__(1, plan=Plan(1, 3, members, 1, timeout_seconds=600.0))
         self.inner = self.router_client().inner
 
+    def draw_kinds(self):
+        return {}
+
     def parameters(self):
         return {"ttlMonitorSleepSecs": 1}
 

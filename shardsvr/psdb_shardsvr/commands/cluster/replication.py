@@ -6,6 +6,8 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_query.filters.operands import is_true
+from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
@@ -23,8 +25,11 @@ from psdb_shardsvr.replication.heartbeats import describe
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.states import REMOVED
 from psdb_shardsvr.replication.transport import parts_of
+from psdb_store.log.hard_state import OPLOG_BYTES
 
 DEFAULT_STEP_DOWN_SECONDS: Final = 60
+_RESIZE_LEAST: Final = {"size": 990, "minRetentionHours": 0}
+_OPLOG_MEGABYTES_MAX: Final = 2**30
 
 
 def replica_set_of(request: Request[Member]) -> ReplicaSet:
@@ -151,7 +156,7 @@ async def reconfigure(request: Request[Member]) -> Reply:
 async def get_status(request: Request[Member]) -> Reply:
     """Describe the set as this member sees it."""
     replica_set = initiated(request)
-    if replica_set.state == REMOVED:
+    if replica_set.state == REMOVED or replica_set.own is None:
         raise MongoError(
             Code.INVALID_REPLICA_SET_CONFIG,
             "Our replica set config is invalid or we are not a member of it",
@@ -220,17 +225,24 @@ def _seconds(value: Any, name: str, default: int) -> int:
 async def resize_oplog(request: Request[Member]) -> Reply:
     """Change the log's retention size and period."""
     replica_set_of(request)
-    member = request.node
-    size = request.args.get("size")
-    hours = request.args.get("minRetentionHours")
-    if size is not None and size < 990:
-        raise MongoError(
-            Code.INVALID_OPTIONS, f"BSON field 'size' value must be >= 990, actual value '{size}'"
-        )
-    member.engine.set_oplog_retention(
-        None if size is None else int(size) * 1024 * 1024,
-        None if hours is None else int(float(hours) * 3_600_000),
-    )
+    engine, size, hours = request.node.engine, *map(request.args.get, _RESIZE_LEAST)
+    for name, least in _RESIZE_LEAST.items():
+        if not (value := to_double(request.args.get(name, least))) >= least:
+            reason = f"BSON field '{name}' value must be >= {least}, actual value '{value:g}'"
+            raise MongoError(Code.BAD_VALUE, reason)
+    if engine.is_witness:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, "oplog does not exist")
+    size_bytes = None if size is None else int(min(to_double(size), _OPLOG_MEGABYTES_MAX) * 2**20)
+    if size_bytes is not None:
+        await engine.member.mark(OPLOG_BYTES, size_bytes)
+    retention_ms = None if hours is None else clamp_to_long(to_double(hours) * 3_600_000)
+    engine.set_oplog_retention(size_bytes, retention_ms)
+    return {}
+
+
+async def maintenance(request: Request[Member]) -> Reply:
+    """Enter or leave maintenance mode."""
+    initiated(request).set_maintenance(enters=is_true(request.target))
     return {}
 
 
@@ -354,9 +366,9 @@ COMMANDS = (
     Command("replSetInitiate", initiate, admin_only=True, help="Initiate a replica set."),
     Command(
         "replSetMaintenance",
-        _refusal("replSetMaintenance", "hide the member with replSetReconfig instead"),
+        maintenance,
         admin_only=True,
-        help="Not supported: hide the member with replSetReconfig instead.",
+        help="Enter or leave maintenance mode, in which a secondary serves no reads.",
     ),
     Command(
         "replSetReconfig",

@@ -182,7 +182,7 @@ _QUORUM_MAX: Final = 50
 def check_quorum(member: Member, quorum: Any) -> None:
     """Validate `commitQuorum`, which may not exceed the number of voting members."""
     config = None if member.replica_set is None else member.replica_set.config
-    voters = 1 if config is None else sum(row.votes for row in config.members)
+    voters = 1 if config is None else sum(row.votes for row in config.data_members)
     if type(quorum) is str:
         if quorum not in ("majority", "votingMembers"):
             raise MongoError(

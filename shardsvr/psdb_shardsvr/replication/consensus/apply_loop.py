@@ -13,6 +13,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import in_background
 from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
 from psdb_store.engine import Engine
+from psdb_world.background import BackgroundTasks
 from psdb_world.log import Logger
 
 APPLY_ENTRIES: Final = 128
@@ -24,6 +25,7 @@ class ApplyDriver(Protocol):
 
     engine: Engine
     log: Logger
+    tasks: BackgroundTasks
     storage: StorageQueue
     noop_index: int
     is_closed: bool
@@ -38,7 +40,7 @@ class ApplyLoop:
 
     A leader has already executed the entries, so it advances in one step. A follower applies one
     batch per loop iteration. It prepares an entry in slices first if that is large or creates an
-    index.
+    index. A delayed member stops before the first entry that is not due.
 
     Attributes:
         committed: The Raft commit index.
@@ -65,13 +67,17 @@ class ApplyLoop:
             if self._ahead_in or not driver.applies():
                 return
             if engine.schedule.is_behind and not has_waited:
-                self._preparing = asyncio.get_running_loop().create_task(self._throttle())
+                self._preparing = self._driver.tasks.keep(self._throttle())
+                return
+            if self._must_load():
                 return
             applier = engine.state.applier
-            target = applier.within_bytes(min(target, engine.commit_index + APPLY_ENTRIES))
+            target = self._due(
+                applier.within_bytes(min(target, engine.commit_index + APPLY_ENTRIES))
+            )
             build = applier.next_to_prepare(target)
             if build == applier.applied.index + 1 == engine.commit_index + 1:
-                self._preparing = asyncio.get_running_loop().create_task(self._build(build))
+                self._preparing = self._driver.tasks.keep(self._build(build))
                 return
             target = target if build is None else build - 1
             if target <= engine.commit_index:
@@ -82,12 +88,37 @@ class ApplyLoop:
         driver.on_progress()
         driver.schedule()
 
+    def _due(self, index: int) -> int:
+        """Return the last position up to `index` whose entry need not wait for a delay."""
+        engine = self._driver.engine
+        seconds, after = engine.state.delay_of(engine.member.id)
+        if not seconds:
+            return index
+        written_ms = engine.world.clock.now_ms() - seconds * 1000
+        return min(index, max(after, engine.state.applier.written_until(index, written_ms)))
+
+    def _must_load(self) -> bool:
+        """Return whether the next entry is only on disk. If so, start to read it."""
+        engine = self._driver.engine
+        if engine.state.applier or not engine.raft_log.has_backlog:
+            return False
+        self._preparing = self._driver.tasks.keep(self._load())
+        return True
+
+    async def _load(self) -> None:
+        try:
+            await self._driver.engine.raft_log.load()
+        finally:
+            self._preparing = None
+        self._driver.schedule()  # a new leader may be waiting to begin its term
+        self.run()
+
     def catch_up(self, term: int) -> bool:
         """Apply a batch of the rest of the log, as a new leader must before its term begins.
 
         Return True instead if only one ordinary batch remains.
         """
-        if self._preparing is not None:
+        if self._preparing is not None or self._must_load():
             return False
         state, end = self._driver.engine.state, self._driver.engine.log_end
         applier, first = state.applier, state.applier.applied.index + 1
@@ -97,7 +128,7 @@ class ApplyLoop:
             return True
         self._ahead_in = term
         if build == first and state.make_plannable():
-            self._preparing = asyncio.get_running_loop().create_task(self._build_ahead(first, term))
+            self._preparing = self._driver.tasks.keep(self._build_ahead(first, term))
         else:
             state.apply_to(target if build is None else max(first, build - 1))
             self._driver.schedule()

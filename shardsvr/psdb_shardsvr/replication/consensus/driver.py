@@ -34,6 +34,7 @@ from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
 from psdb_shardsvr.replication.states import not_primary, stepped_down
 from psdb_store.engine import Engine
 from psdb_store.errors import DiskFullError
+from psdb_world.background import BackgroundTasks
 from psdb_world.ports import World
 
 DISK_FAILED: Final = "the disk failed"
@@ -46,7 +47,9 @@ class Driver:
         core: The Raft state machine.
         engine: The storage engine. Installing a snapshot replaces it.
         storage: The queue of log operations.
-        noop_index: The index of this term's initial no-op, or 0 if the member is not the leader.
+        tasks: Starts the background work.
+        noop_index: The index of this term's initial no-op, or 0 if the member is not the leader or
+            leads only to pass its entries on.
         on_role: Called after the role, term or leader changes.
         on_config: Called after a new configuration takes effect.
         on_progress: Called after the commit index or a peer's position advances.
@@ -60,6 +63,7 @@ class Driver:
         self._world = world
         self.log = world.log.bind(component="REPL")
         self.engine = engine
+        self.tasks = BackgroundTasks(world)
         self.noop_index = 0
         self.on_role: Callable[[RoleChange], None] = _ignore
         self.on_config: Callable[[ReplSetConfig], None] = _ignore
@@ -93,7 +97,7 @@ class Driver:
             (index, raft_config(ReplSetConfig.parse(document), group))
             for index, document in engine.state.memberships
         ]
-        before, runs = engine.raft_log.recovered_terms
+        before, runs = engine.raft_log.terms()
         log = LogTable(Position(*before))
         if runs:
             log.extend(engine.log_end, tuple(runs), engine.journal.size_bytes)
@@ -167,7 +171,7 @@ class Driver:
         if self._waiting_for_transfer and not self.core.is_transferring:
             self._end_transfer()
         self._pump()
-        self._apply_loop.run()  # a fail point may have paused it
+        self._apply_loop.run()  # a delay or a fail point may have paused it
 
     def schedule(self) -> None:
         """Process the core's output in the next loop iteration."""
@@ -208,18 +212,6 @@ class Driver:
         self._end_term(failure if alone else None)
         self.abandon()
         self.on_role(RoleChange(Role.FOLLOWER, self.core.term, None, self.core.resigned))
-
-    def restate_terms(self) -> None:
-        """Give the engine the terms of its log, for the next driver. This one has been closed.
-
-        The core may have run ahead of the disk, so only its committed entries are used.
-        """
-        log, applied = self.core.log, self.engine.state.applier.applied
-        if log.before.index < applied.index <= log.last_index:
-            runs = list(log.runs(log.before.index + 1, applied.index))
-            self.engine.raft_log.restate_terms((log.before.index, log.before.term), runs)
-        else:
-            self.engine.raft_log.restate_terms((applied.index, applied.term), [])
 
     def step(self, message: Message) -> None:
         """Process a Raft message from another member."""
@@ -272,7 +264,7 @@ class Driver:
             if not ready:
                 break
             self._process_ready(ready)
-        if self._elected is not None and not self.storage.is_busy:
+        if self._elected is not None and not self.storage.is_busy and self.core.priority > 0:
             if self._apply_loop.catch_up(self._elected.term):
                 self._begin_term()
 
@@ -303,7 +295,7 @@ class Driver:
         """Persist the term and vote in the background, and then notify the core."""
         self._unsaved_state = state
         if self._saving is None:
-            self._saving = asyncio.get_running_loop().create_task(self._save_hard_states())
+            self._saving = self.tasks.keep(self._save_hard_states())
 
     async def _save_hard_states(self) -> None:
         """Persist hard states one at a time. A newer one supersedes any that is waiting."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable
 from typing import Protocol
@@ -13,6 +12,7 @@ from psdb_raft.messages import Append, Message
 from psdb_shardsvr.replication.consensus.raft_config import with_configs
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError
+from psdb_world.background import BackgroundTasks
 from psdb_world.log import Logger
 
 
@@ -22,6 +22,7 @@ class SendDriver(Protocol):
     engine: Engine
     core: Raft
     log: Logger
+    tasks: BackgroundTasks
     is_closed: bool
     send: Callable[[Message, list[bytes]], None]
 
@@ -44,7 +45,7 @@ class LogSender:
                 self._driver.send(with_configs(message, lines), lines)
                 return
             self._queues[message.to] = deque([message])
-            asyncio.get_running_loop().create_task(self._drain(message.to))
+            self._driver.tasks.keep(self._drain(message.to))
         else:
             self._driver.send(message, [])
 

@@ -24,7 +24,9 @@ def raft_config(config: ReplSetConfig, group: str | None = None) -> Config:
     A configuration from before a forced reconfiguration has no voters in the new `group`.
     """
     members = tuple(
-        Voter(row.member_id, row.is_voter, row.priority) for row in config.members if row.member_id
+        Voter(row.member_id, row.is_voter, row.priority, row.delay_seconds > 0)
+        for row in config.members
+        if row.member_id
     )
     view = Config(members, config.document(internal=True))
     is_older = group is not None and config.incarnation < split_group(group)[1]

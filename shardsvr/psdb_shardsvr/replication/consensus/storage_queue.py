@@ -15,6 +15,7 @@ from psdb_raft.messages import InstallSnapshot
 from psdb_raft.values import Install, StorageOperation, Store, Truncate
 from psdb_store.engine import Engine
 from psdb_store.log.lines import LONG_LINE_BYTES
+from psdb_world.background import BackgroundTasks
 from psdb_world.futures import shield
 
 
@@ -22,6 +23,7 @@ class StorageDriver(Protocol):
     """The part of `Driver` that storing entries depends on."""
 
     engine: Engine
+    tasks: BackgroundTasks
     is_closed: bool
 
     async def install(self, message: InstallSnapshot) -> bool: ...
@@ -56,7 +58,7 @@ class StorageQueue:
                 return
         self._operations.append(operation)
         if self.working is None:
-            self.working = asyncio.get_running_loop().create_task(self._work())
+            self.working = self._driver.tasks.keep(self._work())
 
     async def _work(self) -> None:
         driver = self._driver

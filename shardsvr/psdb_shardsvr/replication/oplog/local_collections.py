@@ -36,7 +36,7 @@ class LocalCollections:
         size = engine.options.oplog_bytes
         self._oplog = Collection("local", OPLOG, random.uuid(), {"capped": True, "size": size})
         self._config = Collection("local", CONFIG, random.uuid(), {})
-        for c in (self._oplog, self._config):
+        for c in (self._config,) if engine.is_witness else (self._oplog, self._config):
             c.virtual = True
             engine.catalog.add(c)
 
@@ -57,6 +57,7 @@ class LocalCollections:
         if oplog is not None:
             oplog.count = max(0, engine.commit_index - engine.journal.first_index + 1)
             oplog.data_size_bytes = engine.journal.size_bytes
+            oplog.options = {"capped": True, "size": engine.options.oplog_bytes}
 
 
 def check_write(db: str, target: Any, name: str) -> None:
