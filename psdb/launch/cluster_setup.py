@@ -194,9 +194,9 @@ class ClusterBootstrap:
         for router in routers:
             await self._steps.wait_for_server(router.address)
         for name in shards:
-            router = routers[0].address
-            if not await self._steps.retry("the catalog", partial(self._was_removed, router, name)):
-                await self._steps.add_shard(router, name, self._shard_address(name))
+            first = routers[0].address
+            if not await self._steps.retry("the catalog", partial(self._was_removed, first, name)):
+                await self._steps.add_shard(first, name, self._shard_address(name))
 
     async def _was_removed(self, router: str, name: str) -> bool:
         query = {"what": "removeShard", "details.shard": name}

@@ -106,9 +106,9 @@ def test_the_replies_describe_each_kind():
             lambda rows: [row.update(horizons={"x": f"10.0.0.{row['_id']}"}) for row in rows],
         ):
             assert code_of(reconfigure, client, edit) == 103
-        shown = run_psdb("status", "--port", one.rpartition(":")[2])
+        shown = run_psdb("status", one)
         assert (shown.returncode, "ARBITER" in shown.stdout) == (0, True)
-        assert run_psdb("ping", "--ready", "--port", arbiter.rpartition(":")[2]).returncode == 0
+        assert run_psdb("ping", "--ready", arbiter).returncode == 0
 
 
 @pytest.mark.workload
