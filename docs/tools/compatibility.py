@@ -234,11 +234,9 @@ UNPROBED: Final[dict[str, tuple[str, ...]]] = {
 """Supported features that have neither a table row nor a probe."""
 
 REASONS: Final[dict[str, str]] = {
-    "arbiters": "an arbiter would vote for data that it does not hold",
     "chained replication": "every member replicates from the primary",
     "primary catch-up": "a new primary has every committed write",
     "replSetAbortPrimaryCatchUp": "a new primary has no catch-up phase",
-    "replSetMaintenance": "hide the member instead",
     "replSetSyncFrom": "every member replicates from the primary",
 }
 """The reason why a feature, group or section is unsupported by design."""

@@ -68,7 +68,7 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     new = [name for name in names if name not in known]
     try:
         reply = await retry_on_stale(
-            router.routing, chunk_map.ns, lambda: _build(request, chunk_map, new)
+            router.routing, chunk_map.ns, lambda: _build(request, chunk_map)
         )
     except (MongoError, asyncio.CancelledError):
         if new:
@@ -81,7 +81,7 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     return reply
 
 
-async def _build(request: Request[Router], original: ChunkMap, new: list[str]) -> Document | None:
+async def _build(request: Request[Router], original: ChunkMap) -> Document | None:
     """Build the indexes on the current owners. Return None if the collection has been replaced."""
     router = request.node
     placement = await router.routing.find(request.db, request.target)
@@ -89,13 +89,20 @@ async def _build(request: Request[Router], original: ChunkMap, new: list[str]) -
     if chunk_map is None or chunk_map.row["timestamp"] != original.row["timestamp"]:
         return None
     reply = await on_all(request, chunk_map)
-    if len(chunk_map.owners) > 1 and (new or "note" not in reply):
+    if len(chunk_map.owners) > 1:
+        # A `dropIndexes`, or the cleanup of an earlier attempt, may be under way.
         await router.run_ddl({"_configsvrJoinAlterations": chunk_map.ns})
-        names = [spec["name"] for spec in request.body["indexes"]]
         found = await _indexes(router, chunk_map)
-        if any(len({name in each for each in found}) > 1 for name in names):
-            raise _stale(chunk_map)  # a `dropIndexes` came first on one shard and last on another
+        if not all(_is_everywhere(spec, found) for spec in request.body["indexes"]):
+            raise _stale(chunk_map)
     return reply
+
+
+def _is_everywhere(spec: Document, found: list[dict[str, Document]]) -> bool:
+    """Return whether all owners have an index. One such as `_id_` can exist under another name."""
+    if any(spec["name"] in indexes for indexes in found):
+        return all(spec["name"] in indexes for indexes in found)
+    return spec["key"] == {"_id": 1} or any(one["key"] == spec["key"] for one in found[0].values())
 
 
 async def _take_back(router: Router, chunk_map: ChunkMap, names: list[str]) -> None:
