@@ -87,6 +87,7 @@ PARTIAL: Final[dict[str, dict[str, str]]] = {
     "replication": {
         "oplog (local.oplog.rs)": "transactions and multi-document inserts and deletes are "
         "`applyOps` entries",
+        "arbiters": "they [store recent writes](../guides/replica-sets.md#arbiters)",
         "flow control": "its parameters have no effect, because every write waits for a majority",
     },
 }
@@ -170,6 +171,7 @@ UNPROBED: Final[dict[str, tuple[str, ...]]] = {
         "priority",
         "votes",
         "hidden members",
+        "delayed members",
         "tags",
         "step-down and freeze",
         "reconfig (one member at a time)",
@@ -253,16 +255,18 @@ MEMBER_ONLY: Final = (
     "replSetGetConfig",
     "replSetGetStatus",
     "replSetInitiate",
+    "replSetMaintenance",
     "replSetReconfig",
     "replSetResizeOplog",
     "replSetStepDown",
+    "replSetStepUp",
     "shardingState",
     "top",
 )
 """Commands that only members accept, as in MongoDB."""
 
 REPLICA_SET_ONLY: Final = {
-    "w:<n>": "up to the number of members",
+    "w:<n>": "up to the number of data members",
     "w:<tag>": "the modes defined in `getLastErrorModes`",
 }
 """Features that the probed one-member shard rejects and a larger replica set supports."""

@@ -13,9 +13,11 @@ from e2e.clients.test_backup import good
 from e2e.clients.test_backup import psdb as tool
 from e2e.clients.test_mongosh import MONGOSH
 from e2e.recovery.test_disasters import count, insert
+from psdb.testing import ReplicaSet
 from support.replication_kit import Replicas
 from support.servers import Server
 from support.sources import ROOT
+from support.waiting import wait_until
 
 GUIDE = (ROOT / "docs/guides/disaster-recovery.md").read_text(encoding="utf-8")
 
@@ -30,7 +32,7 @@ def commands(heading, **values):
 
 
 def test_every_block_has_a_test():
-    assert GUIDE.count("```") == 2 * 6  # one is in `test_cluster_recovery`
+    assert GUIDE.count("```") == 2 * 8  # one is in `test_cluster_recovery`
 
 
 def test_repair_a_directory(tmp_path):
@@ -76,3 +78,22 @@ def test_a_lost_majority_and_a_standalone(tmp_path):
         (command,) = commands("A member as a standalone", DIR=tmp_path / name)
         with Server(command, tmp_path) as server, MongoClient(server.uri) as client:
             assert client.shop.o.count_documents({}) == expected
+
+
+@pytest.mark.external
+@pytest.mark.skipif(not MONGOSH.exists() or not shutil.which("mongodump"), reason="make tools")
+def test_a_drop_is_undone_from_a_delayed_member(tmp_path):
+    section = GUIDE.split("## From a delayed member")[1].split("\n## ")[0]
+    script, copy = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
+    with ReplicaSet(2, member_config=[{}, {"secondaryDelaySecs": 20, "priority": 0}]) as servers:
+        primary, delayed = servers.members
+        orders = servers.client().shop.orders
+        orders.insert_many({"_id": n} for n in range(10))
+        with MongoClient(delayed, directConnection=True) as late:
+            wait_until(lambda: late.shop.orders.count_documents({}) == 10, seconds=60)
+        orders.drop()
+        script = script.replace("DELAYED", delayed)
+        subprocess.run([MONGOSH, primary, "--quiet", "--norc", "--eval", script], check=True)
+        for line in copy.replace("DELAYED", delayed).replace("PRIMARY", primary).splitlines():
+            subprocess.run(shlex.split(line), cwd=tmp_path, check=True)
+        assert orders.count_documents({}) == 10
