@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_store.log.journal import Journal
 from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.catalog import Catalog
+from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import MvccStore
 from psdb_store.records.record_cache import RECORD_BYTES, RecordCache
+
+_NEW_FILE_BYTES: Final = 4096
+"""One block of a file system, which MongoDB also reports for a new collection."""
 
 
 def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
@@ -26,7 +32,7 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
         "collections": len(collections),
         "documents": Int64(documents),
         "dataSize": Int64(data_bytes),
-        "storageSize": Int64(sum(c.storage_size_bytes for c in collections)),
+        "storageSize": Int64(sum(storage_size(c) for c in collections)),
         "indexSize": Int64(index_bytes),
         "cache": {
             "maxBytes": Int64(record_cache.bytes_max),
@@ -59,3 +65,11 @@ def log(journal: Journal, versions: MvccStore, commit_index: int, term: int) -> 
         "bytes": Int64(journal.size_bytes),
         "uncommittedBytes": Int64(versions.tail_bytes),
     }
+
+
+def storage_size(collection: Collection) -> int:
+    """Return `storageSize`: the size of the data file, or an estimate until a checkpoint."""
+    size = collection.storage_size_bytes
+    if collection.is_view or (size and not collection.dirty):
+        return size
+    return max(size, collection.data_size_bytes, _NEW_FILE_BYTES)

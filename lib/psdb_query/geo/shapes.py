@@ -90,13 +90,28 @@ def _bounds_of(primitive: _Primitive) -> Bounds:
 
 def _contains(polygon: Polygon, inner: _Primitive) -> bool:
     if isinstance(inner, tuple):
-        return polygon.contains_point(inner)
+        return polygon.contains_point(inner) and not _is_cut_off(inner, polygon)
     if isinstance(inner, EdgeIndex):
         return polygon.contains_line(inner)
     return polygon.contains_polygon(inner)
 
 
+def _is_cut_off(p: Vector, other: _Primitive) -> bool:
+    """Return whether a point touches a primitive only from the other side of the antimeridian."""
+    if not sphere.is_on_antimeridian(p):
+        return False
+    if isinstance(other, tuple):
+        return sphere.is_across_antimeridian(p, [other])
+    lines = [loop.index for loop in other.loops()] if isinstance(other, Polygon) else [other]
+    edges = [line.edges[at] for line in lines for at in line.near(p, p)]
+    ends = [end for edge in edges if sphere.distance_to_arc(p, *edge) <= TOLERANCE for end in edge]
+    return bool(ends) and sphere.is_across_antimeridian(p, ends)
+
+
 def _touch(first: _Primitive, second: _Primitive) -> bool:
+    for point, other in ((first, second), (second, first)):
+        if isinstance(point, tuple) and _is_cut_off(point, other):
+            return False
     if isinstance(second, Polygon):
         return _touches_polygon(first, second)
     if isinstance(first, Polygon):

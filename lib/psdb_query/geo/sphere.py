@@ -25,10 +25,23 @@ def from_degrees(longitude: float, latitude: float) -> Vector:
     """Return the point at a longitude and latitude."""
     phi = math.radians(latitude)
     theta = math.radians(longitude)
-    # All representations of a pole, or of a point on the antimeridian, must give one vector.
+    # All representations of a pole, or of a point on the antimeridian, must give equal
+    # vectors. The sign of zero records the side of the antimeridian; see `is_across_antimeridian`.
     flat = 0.0 if abs(latitude) == 90 else math.cos(phi)
-    across = 0.0 if abs(longitude) == 180 else math.sin(theta)
+    across = math.copysign(0.0, longitude) if abs(longitude) == 180 else math.sin(theta)
     return (flat * math.cos(theta), flat * across, math.sin(phi))
+
+
+def is_on_antimeridian(p: Vector) -> bool:
+    return p[1] == 0 and p[0] < 0
+
+
+def is_across_antimeridian(p: Vector, others: Iterable[Vector]) -> bool:
+    """Return whether a point on the antimeridian belongs to the hemisphere opposite all others.
+
+    In MongoDB, longitude 180 does not touch a shape that ends at -180, and vice versa.
+    """
+    return all(math.copysign(1, other[1]) != math.copysign(1, p[1]) for other in others)
 
 
 def distance_origin(longitude: float, latitude: float) -> Vector:

@@ -32,11 +32,8 @@ def overwritten_names(projection: Projection) -> frozenset[str]:
 
 
 def computed_names(projection: Projection) -> frozenset[str]:
-    """Return the top-level fields that a `$set` replaces as a whole."""
-    children = projection.tree.children if projection.kind == "addition" else {}
-    return frozenset(
-        name for name, child in paced(children.items()) if isinstance(child, tree.Compute)
-    )
+    """Return the top-level fields that a `$set` replaces if they are null or missing."""
+    return frozenset(projection.tree.children if projection.kind == "addition" else ())
 
 
 def _reads_root(node: tree.Fields | tree.Leaf) -> bool:

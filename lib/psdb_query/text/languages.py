@@ -50,7 +50,11 @@ NAMES: Final[dict[str, str]] = {
 """Maps each accepted name, in lowercase, to the canonical one. `none` disables stemming."""
 
 _STEM_CACHE_MAX: Final = 50_000
-_HUNGARIAN_VOWELS: Final = str.maketrans("őűõû", "õûőű")
+_SWAPPED_LETTERS: Final = {
+    "hungarian": str.maketrans("őűõû", "õûőű"),
+    "russian": str.maketrans("ё\uffff", "\uffffё"),
+}
+"""MongoDB's stemmers spell the Hungarian ő and ű as õ and û, and do not know the Russian ё."""
 
 
 class Language(Struct, frozen=True):
@@ -97,7 +101,7 @@ def snowball_stemmer(name: str) -> Callable[[str], str]:
 
 def _stemmer(name: str) -> Callable[[str], str]:
     stem = snowball_stemmer(name)
-    if name != "hungarian":
+    if name not in _SWAPPED_LETTERS:
         return stem
-    # MongoDB's Hungarian rules spell the vowels ő and ű as õ and û.
-    return lambda word: stem(word.translate(_HUNGARIAN_VOWELS)).translate(_HUNGARIAN_VOWELS)
+    swap = _SWAPPED_LETTERS[name]
+    return lambda word: stem(word.translate(swap)).translate(swap)

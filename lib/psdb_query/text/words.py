@@ -27,6 +27,16 @@ _WORD: Final = f"(?V1){_LETTER}+"
 _ENGLISH_WORD: Final = f"(?V1)[{_LETTER}']+"
 """English words may contain apostrophes."""
 
+_NEWER_CASED: Final = r"[\u1c80-\u1cbf\u2c2f\ua7ae\ua7b8-\ua7f5]"
+_NEWER_DIACRITICS: Final = (
+    r"\u05a2\u05c5\u05c7\u0656\u06e2\u0898-\u089f\u08c9-\u08d3\u0afd-\u0aff\u0b55\u0c3c\u0d3b"
+    r"\u0d3c\u0e3a\u0eba\u1063\u1064\u1069-\u106d\u135d-\u135f\u1714\u1715\u1734\u1a60"
+    r"\u1abe-\u1aff\u1be6\u1bf2\u1bf3\u1cf7\u1d9b-\u1dbe\u1df6-\u1dfc\ua700-\ua716\ua789\ua78a"
+    r"\ua7f1"
+)
+"""Ranges that gained a case folding, or the property `Diacritic`, after Unicode 8."""
+_NOT_DIACRITIC: Final = rf"[\P{{Diacritic}}\p{{ASCII}}{_NEWER_DIACRITICS}]"
+
 _ASCII_DELIMITERS: Final = r" \f\v\t\r\n~`!@#$%^&*()\-=+\[\]{}|\\;:\"<>,./?"
 _ASCII_WORD: Final = f"[^{_ASCII_DELIMITERS}']+"
 _ASCII_ENGLISH_WORD: Final = f"[^{_ASCII_DELIMITERS}]+"
@@ -73,25 +83,39 @@ def is_ascii_only(version: int) -> bool:
 
 
 def fold(text: str, language: Language) -> str:
-    """Convert a string to lowercase by the rules of the index version."""
+    """Fold the case of a string, one character at a time, by the rules of the index version."""
     if language.name == "turkish" and not is_ascii_only(language.version):
-        text = text.replace("I", "\N{LATIN SMALL LETTER DOTLESS I}")
+        text = text.replace("I", "\N{LATIN SMALL LETTER DOTLESS I}").replace("İ", "i")
     if text.isascii():
         return text.lower()
     if is_ascii_only(language.version):
         return text.translate(_ASCII_LOWER)
-    return text.replace("İ", "i").lower()
+    return "".join(map(_folded, paced(text)))
+
+
+@lru_cache(maxsize=4096)
+def _folded(character: str) -> str:
+    """Apply Unicode's simple case folding, which never yields several characters."""
+    if _finder(_NEWER_CASED)(character):
+        return character
+    return next(
+        each for each in (character.casefold(), character.lower(), character) if not each[1:]
+    )
 
 
 def strip_diacritics(text: str, language: Language) -> str:
     """Remove diacritics, unless the index version treats them as significant."""
     if text.isascii() or is_ascii_only(language.version):
         return text
-    parts = unicodedata.normalize("NFD", text)
-    kept = "".join(
-        character for character in paced(parts) if unicodedata.category(character) != "Mn"
-    )
-    return unicodedata.normalize("NFC", kept)
+    return "".join(map(_without_diacritics, paced(text)))
+
+
+@lru_cache(maxsize=4096)
+def _without_diacritics(character: str) -> str:
+    """Other combining marks, such as the vowel signs of Devanagari, are kept."""
+    parts = unicodedata.normalize("NFD", character)
+    kept = "".join(_finder(_NOT_DIACRITIC)(parts))
+    return character if kept == parts else unicodedata.normalize("NFC", kept)
 
 
 def terms(

@@ -113,6 +113,7 @@ class Job:
         self._finalize = _source_of(args, "finalize")
         self._keys: dict[bytes, Any] = {}
         self._values: dict[bytes, list[Any]] = {}
+        self._unreduced: dict[bytes, None] = {}
         self._size = 0
 
     async def take_all(self, batches: AsyncIterator[Batch]) -> None:
@@ -141,6 +142,7 @@ class Job:
             self._keys.setdefault(at, id_)
             values = self._values.setdefault(at, [])
             values.append(value)
+            self._unreduced[at] = None
             self._size += size_of(value)
             if len(values) > VALUES_MAX:
                 full[at] = None
@@ -161,10 +163,14 @@ class Job:
             results = await scripts.run(self._op, partial(scripts.call_many, source, calls, scope))
             for key, result in zip(part, results, strict=True):
                 self._values[key] = [result]
+                self._unreduced.pop(key, None)
 
     async def results(self) -> AsyncIterator[Batch]:
-        """Yield finalized `{_id, value}` documents in key order."""
-        await self._reduce_keys([key for key, values in self._values.items() if len(values) > 1])
+        """Yield finalized `{_id, value}` documents in key order.
+
+        As in MongoDB, a key with a single value is reduced too.
+        """
+        await self._reduce_keys(list(self._unreduced))
         for keys in _parts(sorted(self._values)):
             yield await self._finish([(self._keys[key], self._values[key][0]) for key in keys])
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.limits import FIRST_BATCH_COUNT
@@ -20,6 +21,16 @@ from psdb_server.prepared.compiler import Compiler, has_only_fields
 
 if TYPE_CHECKING:
     from psdb_query.filters.filter import Near
+    from psdb_query.projection import Projection
+    from psdb_query.sorting import Sorter
+
+_OF_SHARDS: Final = {
+    "indexKey": f"{SCORE_FIELD}IndexKey",
+    "recordId": f"{SCORE_FIELD}RecordId",
+    "textScore": SCORE_FIELD,
+}
+"""The kinds of metadata that only a shard can compute, and the hidden fields that carry them."""
+_HIDDEN: Final = frozenset(_OF_SHARDS.values())
 
 
 def split_find(
@@ -38,30 +49,56 @@ def split_find(
             command["batchSize"] = min(limit + skip, FIRST_BATCH_COUNT) + 1
     elif skip and "batchSize" in command:
         command["batchSize"] = sum_of(command["batchSize"], skip)
-    key, shape, near = None, None, None
-    sort = body.get("sort")
-    if sort and "$natural" not in sort:
-        sorter = compiler.sort(sort)
-        key = lambda document: sorter.key(document, _scored(document, env))  # noqa: E731
+    sort, spec = body.get("sort"), body.get("projection")
+    sorter = compiler.sort(sort) if sort and "$natural" not in sort else None
+    key: Key | None = None
+    if sorter is not None:
+        key = lambda document: sorter.key(document, _with_meta(document, env))  # noqa: E731
     elif not sort:
         key = _near_key(body.get("filter", {}), context)
-    if key is not None and body.get("projection"):
-        del command["projection"]  # it may remove fields that the merge sorts by
-        spec = body["projection"]
+    if key is None:
+        return None, None, command
+    # The shards return whole documents, because the merge reads the fields of the sort.
+    command.pop("projection", None)
+    wanted = {"textScore"} if asks_for_score((sort, spec)) else set()
+    shape: Callable[[Document], Document] | None = _stored if wanted else None
+    if command.pop("returnKey", False):
+        wanted.add("indexKey")
+        shape = _index_key
+    elif spec:
         matcher = None if has_only_fields(spec) else compile_filter(body.get("filter", {}), context)
         projection = compiler.projection(spec, matcher)
-        if matcher is not None and {"geoNearDistance", "geoNearPoint"} & projection.needs_meta:
-            near = matcher.near
-        shape = lambda document: projection.apply(  # noqa: E731
-            _without_score(document), _scored(document, env, near)
-        )
+        wanted |= projection.needs_meta & _OF_SHARDS.keys()
+        shape = partial(_projected, projection, sorter, matcher and matcher.near, env)
         if projection.added and skip:
             key = _after(shape, key)  # MongoDB's shards project, so skipped documents can fail
-    if key is not None and asks_for_score((sort, body.get("projection"))):
-        # Only the shards can compute text scores, so they return them in a hidden field.
-        command["projection"] = {SCORE_FIELD: {"$meta": "textScore"}}
-        shape = shape or _without_score
+    if wanted:
+        command["projection"] = {_OF_SHARDS[kind]: {"$meta": kind} for kind in sorted(wanted)}
     return key, shape, command
+
+
+def _projected(
+    projection: Projection, sorter: Sorter | None, near: Near | None, env: Env, document: Document
+) -> Document:
+    """Apply the client's projection to a merged document."""
+    if projection.needs_meta:
+        env = _with_meta(document, env)
+        meta = dict(env.get(META, {}))
+        if near is not None:
+            meta |= near.meta(document)
+        if sorter is not None and "sortKey" in projection.needs_meta:
+            meta["sortKey"] = list(sorter.values(document, env))
+        env = {**env, META: meta}
+    return _with_record_id(projection.apply(_stored(document), env), document)
+
+
+def _index_key(document: Document) -> Document:
+    return _with_record_id(document.get(_OF_SHARDS["indexKey"], {}), document)
+
+
+def _with_record_id(result: Document, document: Document) -> Document:
+    """Keep the field that `showRecordId` has added, which no projection removes."""
+    return {**result, "$recordId": document["$recordId"]} if "$recordId" in document else result
 
 
 def _after(check: Callable[[Document], Any], key: Key) -> Key:
@@ -74,19 +111,19 @@ def _after(check: Callable[[Document], Any], key: Key) -> Key:
     return checked_key
 
 
-def _scored(document: Document, env: Env, near: Near | None = None) -> Env:
-    """Return `env` with a document's text score or its distance as metadata."""
-    if near is not None:
-        return {**env, META: near.meta(document)}
-    if SCORE_FIELD not in document:
+def _with_meta(document: Document, env: Env) -> Env:
+    """Return `env` with the metadata that a shard has added to a document."""
+    if document.keys().isdisjoint(_HIDDEN):
         return env
-    return {**env, META: {"textScore": document[SCORE_FIELD]}}
+    meta = {kind: document[name] for kind, name in _OF_SHARDS.items() if name in document}
+    return {**env, META: meta}
 
 
-def _without_score(document: Document) -> Document:
-    if SCORE_FIELD not in document:
+def _stored(document: Document) -> Document:
+    """Return a document without that metadata."""
+    if document.keys().isdisjoint(_HIDDEN):
         return document
-    return {name: value for name, value in document.items() if name != SCORE_FIELD}
+    return {name: value for name, value in document.items() if name not in _HIDDEN}
 
 
 def _near_key(spec: Document, context: CompileContext) -> Key | None:

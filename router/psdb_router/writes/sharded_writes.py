@@ -388,9 +388,15 @@ class WriteBatch:
                 for shard in chunk_map.owners
                 if (pieces := chunk_map.common(shard, write.remaining))
             }
+        failures: list[MongoError] = []
         errors = await asyncio.gather(
-            *(self._multi_part(chunk_map, shard, write, part) for shard, part in parts.items())
+            *(
+                self._multi_part(chunk_map, shard, write, part, failures)
+                for shard, part in parts.items()
+            )
         )
+        if failures:
+            raise _combined(failures, write.index)
         stale = {
             shard: error for shard, error in zip(parts, errors, strict=True) if error is not None
         }
@@ -404,9 +410,17 @@ class WriteBatch:
         raise next(iter(stale.values()))
 
     async def _multi_part(
-        self, chunk_map: ChunkMap, shard: str, write: Write, part: list[ChunkRange] | None
+        self,
+        chunk_map: ChunkMap,
+        shard: str,
+        write: Write,
+        part: list[ChunkRange] | None,
+        failures: list[MongoError],
     ) -> MongoError | None:
-        """Run one shard's part; return the error if it was stale and so had no effect."""
+        """Run one shard's part; return the error if it was stale and so had no effect.
+
+        A write error is added to `failures`, so that the reply covers the work of every shard.
+        """
         ranges = None if part is None else [*_bounds(part), *write.former_ranges]
         command = self._command(write.kind, [write])
         body = bson_codec.decode(
@@ -424,9 +438,9 @@ class WriteBatch:
             error.extra.pop("index", None)
             if self._routing.invalidate_for(error, self.ns):
                 return error
-            if body.get("ok") == 1.0:
-                self._count([write], body, {})
-            raise error
+            if body.get("ok") != 1.0 or self.passthrough.op.transaction:
+                raise error
+            failures.append(error)
         self._count([write], body, {})
         if "writeConcernError" in body:
             self.result.concern_error = body["writeConcernError"]
@@ -492,6 +506,23 @@ class WriteBatch:
         if result.errors and result.errors[-1][0] == write.index:
             return True
         return result.matched + result.deleted + len(result.upserted) > before
+
+
+def _combined(errors: list[MongoError], index: int) -> MongoError:
+    """Return the error of a statement that failed on one or more shards."""
+    if interruptions := [error for error in errors if error.code in INTERRUPTION_CODES]:
+        return interruptions[0]
+    if len({error.code for error in errors}) == 1:
+        return errors[0]
+    causes = [
+        {"index": index, "code": int(error.code), "errmsg": error.message, **error.extra}
+        for error in errors
+    ]
+    return MongoError(
+        Code.MULTIPLE_ERRORS_OCCURRED,
+        " :: and :: ".join(error.message for error in errors),
+        extra={"errInfo": {"causedBy": causes}},
+    )
 
 
 def _bounds(pieces: list[ChunkRange]) -> list[Document]:

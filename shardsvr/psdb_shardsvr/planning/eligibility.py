@@ -9,6 +9,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from bson.max_key import MaxKey
+from bson.min_key import MinKey
+
 from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexField, Predicates
@@ -36,6 +39,15 @@ def is_eligible(
             if _is_indexable(node, field, sparse=index.sparse or is_wildcard):
                 return True
     return False
+
+
+def selects_whole_index(predicates: Predicates, path: str) -> bool:
+    """Return whether MongoDB scans all of an eligible index for a predicate on its first field."""
+    return any(
+        type(node) is tree.Exists
+        or (type(node) is tree.Compare and type(node.value) in (MaxKey, MinKey))
+        for node in predicates.on_path(path)
+    )
 
 
 def _needs_whole_value(node: tree.Node | ExprComparison) -> bool:

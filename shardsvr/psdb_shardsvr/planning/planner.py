@@ -190,9 +190,10 @@ def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], 
             return [candidate], False
     if not found and _never_matches(query):
         return [Candidate(nodes.Eof(), sorted=True)], False
-    if not found and _forbids_table_scan(query):
-        found = enumeration.whole_index_candidates(query, predicates)
-        if not found:
+    if not found:
+        is_required = _forbids_table_scan(query)
+        found = enumeration.whole_index_candidates(query, predicates, is_required=is_required)
+        if is_required and not found:
             raise _table_scan_error()
     if not found:
         # As in MongoDB, a collection scan competes only with skip scans.

@@ -10,14 +10,17 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_query.sorting import Sorter
 from psdb_query.stages.meta import META
-from psdb_shardsvr.planning import Plan
+from psdb_shardsvr.planning import Plan, Query
+from psdb_shardsvr.planning.access_paths import required_index
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.reads.return_key import key_reader
+from psdb_store.records.collection import Collection
 
 _NOT_AVAILABLE: Final = 40218
 
@@ -83,6 +86,18 @@ def record_meta(
         return meta
 
     return meta_of
+
+
+@pausable
+def match_meta(
+    collection: Collection | None, chosen: Filter, env: Env, document: Document
+) -> dict[str, Any]:
+    """Return the text score or the distance of a matching document, without a running plan."""
+    if chosen.near is not None:
+        return chosen.near.meta(document)
+    if chosen.text is None or collection is None:
+        return {}
+    return {"textScore": required_index.text_score(Query(collection, chosen, env), document)}
 
 
 def meta_projection(

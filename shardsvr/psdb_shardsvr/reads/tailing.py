@@ -14,6 +14,7 @@ from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.catalog.collections import dropped
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.reads.await_data import wait_for_next_commit
 from psdb_store.records.collection import Collection, Record
@@ -87,7 +88,8 @@ class TailSource:
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` new documents, or none if none is available yet.
 
-        Raises CappedPositionLost (136) if the last document read has been overwritten.
+        Raises CappedPositionLost (136) if the last document read has been overwritten, and
+        QueryPlanKilled (175) if the collection has been dropped.
         """
         found: list[bytes] = []
         self._check_position()
@@ -112,8 +114,8 @@ class TailSource:
 
     def _check_position(self) -> None:
         if self._collection.dropped:
-            self.exhausted = True
-        elif self._after is not None and self.state.get(self._after) is None:
+            raise dropped(self._collection)
+        if self._after is not None and self.state.get(self._after) is None:
             raise MongoError(
                 Code.CAPPED_POSITION_LOST,
                 "CollectionScan died due to position in capped collection being deleted. "

@@ -70,8 +70,8 @@ def test_invalid_commands_change_nothing(db: Any, c: Any) -> None:
     new = vector_index("new")
     many = [vector_index(str(number)) for number in range(63)]
     commands = [
-        ({"createSearchIndexes": "c", "indexes": [new, vector_index()]}, 68),
-        ({"createSearchIndexes": "c", "indexes": [new, new]}, 68),
+        ({"createSearchIndexes": "c", "indexes": [new, vector_index(similarity="euclidean")]}, 68),
+        ({"createSearchIndexes": "c", "indexes": [new, vector_index("new", "euclidean")]}, 68),
         ({"createSearchIndexes": "c", "indexes": [new, {"name": "s", "definition": {}}]}, 8),
         ({"createSearchIndexes": "c", "indexes": [new | {"type": "other"}]}, 8),
         ({"createSearchIndexes": "c", "indexes": [new | {"x": 1}]}, 40415),

@@ -111,7 +111,7 @@ def test_commands_reach_every_shard(corpus: Corpus, sharded: Any) -> None:
     corpus.move(60, "shard1", _waitForDelete=True)
     stale.drop_search_index("cosine")
     stale.create_search_index(kit.vector_index())
-    assert code_of(c.create_search_index, kit.vector_index()) == 68
+    assert code_of(c.create_search_index, kit.vector_index(similarity="euclidean")) == 68
     corpus.move(60, "shard2", _waitForDelete=True)  # its definitions are outdated
     assert corpus.run(everything) == []
     assert len(corpus.run(nearest([1, 0, 0, 0], 200))) == count

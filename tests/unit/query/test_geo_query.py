@@ -203,7 +203,7 @@ CASES: list[FilterCase] = [
         intersects(geometry("LineString", [[-179, -1], [179, 1]])),
         [0],
     ),
-    (I, [point(180, 7)], intersects(geometry("Point", [-180, 7])), [0]),
+    (I, [point(180, 7)], intersects(geometry("Point", [-180, 7])), []),
     # Over the poles
     (
         W,

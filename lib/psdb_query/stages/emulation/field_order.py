@@ -18,6 +18,7 @@ from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootS
 from psdb_query.stages.streaming.unwind import UnwindStage
 
 if TYPE_CHECKING:
+    from psdb_query.stages.joins.lookup import LookupStage
     from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 
 _KEEP_DOCUMENTS: Final = ("$limit", "$match", "$skip", "$sort")
@@ -75,8 +76,9 @@ def _removable_names(stage: Stage, *, after_changes: bool) -> frozenset[str]:
     """Return the top-level fields whose position MongoDB remembers if the stage omits them."""
     if isinstance(stage, ProjectionStage):
         return placeholders.removable_names(stage.projection, after_changes=after_changes)
-    if isinstance(stage, UnwindStage) and stage.preserve and "." not in stage.path:
-        return frozenset((stage.path,))
+    unwind = cast("LookupStage", stage).unwind if stage.name == "$lookup" else stage
+    if isinstance(unwind, UnwindStage) and unwind.preserve and "." not in unwind.path:
+        return frozenset((unwind.path,))
     if isinstance(stage, ReplaceRootStage) and type(stage.spec) is dict:
         return frozenset(
             name
@@ -98,6 +100,8 @@ def _set_unread(names: frozenset[str], stages: list[Stage]) -> set[str]:
         modified = _touched(undecided, stage.modified().paths)
         if isinstance(stage, ProjectionStage):
             replaced |= modified & placeholders.computed_names(stage.projection)
+        elif stage.name == "$lookup" and cast("LookupStage", stage).unwind is None:
+            replaced |= modified
         elif stage.name == _WINDOWS:
             replaced |= modified & cast("SetWindowFieldsStage", stage).always_set
         undecided -= modified

@@ -249,6 +249,8 @@ class LookupStage(Stage):
             ]
         if not unwind.preserve:
             return []
+        if self.placeholders:
+            return [unwind.with_index({**doc, **self.placeholders}, None)]
         return [unwind.with_index(remove_at(set_at(doc, parts, None), parts), None)]
 
     def modified(self) -> ModifiedPaths:

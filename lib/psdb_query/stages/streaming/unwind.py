@@ -153,7 +153,12 @@ class UnwindStage(Transform):
                 for at, element in elements:
                     yield self.with_index(replace_at(doc, self.parts, element), at)
             if not value and self.preserve:
-                yield self.with_index(remove_at(doc, self.parts), None)
+                kept = (
+                    {**doc, **self.placeholders}
+                    if self.placeholders
+                    else remove_at(doc, self.parts)
+                )
+                yield self.with_index(kept, None)
         elif value is None or value is MISSING or value is UNDEFINED:
             if self.preserve:
                 yield self.with_index(doc, None)

@@ -15,6 +15,8 @@ _VERSION_COLUMN: Final = re.compile(
     r"(?<![a-z])(?i:version|ver|release|revision|rev|section|chapter|code)s?(?![a-z])|Version"
 )
 """Only its column's name distinguishes the version 1.10 from the price 1.10."""
+_PERIOD: Final = re.compile(r"(?:19|20)\d\d\.(?:[0-4]\d|5[0-3])|[0-5]?\d\.(?:19|20)\d\d")
+"""A year with a month or a week, such as `2025.10` or `10.2020`."""
 _IP_ADDRESS: Final = re.compile(r"(?:(?:25[0-5]|2[0-4]\d|1?\d?\d)(?:\.(?!$)|$)){4}")
 _TYPED_TEXT: Final = re.compile(
     r"(?P<boolean>true|false)"
@@ -41,6 +43,7 @@ class ColumnProfile:
         self.minus_sign = False
         self.trailing_zero: Example | None = None
         self.fraction_lengths: set[int] = set()
+        self.periods = 0
         self.numbers_as_text = 0
         self.first_number_as_text: Example | None = None
         self.addresses = 0
@@ -86,6 +89,7 @@ class ColumnProfile:
             self.minus_sign |= text[0] in "-\u2212"
         if kind is Kind.POINT and (fraction := text.partition(".")[2]).isdigit():
             self.fraction_lengths.add(len(fraction))
+            self.periods += bool(_PERIOD.fullmatch(text))
             if self.trailing_zero is None and len(fraction) > 1 and fraction[-1] == "0":
                 self.trailing_zero = Example(line, cell)
 

@@ -146,7 +146,8 @@ class TypeInference:
     def _check_digits(self, profile: ColumnProfile) -> None:
         """Warn if the text of a number cannot be recovered from its value."""
         for_codes = f"for codes, {_flag(profile, 'string')}"
-        if profile.trailing_zero and len(profile.fraction_lengths) > 1:
+        are_periods = profile.periods == profile.numbers_as_text
+        if profile.trailing_zero and (are_periods or len(profile.fraction_lengths) > 1):
             self._warn(profile, profile.trailing_zero, f"loses its last zero; {for_codes}")
         if profile.several_points and not (self._decimal or profile.decimal_separators()):
             self._warn(profile, profile.several_points, f"loses its points; {for_codes}")

@@ -55,8 +55,9 @@ _EXPONENT: Final = "(?:[eE][-+]?[0-9]{1,3})?"
 _PATTERNS: Final = {
     Kind.OBJECT_ID: OBJECT_ID,
     Kind.HEX_ID: "[0-9a-fA-F]{24}",
-    # Programs write exponents as 1e5, 1E+05 or 1.0E5, whereas 4E7 is a part number or an airport.
-    Kind.CODE: rf"{_SIGN}0[0-9]+(?:[.,][0-9]+)?|[0-9]+E[0-9]+",
+    # Programs write exponents as 1e5, 1E+05 or 1.0E5, whereas 4E7 is a part number or an airport,
+    # and 8812e45 is a hash.
+    Kind.CODE: rf"{_SIGN}0[0-9]+(?:[.,][0-9]+)?|[0-9]+E[0-9]+|[0-9]{{2,}}e[0-9]+",
     Kind.NUMBER: rf"{_SIGN}{_WHOLE}{_EXPONENT}",
     Kind.POINT_GROUPS: rf"{_SIGN}{_GROUP}(?:\.[0-9]{{3}})+",
     Kind.COMMA_GROUPS: rf"{_SIGN}{_GROUP}(?:,[0-9]{{3}})+",

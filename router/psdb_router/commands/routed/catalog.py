@@ -278,8 +278,9 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
         "shards": _as_replies(parts),
     }
     if sums.get("count"):
-        scale = int(first.get("scaleFactor", 1))
-        result["avgObjSize"] = float(int(sums["size"]) * scale // int(sums["count"]))
+        # The shards' sizes are scaled and rounded, but their averages are not.
+        size = sum(part.get("avgObjSize", 0) * part.get("count", 0) for part in parts.values())
+        result["avgObjSize"] = size / int(sums["count"])
     return result
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
@@ -13,7 +13,7 @@ from psdb_router.pipelines.execution import run_pipeline
 from psdb_router.server import Router
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
-from psdb_server.execution.map_reduce import Job, parse_output, pipeline_of, write_results
+from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
 
 _OTHERS: Final = GENERIC_FIELDS | {"mapReduce"}
 
@@ -22,6 +22,8 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
     router, body, db, name = request.node, request.body, request.db, request.target
     args = request.command.field_set.parse(body, _OTHERS)
     output = parse_output(args["out"], db)
+    if output.kind != "inline":
+        _check_target(output, await router.routing.find(output.database, output.collection))
     source: Document = {
         "aggregate": name,
         "pipeline": pipeline_of(args),
@@ -46,3 +48,19 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
     if output.kind == "inline":
         return {"results": [document async for batch in job.results() for document in batch]}
     return await write_results(job, output, ports, env)
+
+
+def _check_target(output: Output, placement: ChunkMap | Target) -> None:
+    """Reject a sharded target, unless results are merged into it and `_id` is its shard key."""
+    if not isinstance(placement, ChunkMap):
+        return
+    if list(placement.pattern.names) != ["_id"]:
+        raise MongoError(
+            31313,
+            "The mapReduce target collection must either be unsharded or sharded by {_id: 1} or "
+            "{_id: 'hashed'}",
+        )
+    if output.kind == "replace":
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, f"cannot rename to sharded collection '{placement.ns}'"
+        )

@@ -39,6 +39,7 @@ from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.out import still_defined_as
 from psdb_store.records.collection import Collection
+from psdb_store.statistics import storage_size
 
 
 async def create(request: Request[Member]) -> Reply:
@@ -384,7 +385,7 @@ async def list_databases(request: Request[Member]) -> Reply:
         names |= {"config", "local"}
     for name in sorted(names):
         collections = member.collections.of_database(request.op, name)
-        size = sum(collection.storage_size_bytes for collection in collections)
+        size = sum(storage_size(collection) for collection in collections)
         empty = name != "local" and not any(collection.count for collection in collections)
         row: Document = {"name": name}
         if not args.get("nameOnly"):

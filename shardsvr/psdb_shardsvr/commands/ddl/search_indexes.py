@@ -27,7 +27,10 @@ DEFINITIONS_BYTES_MAX: Final = 4 * 1024 * 1024
 
 @pausable
 async def create_search_indexes(request: Request[Member]) -> Reply:
-    """Create all of the indexes or none, and wait until they are built."""
+    """Create all of the indexes or none, and wait until they are built.
+
+    An index that exists with the same name and definition is kept, so the command is idempotent.
+    """
     collection = _collection(request)
     if request.db in ("admin", "config", "local"):
         raise MongoError(
@@ -38,21 +41,25 @@ async def create_search_indexes(request: Request[Member]) -> Reply:
     new = [_new_spec(request.node, given) for given in request.args["indexes"]]
     collection = _collection(request)  # again, because validation may have paused
 
+    by_name: dict[str, Document] = {}
+
     def add(specs: list[Document]) -> list[Document]:
-        names = {spec["name"] for spec in specs}
+        by_name.clear()
+        by_name.update((spec["name"], spec) for spec in specs)
         for spec in new:
-            if spec["name"] in names:
+            known = by_name.setdefault(spec["name"], spec)
+            if (known["type"], known["definition"]) != (spec["type"], spec["definition"]):
                 raise MongoError(
                     Code.INDEX_ALREADY_EXISTS,
                     f'An index named "{spec["name"]}" is already defined for collection '
                     f"{collection.name}. Index names must be unique for a source collection and "
                     "all its views.",
                 )
-            names.add(spec["name"])
-        return specs + new
+        return list(by_name.values())
 
     await _change(request, collection, add)
-    return {"indexesCreated": [{"id": spec["id"], "name": spec["name"]} for spec in new]}
+    names = [spec["name"] for spec in new]
+    return {"indexesCreated": [{"id": by_name[name]["id"], "name": name} for name in names]}
 
 
 @pausable

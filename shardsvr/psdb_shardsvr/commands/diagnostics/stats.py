@@ -20,6 +20,7 @@ from psdb_shardsvr.migration.cloning import shard_index, size_of
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_store.maintenance import disk_space
 from psdb_store.records.collection import Collection
+from psdb_store.statistics import storage_size
 
 
 def as_number(value: int) -> Any:
@@ -67,7 +68,7 @@ def storage_stats(
     if collection.count:
         stats["avgObjSize"] = collection.data_size_bytes // collection.count
     stats |= {
-        "storageSize": _scaled(collection.storage_size_bytes, scale),
+        "storageSize": _scaled(storage_size(collection), scale),
         "freeStorageSize": _scaled(free_bytes(collection), scale),
         "capped": collection.is_capped,
     }
@@ -93,7 +94,7 @@ def storage_stats(
         "nindexes": len(collection.indexes),
         "indexBuilds": list(collection.building),
         "totalIndexSize": _scaled(total, scale),
-        "totalSize": _scaled(collection.storage_size_bytes + total, scale),
+        "totalSize": _scaled(storage_size(collection) + total, scale),
         "indexSizes": {name: _scaled(size, scale) for name, size in sizes.items()},
         "scaleFactor": scale,
     }
@@ -117,7 +118,7 @@ async def db_stats(request: Request[Member]) -> Reply:
     stored = [collection for collection in found if not collection.is_view]
     count = sum(collection.count for collection in stored)
     data = sum(collection.data_size_bytes for collection in stored)
-    storage = sum(collection.storage_size_bytes for collection in stored)
+    storage = sum(storage_size(collection) for collection in stored)
     indexes = [index for collection in stored for index in collection.indexes.values()]
     index_size = sum(index.size_bytes for index in indexes)
     reply: Document = {

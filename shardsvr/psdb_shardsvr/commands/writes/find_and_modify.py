@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final, TypeAlias
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError, error_context
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.stages.meta import META
 from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
@@ -14,6 +16,7 @@ from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.reads.metadata import check_available, match_meta
 from psdb_shardsvr.writes import updates
 from psdb_shardsvr.writes.deletes import DeleteStatement
 from psdb_shardsvr.writes.selections import Selection
@@ -23,6 +26,8 @@ from psdb_shardsvr.writes.updates import UpdateResult, UpdateStatement
 from psdb_shardsvr.writes.writer import Writer
 
 _EXECUTION: Final = "Plan executor error during findAndModify"
+_Project: TypeAlias = Callable[[Document | None, Document | None], Document | None]
+"""Projects a document. The version that matched the filter provides the `$meta` values."""
 
 
 def _check(args: Document) -> None:
@@ -63,7 +68,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         for_update=not args.get("remove"),
     )
     update = None if args.get("remove") else _compile_update(request, selection)
-    project = _projection(args, selection)
+    project = _projection(request, selection)
     writer = request.node.writers.for_request(request)
     earlier = writer.result(0)
     if earlier is not None:
@@ -135,36 +140,50 @@ def _check_retry(earlier: Document, *, removes: bool) -> None:
         )
 
 
-def _projection(args: Document, selection: Selection) -> Any:
-    """Compile `fields` into a function from a document or None to a document or None."""
-    spec = args.get("fields")
-    if not spec:
-        return lambda document: document
+def _projection(request: Request[Member], selection: Selection) -> _Project:
+    """Compile `fields`."""
+    args = request.args
+    if selection.sorter is not None and selection.sorter.needs_meta:
+        check_available(selection.filter, selection.sorter, None)
+    if not (spec := args.get("fields")):
+        return lambda document, _matched: document
     projection = selection.compiler.projection(spec, selection.filter)
     if projection.needs_position and args.get("new"):
         raise MongoError(
             Code.BAD_VALUE, "cannot use a positional projection and return the new document"
         )
-    env = selection.env
-    return lambda document: None if document is None else projection.apply(document, env)
+    if "sortKey" in projection.needs_meta:
+        raise MongoError(
+            Code.BAD_VALUE, "Cannot use a $meta sortKey projection in findAndModify commands."
+        )
+
+    @pausable
+    def project(document: Document | None, matched: Document | None) -> Document | None:
+        env = selection.env
+        if projection.needs_meta and matched is not None:
+            collection = request.node.engine.collection(request.db, selection.name)
+            env = {**env, META: match_meta(collection, selection.filter, env, matched)}
+        return None if document is None else projection.apply(document, env)
+
+    return project
 
 
-def _update_reply(result: UpdateResult, project: Any, *, want_new: bool) -> Document:
+def _update_reply(result: UpdateResult, project: _Project, *, want_new: bool) -> Document:
     if result.upserted_id is not MISSING:
         return {
             "lastErrorObject": {"n": 1, "updatedExisting": False, "upserted": result.upserted_id},
-            "value": project(result.after) if want_new else None,
+            "value": project(result.after, None) if want_new else None,
         }
     return {
         "lastErrorObject": {"n": result.matched, "updatedExisting": result.matched > 0},
-        "value": project(result.after if want_new else result.before),
+        "value": project(result.after if want_new else result.before, result.before),
     }
 
 
 async def _remove(
     request: Request[Member],
     selection: Selection,
-    project: Any,
+    project: _Project,
     writer: Writer,
     earlier: Document | None,
 ) -> Document:
@@ -176,7 +195,7 @@ async def _remove(
             await deletion.run(request.node.selector, request)
         count, image = deletion.count, deletion.image
         request.node.operations.counters.deleted(count)
-    return {"lastErrorObject": {"n": count}, "value": project(image)}
+    return {"lastErrorObject": {"n": count}, "value": project(image, image)}
 
 
 COMMANDS = (

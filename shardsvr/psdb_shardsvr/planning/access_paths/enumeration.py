@@ -19,6 +19,7 @@ from psdb_query.filters import tree
 from psdb_query.sorting import Sorter
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import wildcard
+from psdb_shardsvr.planning.eligibility import selects_whole_index
 from psdb_shardsvr.planning.indexes import (
     GEO_KINDS,
     SCANNABLE_KINDS,
@@ -137,15 +138,19 @@ def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     return nodes.Fetch(scan, conjunction(rest), (access.index,), unanswered=unanswered)
 
 
-def whole_index_candidates(query: Query, predicates: Predicates) -> list[Candidate]:
+def whole_index_candidates(
+    query: Query, predicates: Predicates, *, is_required: bool
+) -> list[Candidate]:
     """Return scans of indexes whose first field has a predicate without bounds, such as `$exists`.
 
-    They are slower than a collection scan, but MongoDB considers such a query to be indexed.
+    They are slower than a collection scan, but MongoDB uses them, which shows in `explain` and in
+    the order of the results. `is_required` admits every eligible index, for `notablescan`.
     """
     return [
         _candidate(access, access.scan(), predicates, is_sorted=False)
         for index in usable_indexes(query)
         if index.kind in ("btree", "hashed")
+        and (is_required or selects_whole_index(predicates, layout_of(index).leading))
         and (access := access_of(query, index, predicates)) is not None
         and access.eligible
     ]
@@ -235,9 +240,12 @@ def _branch_accesses(
     """Yield the accesses to an index that the branch's own predicates can bound."""
     if index.kind == "wildcard":
         yield from wildcard.accesses(query, index, branch_predicates)
-    elif next(iter(index.key_pattern)) in branch_predicates.by_path:
+    elif (leading := layout_of(index).leading) in branch_predicates.by_path:
         access = access_of(query, index, all_predicates)
-        if access is not None and access.is_useful:
+        if access is None:
+            return
+        is_whole = index.kind == "btree" and selects_whole_index(branch_predicates, leading)
+        if access.is_useful or (is_whole and access.eligible):
             yield access
 
 

@@ -6,6 +6,7 @@ import sys
 from functools import partial
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.bounds.index import Predicates
@@ -125,3 +126,11 @@ def _open_near(found: Access, query: Query) -> Stage:
     if type(query.filter.tree) is tree.Near:
         return Nearest(query.state, target, None)
     return Nearest(query.state, target, Selector(query.filter.answered_by_index(), query.env))
+
+
+@pausable
+def text_score(query: Query, document: Document) -> float:
+    """Return the score of a document that matches a `$text` query."""
+    from psdb_shardsvr.planning.access_paths import text
+
+    return text.score_of(query, document)

@@ -156,6 +156,18 @@ def candidate(query: Query, predicates: Predicates) -> Candidate:
     return Candidate(_union(query, index, search, predicates))
 
 
+@pausable
+def score_of(query: Query, document: Document) -> float:
+    """Return the score that the plan of a `$text` query gives a matching document."""
+    assert query.filter.text is not None
+    fields = fields_of_text(_text_index(query).spec)
+    scores = fields.scores(document)
+    total = 0.0
+    for term in paced(_search(query.filter.text, fields).bounds):
+        total += scores.get(term, 0.0)  # `sum` compensates for rounding, unlike `TextOr`
+    return total
+
+
 def _reject_negated(node: tree.Node) -> None:
     """Raise BadValue (2) if `$text` appears inside `$nor`."""
     if isinstance(node, tree.Nor) and any(

@@ -123,3 +123,15 @@ def test_types_declared_by_column_name() -> None:
         read(table, column_types={"city": "string"})
     with pytest.raises(TransferError, match="unknown column type 'text'"):
         read(table, column_types={"zip": "text"})
+
+
+def test_a_hash_that_looks_like_an_exponent_keeps_its_column_text() -> None:
+    assert read("commit\n8812e45\n4410973\n") == [{"commit": "8812e45"}, {"commit": "4410973"}]
+    assert read("size\n1e5\n20\n") == [{"size": 1e5}, {"size": 20}]
+
+
+@pytest.mark.parametrize("cells", ["2025.09\n2025.10\n2025.11", "11.2019\n10.2020"])
+def test_a_period_that_loses_its_zero_gets_a_warning(cells: str) -> None:
+    (warning,) = check(f"period\n{cells}\n").warnings
+    assert "in column 'period' loses its last zero" in warning
+    assert not check("price\n2025.10\n19.99\n").warnings
