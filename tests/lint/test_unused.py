@@ -58,6 +58,7 @@ KEPT = {
     "buffer_text",
     # ssl reads these.
     "check_hostname",
+    "sni_callback",
     "verify_flags",
     # PyMongo reads this.
     "_server_selection_timeout",

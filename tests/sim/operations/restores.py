@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations
 
+from psdb_wire.connectors import addresses
 from psdb_world.hybrid_clock import timestamp_to_int
 from sim.backups import Restores
 from sim.operations.commands import DB
@@ -23,8 +24,9 @@ class OperationsRestores(Restores):
             found |= {(name, identifier): row for identifier, row in rows.items()}
         check_before(self.trial.data.history, until, found)
         listed = await client.inner.find_all("config", {"find": "shards"})
-        hosts = {row["_id"]: row["host"] for row in listed}
-        expect(hosts == {name: copy.host_of(name) for name in hosts}, f"{copy.name} has {hosts}")
+        for row in listed:  # a set's primary removes its delayed members from the string
+            new = set(addresses(copy.host_of(row["_id"])))
+            expect(set(addresses(row["host"])) <= new, f"{copy.name} has {row}")
 
 
 def check_before(history, until, found):

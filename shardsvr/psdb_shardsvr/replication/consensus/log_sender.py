@@ -69,6 +69,8 @@ class LogSender:
     async def _read(self, message: Append) -> list[bytes] | None:
         """Read a message's lines. Return None on a read error or a change of term or log."""
         after, last = message.previous_index, message.last_index
+        if after + 1 < self._driver.engine.journal.first_index:
+            return None  # trimmed while the message was queued; the member gets a snapshot
         unpin = self._driver.engine.log_reader.pin(after)
         try:
             lines = await self._driver.engine.journal.read(after, last - after, last)
