@@ -14,7 +14,10 @@ from psdb.cli.options import build_parser
 HEAD: Final = """# Command line
 
 `make docs` generates this page from the argument parser. `psdb COMMAND --help` has the same text.
+Every command that is not a server also takes `-v` or `--verbose`, which prints the traceback of
+an error.
 """
+VERBOSE: Final = ("`-v, --verbose`", "print a traceback for an error")
 SERVERS: Final = ("up", "router", "shardsvr", "configsvr")
 CLIENTS: Final = ("initiate", "status", "backup", "export", "import")
 SHARED_SECTIONS: Final = {
@@ -31,7 +34,9 @@ def page() -> str:
     parser = build_parser()
     (commands,) = (a for a in parser._actions if isinstance(a, argparse._SubParsersAction))
     summaries = {choice.dest: _cell(choice.help or "") for choice in commands._choices_actions}
-    rows = {name: _rows(commands.choices[name]) for name in summaries}
+    rows = {
+        name: [row for row in _rows(commands.choices[name]) if row != VERBOSE] for name in summaries
+    }
 
     shared: dict[str, list[Row]] = {}
     links: dict[str, list[str]] = {name: [] for name in rows}
@@ -43,8 +48,7 @@ def page() -> str:
                 rows[name] = [row for row in own if row not in common]
                 links[name].append(f"[{title.lower()}](#{title.lower().replace(' ', '-')})")
 
-    index = [(f"[`psdb {name}`](#psdb-{name})", text) for name, text in summaries.items()]
-    parts = [HEAD, _table("Command", index)]
+    parts = [HEAD, ", ".join(f"[`{name}`](#psdb-{name})" for name in summaries) + "\n"]
     for name, summary in summaries.items():
         parts += [f"## psdb {name}\n", f"{summary[0].upper()}{summary[1:].rstrip('.')}.\n"]
         if rows[name]:

@@ -111,7 +111,6 @@ def sections(results: Results) -> list[str]:
         method,
         "![PSDB's time divided by MongoDB's, for each workload](../pictures/versus.svg)",
         *_workloads(runs[0]),
-        *_settings(runs[0]),
         *_order_entry([run for run in runs if "order_entry" in run]),
         *_large(results.get("large")),
         *_topologies(runs),
@@ -132,28 +131,15 @@ def _workloads(run: Results) -> list[str]:
             ),
         ]
         for row in run["rows"]
+        if row["group"] != "settings"
     ]
     method = (
         f"Both servers are one-member replica sets with {run['documents']:,} orders. The last "
         "column compares the CPU time of the server processes. `bench/workloads.py` has the "
-        "documents and the queries."
+        "documents and the queries, and the chart has the requests with settings."
     )
     heading = ("Work", "PSDB, ms", "MongoDB, ms", "Ratio", "First run", "Server CPU")
     return ["### Workloads", method, table(heading, rows)]
-
-
-def _settings(run: Results) -> list[str]:
-    costs: dict[str, dict[str, str]] = {}
-    for row in run["rows"]:
-        if "cpu_over_plain" in row:
-            request, _, setting = row["name"].partition(", ")
-            costs.setdefault(setting, {})[f"`{request}`"] = _ratio(row["cpu_over_plain"])
-    if not costs:
-        return []
-    (_, plain), *others = costs.items()
-    rows = [[setting, *each.values()] for setting, each in others]
-    method = "PSDB's CPU time for a request with a setting, over the same request without it:"
-    return ["### The cost of settings", method, table(("Setting", *plain), rows)]
 
 
 def _order_entry(runs: list[Results]) -> list[str]:

@@ -14,16 +14,6 @@ from markup import join, table
 ROOT: Final = Path(__file__).resolve().parents[2]
 BEGIN: Final = "<!-- figures:begin"
 END: Final = "<!-- figures:end -->"
-OTHERS: Final = (
-    ("bulk", "Inserts, imports, restores, replication and chunk migration, per document"),
-    ("catch_up", "How much a rejoining secondary delays the primary"),
-    ("cores", "The throughput gained from a second member or router"),
-    ("live_copies", "Resharding, `movePrimary` and `psdb sync` under concurrent writes"),
-    ("logins", "The cost of a login, and of `--auth` per request"),
-    ("shapes", "Server CPU time beside MongoDB 7.0 for the work that is hardest for Python"),
-    ("streams", "The latency of change streams, and their cost to writers"),
-    ("transactions", "A transaction relative to a plain insert, and the cost of open ones"),
-)
 Results = Mapping[str, Any]
 
 
@@ -36,7 +26,8 @@ def page() -> str:
     results = read("versus")
     origin = (
         "`make docs` generates this page from the results of the programs in `bench/`. See also "
-        "[Scaling](scale.md) and the [failover times](../internals/reliability.md#failover-time)."
+        "[Scaling](scale.md), the [failover times](../internals/reliability.md#failover-time) and "
+        "`bench/README.md`."
     )
     machine = (
         f"The machine is a shared virtual machine ({results['machine']}), idle unless noted. Its "
@@ -52,9 +43,6 @@ def page() -> str:
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
         *_measured(_memory, "memory"),
-        "## Other benchmarks",
-        "These programs have no published results. Run them on your own machine.",
-        table(("Program", "Measures"), [[f"`bench/{name}.py`", text] for name, text in OTHERS]),
     ]
     return join(blocks)
 

@@ -1,6 +1,6 @@
 """`make parity`: sends generated work to MongoDB and to PSDB, and shrinks each difference.
 
-Exits with 1 if it finds a difference. docs/internals/parity.md describes the method.
+Exits with 1 if it finds a difference. README.md in this directory describes the method.
 """
 
 from __future__ import annotations

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-DECISIONS = sorted((ROOT / "docs/internals/decisions").glob("0*.md"))
+INDEX = ROOT / "docs/internals/decisions/index.md"
+HOMES = [INDEX.parent, *(ROOT / name for name in re.findall(r"`(\S+/)`", INDEX.read_text("utf-8")))]
+DECISIONS = sorted((path for home in HOMES for path in home.glob("0*.md")), key=lambda p: p.name)
 NUMBERS = {path.name[:4] for path in DECISIONS}
 SEARCHED = (".md", ".py", ".toml", ".yaml", ".sh")
 
@@ -22,8 +24,7 @@ def test_numbers_have_no_gaps_or_duplicates() -> None:
 
 
 def test_the_index_lists_every_decision() -> None:
-    index = DECISIONS[0].with_name("index.md").read_text(encoding="utf-8")
-    assert re.findall(r"\]\((\d{4}-[\w-]+\.md)\)", index) == [path.name for path in DECISIONS]
+    assert set(re.findall(r"\b\d{4}\b", INDEX.read_text("utf-8"))) == NUMBERS
 
 
 def references(text: str) -> list[tuple[str, str]]:

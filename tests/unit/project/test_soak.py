@@ -85,5 +85,5 @@ def test_the_report_has_a_row_for_each_part(calls: list[tuple[str, int, int]]) -
 
 
 def test_the_page_explains_every_part() -> None:
-    text = (soak.ROOT / "docs/internals/reliability.md").read_text(encoding="utf-8")
+    text = (soak.ROOT / "tests/README.md").read_text(encoding="utf-8")
     assert all(f"**{name}**" in text for name in soak.PARTS)
