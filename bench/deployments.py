@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import secrets
 import shutil
 import socket
 import subprocess
@@ -21,11 +22,14 @@ MONGODB_SERIES = "7.0"
 """The reference for speed: conda-forge's later versions are debug builds."""
 MONGODB_PREFIX = ROOT / ".cache" / f"mongodb-{MONGODB_SERIES}"
 TOPOLOGIES = {
+    "default": [],
     "single": ["--replset", "rs0"],
     "replicated": ["--replset", "rs0", "--replicas", "3"],
     "sharded": ["--shards", "2"],
+    "sharded-replicated": ["--shards", "2", "--replicas", "3"],
 }
-"""The flags of `psdb up` for each topology."""
+"""The flags of `psdb up` for each topology. MongoDB runs `default` as a one-member replica set."""
+_USER = "bench"
 
 
 class Deployment:
@@ -52,11 +56,15 @@ def _process_tree(pid: int) -> Iterator[int]:
 
 
 @contextmanager
-def psdb(topology: str, directory: Path, checkout: Path | None = None) -> Iterator[Deployment]:
+def psdb(
+    topology: str, directory: Path, checkout: Path | None = None, *, auth: bool = False
+) -> Iterator[Deployment]:
     """Run PSDB from this checkout, or from another one that has its own `.venv`."""
     python = checkout / ".venv/bin/python" if checkout else sys.executable
     command = [python, "-m", "psdb", "up", "--port", "0"]
     directory.mkdir()
+    if auth:
+        command += ["--auth", "--keyFile", _key_file(directory)]
     with subprocess.Popen(
         [*command, *TOPOLOGIES[topology]], cwd=directory, stdout=subprocess.PIPE, text=True
     ) as process:
@@ -64,29 +72,48 @@ def psdb(topology: str, directory: Path, checkout: Path | None = None) -> Iterat
             ready = re.match(r"PSDB is ready: (\S+)", process.stdout.readline())
             if ready is None:
                 raise SystemExit("psdb up did not start")
-            yield Deployment(ready[1], [process.pid])
+            yield Deployment(_with_user(ready[1]) if auth else ready[1], [process.pid])
         finally:
             process.terminate()
 
 
 @contextmanager
-def mongodb(topology: str, directory: Path, mongod: Path) -> Iterator[Deployment]:
+def mongodb(
+    topology: str, directory: Path, mongod: Path, *, auth: bool = False
+) -> Iterator[Deployment]:
     """Run MongoDB with its default cache size, durability and write concern."""
     directory.mkdir()
     with ExitStack() as stack:
-        servers = _MongoServers(mongod, directory, stack)
-        if topology == "sharded":
-            uri = servers.sharded_cluster()
+        servers = _MongoServers(mongod, directory, stack, _key_file(directory) if auth else None)
+        members = 3 if topology.endswith("replicated") else 1
+        if topology.startswith("sharded"):
+            uri = servers.sharded_cluster(members)
         else:
-            hosts = servers.replica_set("rs0", 3 if topology == "replicated" else 1)
-            uri = f"mongodb://{hosts}/?replicaSet=rs0"
+            uri = f"mongodb://{servers.replica_set('rs0', members)}/?replicaSet=rs0"
+            uri = _with_user(uri) if auth else uri
         yield Deployment(uri, servers.pids)
+
+
+def _key_file(directory: Path) -> Path:
+    file = directory / "key"
+    file.touch(0o600)
+    file.write_text(secrets.token_hex(32))
+    return file
+
+
+def _with_user(uri: str) -> str:
+    """Create the first user, with the role `root`, and return the URI that logs in."""
+    password = secrets.token_hex(8)
+    with MongoClient(uri) as client:
+        client.admin.command("createUser", _USER, pwd=password, roles=["root"])
+    return uri.replace("://", f"://{_USER}:{password}@")
 
 
 class _MongoServers:
     """Starts MongoDB processes, which are killed when `stack` closes."""
 
-    def __init__(self, mongod: Path, directory: Path, stack: ExitStack) -> None:
+    def __init__(self, mongod: Path, directory: Path, stack: ExitStack, key: Path | None) -> None:
+        self._auth_flags = [] if key is None else ["--keyFile", key]
         self._mongod = mongod
         self._directory = directory
         self._stack = stack
@@ -102,27 +129,29 @@ class _MongoServers:
         members = [{"_id": number, "host": host} for number, host in enumerate(hosts)]
         with MongoClient(hosts[0], directConnection=True) as client:
             client.admin.command("replSetInitiate", {"_id": name, "members": members})
-            if size > 1:
+            if size > 1 and not self._auth_flags:  # the localhost exception does not allow it
                 _step_up(client)
         with MongoClient(hosts, replicaSet=name, serverSelectionTimeoutMS=120_000) as client:
             client.admin.command("ping")
         return ",".join(hosts)
 
-    def sharded_cluster(self) -> str:
-        """Start a config server, two one-member shards and a router, and return the URI."""
+    def sharded_cluster(self, members: int) -> str:
+        """Start a config server, two shards and a router, and return the URI."""
         config = self.replica_set("config", 1, "--configsvr")
         router = self._start(self._mongod.with_name("mongos"), "--configdb", f"config/{config}")
-        with MongoClient(router) as client:
+        uri = _with_user(f"mongodb://{router}/") if self._auth_flags else f"mongodb://{router}/"
+        with MongoClient(uri) as client:
             for name in ("shard0", "shard1"):
-                hosts = self.replica_set(name, 1, "--shardsvr")
+                hosts = self.replica_set(name, members, "--shardsvr")
                 client.admin.command("addShard", f"{name}/{hosts}")
-        return f"mongodb://{router}/"
+        return uri
 
     def _start(self, *command: str | Path) -> str:
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
         process = subprocess.Popen(
-            [*command, "--port", str(port), "--nounixsocket"], stdout=subprocess.DEVNULL
+            [*command, *self._auth_flags, "--port", str(port), "--nounixsocket"],
+            stdout=subprocess.DEVNULL,
         )
         self._stack.enter_context(process)
         self._stack.callback(process.kill)

@@ -1,22 +1,64 @@
-"""Throughput with concurrent client processes that alternate `find_one` and `insert_one`."""
+"""Concurrent client processes, and the throughput of alternating `find_one` and `insert_one`."""
 
 from __future__ import annotations
 
+import itertools
 import multiprocessing
+import random
 import statistics
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from multiprocessing.synchronize import Barrier
 
 from pymongo import MongoClient
+from pymongo.database import Database
 
 DOCUMENTS = 5000
 ROUNDS = 3
 SECONDS = 1.5
 
-_clients: dict[str, MongoClient] = {}
-"""The connections of a worker process, by server."""
+Work = Callable[[Database, random.Random], object]
+"""One operation. It must be a module-level function, because it is sent to other processes."""
+Round = Callable[[str, Work, float], list[float]]
+"""Repeats an operation on the named server for some seconds, and returns the latencies."""
+
+_databases: dict[str, Database] = {}
+"""The database of a client process on each server."""
 _start: Barrier
+_turns = itertools.count()
+
+
+@contextmanager
+def client_processes(uris: Mapping[str, str], database: str, clients: int) -> Iterator[Round]:
+    """Start client processes that are connected to every server."""
+    context = multiprocessing.get_context("spawn")
+    with context.Pool(clients, _connect, (uris, database, context.Barrier(clients))) as pool:
+
+        def run(name: str, work: Work, seconds: float) -> list[float]:
+            latencies = pool.starmap(_repeat, [(name, work, seconds)] * clients, chunksize=1)
+            return [value for client in latencies for value in client]
+
+        yield run
+
+
+def _connect(uris: Mapping[str, str], database: str, start: Barrier) -> None:
+    global _start  # noqa: PLW0603
+    _start = start
+    for name, uri in uris.items():
+        _databases[name] = MongoClient(uri)[database]
+        _databases[name].command("ping")
+
+
+def _repeat(name: str, work: Work, seconds: float) -> list[float]:
+    db, rng = _databases[name], random.Random()
+    latencies: list[float] = []
+    _start.wait()
+    end = time.perf_counter() + seconds
+    while (began := time.perf_counter()) < end:
+        work(db, rng)
+        latencies.append(time.perf_counter() - began)
+    return latencies
 
 
 def measure(uris: Mapping[str, str], clients: int) -> dict[str, dict[str, float]]:
@@ -25,17 +67,23 @@ def measure(uris: Mapping[str, str], clients: int) -> dict[str, dict[str, float]
         with MongoClient(uri) as client:
             client.drop_database("versus_load")
             client.versus_load.reads.insert_many({"_id": n, "v": n} for n in range(DOCUMENTS))
+            client.versus_load.writes.insert_one({})
     rounds: dict[str, list[list[float]]] = {name: [] for name in uris}
-    context = multiprocessing.get_context("spawn")
-    with context.Pool(clients, _connect, (uris, context.Barrier(clients))) as pool:
+    with client_processes(uris, "versus_load", clients) as run:
         for _ in range(ROUNDS):
             for name in uris:
-                latencies = pool.map(_work, [name] * clients, chunksize=1)
-                rounds[name].append([value for worker in latencies for value in worker])
+                rounds[name].append(run(name, _find_or_insert, SECONDS))
     for uri in uris.values():
         with MongoClient(uri) as client:
             client.drop_database("versus_load")
     return {name: _figures(sorted(found, key=len)[ROUNDS // 2]) for name, found in rounds.items()}
+
+
+def _find_or_insert(db: Database, rng: random.Random) -> None:
+    if next(_turns) % 2:
+        db.reads.find_one({"_id": rng.randrange(DOCUMENTS)})
+    else:
+        db.writes.insert_one({"n": rng.randrange(DOCUMENTS), "text": "some text here"})
 
 
 def _figures(latencies: list[float]) -> dict[str, float]:
@@ -44,27 +92,3 @@ def _figures(latencies: list[float]) -> dict[str, float]:
         "median_ms": statistics.median(latencies) * 1e3,
         "p99_ms": statistics.quantiles(latencies, n=100)[-1] * 1e3,
     }
-
-
-def _connect(uris: Mapping[str, str], start: Barrier) -> None:
-    global _start  # noqa: PLW0603
-    _start = start
-    for name, uri in uris.items():
-        _clients[name] = MongoClient(uri)
-        _clients[name].versus_load.writes.insert_one({})
-
-
-def _work(name: str) -> list[float]:
-    """Send requests for one round, and return their latencies in seconds."""
-    db = _clients[name].versus_load
-    latencies: list[float] = []
-    _start.wait()
-    end = time.perf_counter() + SECONDS
-    while (began := time.perf_counter()) < end:
-        number = len(latencies)
-        if number % 2:
-            db.reads.find_one({"_id": number * 7919 % DOCUMENTS})
-        else:
-            db.writes.insert_one({"n": number, "text": "some text here"})
-        latencies.append(time.perf_counter() - began)
-    return latencies
