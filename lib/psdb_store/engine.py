@@ -52,6 +52,7 @@ from psdb_store.transactions.created_collections import CollectionCreator
 from psdb_store.transactions.registry import OpenTransactions
 from psdb_store.write_unit import WriteUnit
 from psdb_world import collector
+from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import World
 
@@ -96,7 +97,7 @@ class Engine:
         self.versions = versions = state.versions
         self.record_cache = recovered.record_cache
         self.journal = journal = recovered.journal
-        self.schedule = CheckpointSchedule(options, recovered.log_bytes)
+        self.schedule = CheckpointSchedule(options, recovered.log_bytes, BackgroundTasks(world))
         self.writer = LogWriter(world, clock, journal, state, self.schedule, recovered.member.term)
         self.raft_log = RaftLog(
             journal,

@@ -42,6 +42,7 @@ from psdb_wire.channel import LocalChannel
 from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.server import Server
 from psdb_world import collector, heaps
+from psdb_world.background import BackgroundTasks
 from psdb_world.files import descriptors, ownership
 from psdb_world.log import Logger
 from psdb_world.logs.log_writer import Output, RealLog
@@ -249,7 +250,7 @@ async def _serve(
     servers.set_port(port)
     with _keeping_roster(options):
         _announce(log, options, port)
-        trimming = asyncio.create_task(_trim_memory(world))
+        trimming = BackgroundTasks(world).supervise("MemoryTrimmer", lambda: _trim_memory(world))
         with logging_stalls(world, [node.operations for node in servers.nodes]):
             await host(front, port, stopped)
         trimming.cancel()

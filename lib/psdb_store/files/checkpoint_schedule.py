@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from psdb_store.options import StoreOptions
+from psdb_world.background import BackgroundTasks
 from psdb_world.futures import shield
 
 _UNSAVED_BYTES_MIN: Final = 4 * 1024 * 1024
@@ -25,8 +26,8 @@ class CheckpointSchedule:
         saving_bytes: The `unsaved_bytes` of the checkpoint in progress.
     """
 
-    def __init__(self, options: StoreOptions, log_bytes: int) -> None:
-        self.log_bytes = log_bytes
+    def __init__(self, options: StoreOptions, log_bytes: int, tasks: BackgroundTasks) -> None:
+        self.log_bytes, self._tasks = log_bytes, tasks
         # Dirty records cannot be evicted, so a small cache needs frequent checkpoints.
         self._log_bytes_max = min(
             options.checkpoint_log_bytes,
@@ -91,7 +92,7 @@ class CheckpointSchedule:
     def start(self) -> None:
         """Start a checkpoint unless one is running."""
         if self._checkpoint is not None and self._running is None:
-            self._running = asyncio.get_running_loop().create_task(self._run(self._checkpoint))
+            self._running = self._tasks.keep(self._run(self._checkpoint))
 
     async def _run(self, checkpoint: Callable[[], Coroutine[Any, Any, None]]) -> None:
         try:

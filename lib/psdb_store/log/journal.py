@@ -108,7 +108,7 @@ class Journal:
         self.on_durable: Callable[[], None] = _noop
         self.on_failure: Callable[[MongoError], None] = _ignore
         self.commit: Callable[[], int] = lambda: 0
-        self._sealing = SealingQueue(world.disk, self._enqueue, self._fail)
+        self._sealing = SealingQueue(world, self._enqueue, self._fail)
         self.unsealed = self._sealing.entries
         self._verified = b"", ""  # a line with a valid checksum, and its hash
         self._pending: list[bytes] = []

@@ -19,7 +19,8 @@ from typing import Final, NamedTuple
 from psdb_store.latch import Latch
 from psdb_store.log.lines import line_hash, seal_parts
 from psdb_store.log.segments import Position
-from psdb_world.ports import Disk
+from psdb_world.background import BackgroundTasks
+from psdb_world.ports import World
 
 HASH_THREAD: Final = "journal-hash"
 LINK: Final = b',"previous":"%b"}'
@@ -51,14 +52,15 @@ class SealingQueue:
 
     def __init__(
         self,
-        disk: Disk,
+        world: World,
         enqueue: Callable[[Position, bytes], None],
         fail: Callable[[BaseException], object],
     ) -> None:
         self.entries: deque[Unsealed] = deque()
         self.stopped: Latch | None = None
         self._task: asyncio.Task[None] | None = None
-        self._disk = disk
+        self._disk = world.disk
+        self._tasks = BackgroundTasks(world)
         self._enqueue = enqueue
         self._fail = fail
 
@@ -66,7 +68,7 @@ class SealingQueue:
         self.entries.append(entry)
         if self.stopped is None:
             self.stopped = Latch()
-            self._task = asyncio.get_running_loop().create_task(self._seal_all())
+            self._task = self._tasks.keep(self._seal_all())
 
     def cancel(self) -> None:
         """Stop sealing. The entries remain listed."""

@@ -35,6 +35,7 @@ from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
+from psdb_world.background import BackgroundTasks
 
 READ_ENTRIES: Final = 256
 _KEPT_ENTRIES: Final = 4096
@@ -269,8 +270,9 @@ class Feed:
         if self._task is None or self._task.done():
             versions = self._engine.versions
             self.seen, self.seen_time = versions.commit_index, versions.committed_at
+            tasks = BackgroundTasks(self._engine.world)
             # Use an empty context: the waiter's context would keep its operation alive.
-            self._task = asyncio.get_running_loop().create_task(self._run(), context=Context())
+            self._task = Context().run(tasks.supervise, "ChangeStreamFeed", self._run)
 
     async def _run(self) -> None:
         engine = self._engine

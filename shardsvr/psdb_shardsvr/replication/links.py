@@ -22,6 +22,7 @@ from psdb_wire.client_connection import ClientConnection, open_connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.handshake import member_handshake
 from psdb_wire.pool import ConnectionPool
+from psdb_world.background import BackgroundTasks
 from psdb_world.ports import World
 
 _CONNECT_SECONDS: Final = 2.0
@@ -67,7 +68,7 @@ class Link:
     def open(self) -> None:
         """Start connecting in the background, unless an attempt is in progress."""
         if self._opening is None and not self._closed:
-            self._opening = asyncio.get_running_loop().create_task(self._connect())
+            self._opening = BackgroundTasks(self._world).supervise("MemberLink", self._connect)
 
     def send(self, body: list[bytes]) -> bool:
         """Send an encoded command, given in parts. Return False if it was dropped."""

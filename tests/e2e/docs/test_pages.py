@@ -145,7 +145,7 @@ def test_documented_defaults_match_the_code() -> None:
         assert str(port) in RUNNING
     options = StoreOptions()
     assert f"{options.checkpoint_seconds:g} seconds" in RUNNING
-    limit = CheckpointSchedule(options, 0)._log_bytes_max
+    limit = CheckpointSchedule(options, 0, None)._log_bytes_max
     assert f"{limit // 2**20} MiB for {options.cache_bytes // 2**20} MB" in RUNNING
     assert f"{options.oplog_bytes // 2**20} MiB" in RUNNING
 

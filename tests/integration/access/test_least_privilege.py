@@ -136,3 +136,13 @@ def test_restore_applies_an_insert_but_not_to_any_collection(guarded, root, comp
         assert company.teams.find_one(7) is None
         assert restorer.admin.command("applyOps", [allowed])["results"] == [True]
     assert company.teams.find_one_and_delete({"_id": 7}) == {"_id": 7}
+
+
+def test_the_status_of_a_drain_needs_its_own_action(guarded, root):
+    if not is_router(root):
+        pytest.skip("only a router has the command")
+    command = {"shardDrainingStatus": "absent"}
+    for action, code in (("listShards", 13), ("shardDrainingStatus", 70)):
+        create_user(root, f"may_{action}", {"cluster": action})
+        with logged_in(guarded, f"may_{action}") as user:
+            assert code_of(user.admin.command, command) == code

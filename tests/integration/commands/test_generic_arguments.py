@@ -144,3 +144,17 @@ def test_fields_outside_the_stable_api(server: Server, db: Any, command: dict[st
     client = RawClient(("127.0.0.1", server.port))
     assert client.command(document | {"apiStrict": True}).get("code") == 323
     assert client.command(document).get("code") != 323
+
+
+def test_a_client_cannot_send_the_fields_of_a_router(db):
+    assert db.command({"find": "c", "$execution": 1}, check=False)["code"] == 40415
+
+
+def test_function_belongs_to_api_version_1(db):
+    db.c.insert_one({"_id": 1})
+    doubled = {
+        "$function": {"body": "function(n) { return 2 * n }", "args": ["$_id"], "lang": "js"}
+    }
+    command = {"aggregate": "c", "pipeline": [{"$set": {"n": doubled}}], "cursor": {}}
+    reply = db.command(command, apiVersion="1", apiStrict=True)
+    assert reply["cursor"]["firstBatch"] == [{"_id": 1, "n": 2}]
