@@ -89,6 +89,8 @@ class Message(Struct):
     """The generic arguments, cached once a node in this process has validated them."""
     overrides: dict[str, Any] | None = None
     """Fields that a server set in the decoded body, which override those in the encoded one."""
+    has_session: bool = False
+    """Whether the encoded body has an `lsid` document. It is set together with `overrides`."""
     grants: Any = None
     """What the request was authorized for. Over a socket it is sent in the body instead."""
     internal: bool = False
@@ -417,11 +419,14 @@ def build_op_reply(
     return head + document
 
 
-def append_fields(raw_op_msg: bytes, extra_elements: bytes) -> bytes:
+def append_fields(
+    raw_op_msg: bytes, extra_elements: bytes, without: tuple[int, int] = (4, 4)
+) -> bytes:
     """Append encoded BSON elements to the body of an OP_MSG without decoding it.
 
     `extra_elements` are whole elements (type byte, name, value), without a document's length prefix
-    and terminator. Any checksum is removed. Raises MongoError if the message is malformed.
+    and terminator. `without` is the span of an element to remove, as offsets in the body. Any
+    checksum is removed. Raises MongoError if the message is malformed.
     """
     if len(raw_op_msg) < _OP_MSG_BYTES_MIN:
         raise _protocol_error("message is too short for an OP_MSG")
@@ -437,14 +442,15 @@ def append_fields(raw_op_msg: bytes, extra_elements: bytes) -> bytes:
         start = _sections(raw_op_msg, end)[0]
         body_size = _int32_at(raw_op_msg, start)[0]
     last = _document_end(raw_op_msg, start, end) - 1
-    added = len(extra_elements)
+    added = len(extra_elements) - (without[1] - without[0])
     return b"".join(
         (
             _HEADER.pack(end + added, request_id, response_to, OP_MSG),
             _UINT32.pack(flags),
             raw_op_msg[_SECTIONS_START:start],
             _INT32.pack(body_size + added),
-            raw_op_msg[start + 4 : last],
+            raw_op_msg[start + 4 : start + without[0]],
+            raw_op_msg[start + without[1] : last],
             extra_elements,
             raw_op_msg[last:end],
         )

@@ -126,15 +126,24 @@ class ConnectionPool:
         Raises HostUnreachable (6) or NetworkTimeout (89). Without `timeout_seconds`, the latter
         means that no connection could be opened, so the request has not been sent.
         """
-        if timeout_seconds is None:
-            return await self._request(message, priority, command)
+        if timeout_seconds is not None:
+            try:
+                async with asyncio.timeout(timeout_seconds):
+                    return await self.request(message, priority=priority, command=command)
+            except TimeoutError as error:
+                raise MongoError(
+                    Code.NETWORK_TIMEOUT, f"no reply from {self.address} within {timeout_seconds} s"
+                ) from error
+        is_long_poll = priority is Priority.LONG_POLL
+        is_next = not (is_long_poll or any(self._waiters.values()))
+        connection = (self._take_idle() if is_next else None) or await self._acquire(priority)
+        connection.command = command
         try:
-            async with asyncio.timeout(timeout_seconds):
-                return await self._request(message, priority, command)
-        except TimeoutError as error:
-            raise MongoError(
-                Code.NETWORK_TIMEOUT, f"no reply from {self.address} within {timeout_seconds} s"
-            ) from error
+            return await connection.request(message)
+        finally:
+            connection.command = None
+            self._long_polls -= is_long_poll
+            self._release(connection)
 
     async def command(
         self, db: str, command: Document, *, timeout_seconds: float | None = None
@@ -251,7 +260,8 @@ class ConnectionPool:
             return
         connection.idle_since = asyncio.get_running_loop().time()
         self._idle.append(connection)
-        self._assign()
+        if any(self._waiters.values()):
+            self._assign()
         if self._idle_seconds_max is not None:
             self._prune(connection.idle_since - self._idle_seconds_max)
 
@@ -269,16 +279,6 @@ class ConnectionPool:
         self._assign()
 
     # -- I/O ----------------------------------------------------------------------------------
-
-    async def _request(self, message: bytes, priority: Priority, command: Document | None) -> bytes:
-        connection = await self._acquire(priority)
-        connection.command = command
-        try:
-            return await connection.request(message)
-        finally:
-            connection.command = None
-            self._long_polls -= priority is Priority.LONG_POLL
-            self._release(connection)
 
     async def _connect(self, priority: Priority) -> ClientConnection:
         """Open a connection, whose slot is already counted in `_opening`."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from psdb_base.documents.values import Document
@@ -15,12 +15,24 @@ from psdb_router.servers.messages import without_times
 from psdb_router.servers.shards import Shard
 from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import read_cursor
-from psdb_wire.frames import BODY_AT
+from psdb_wire.connection import Connection
+from psdb_wire.frames import BODY_AT, Message
+
+
+def deliver(
+    op: Operation, connection: Connection, channel: Shard, message: Message
+) -> Awaitable[bytes | None]:
+    """Send a client's message or a subrequest to a shard, in its transaction if it has one."""
+    transaction: RoutedTransaction | None = op.transaction
+    if transaction is None:
+        return channel.forward(connection, message)
+    return transaction.forward(connection, channel, message)
 
 
 class Forwarder:
-    """Sends a request on, in its transaction if it has one, and records the cursor it opens."""
+    """Sends a client's message on, and records the cursor that it opens."""
 
     def __init__(self, routing: RoutingTable, owners: CursorOwners) -> None:
         self._routing = routing
@@ -37,13 +49,9 @@ class Forwarder:
         """Send the client's message with the versions in `routed`; return the raw reply."""
         message = request.message
         message.routed = routed
-        transaction: RoutedTransaction | None = request.op.transaction
-        if transaction is None:
-            reply = await channel.forward(request.connection, message)
-        else:
-            reply = await transaction.forward(request.connection, channel, message)
+        reply = await deliver(request.op, request.connection, channel, message)
         if reply is not None and opens_cursor:
-            cursor = read_cursor(reply[BODY_AT:])
+            cursor = read_cursor(reply, BODY_AT + 4)
             if cursor is not None and cursor[0]:
                 self._owners.remember(cursor[0], channel, request.generic.lsid)
         return reply

@@ -18,7 +18,6 @@ from psdb_router import pipelines
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.cursors import CursorDirectory, CursorOwners
-from psdb_router.fast_path.relay import Relay
 from psdb_router.fast_path.selection import FastPathSelector
 from psdb_router.fast_path.transactions import TransactionFastPath
 from psdb_router.foreign.database import ForeignDatabase
@@ -97,15 +96,7 @@ class Router(Node):
         self._all_cursors = CursorDirectory(self.cursors, self.owners)
         self._refresher = SessionRefresher(world.clock, routing, self.sessions, self._all_cursors)
         self._pins = Pins(self._all_cursors, self.transactions, self.services)
-        relay = Relay(
-            routing,
-            self.sessions,
-            self.operations,
-            self.sampler,
-            error_message=self.error_message,
-            handle=self.handle,
-        )
-        self._fast_paths = FastPathSelector(routing, relay, TransactionFastPath(self.transactions))
+        self._fast_paths = FastPathSelector(routing, TransactionFastPath(self.transactions))
         in_transaction = partial(run_in_transaction, self.transactions, self._pins)
         self.compose(
             MiddlewareStack(),

@@ -12,11 +12,12 @@ to a server, or runs without authentication, and is not restricted.
 from __future__ import annotations
 
 from enum import Enum
+from functools import lru_cache
 from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.namespaces import BUCKETS
@@ -24,6 +25,8 @@ from psdb_server.auth.accounts import Name, role_documents
 from psdb_server.auth.resources import ANY_RESOURCE, Privilege, matching_patterns
 
 AUDIT_FIELD: Final = "$audit"
+_CACHED_MAX: Final = 16
+"""The encoded field is cached only if it has at most this many privileges."""
 
 
 class Access(Enum):
@@ -82,16 +85,21 @@ class Grants(Struct):
                 return True
         return False
 
-    def audit_field(self) -> Document:
-        """Return the field that carries the grants to a remote shard."""
+    def audit_element(self) -> bytes:
+        """Return the encoded field that carries the grants to a remote shard."""
         privileges = (*self.required, *self.implied)
-        return {
-            AUDIT_FIELD: {
-                "$impersonatedUser": {"user": self.user.name, "db": self.user.db},
-                "$impersonatedRoles": role_documents(self.roles),
-                "$grants": [[*resource, action] for resource, action in privileges],
-            }
-        }
+        encode = _audit_element if len(privileges) <= _CACHED_MAX else _audit_element.__wrapped__
+        return encode(self.user, tuple(self.roles), privileges)
+
+
+@lru_cache(maxsize=256)
+def _audit_element(user: Name, roles: tuple[Name, ...], privileges: tuple[Privilege, ...]) -> bytes:
+    audit = {
+        "$impersonatedUser": {"user": user.name, "db": user.db},
+        "$impersonatedRoles": role_documents(list(roles)),
+        "$grants": [[*resource, action] for resource, action in privileges],
+    }
+    return bson_codec.encode({AUDIT_FIELD: audit})[4:-1]
 
 
 def read_audit_field(audit: Any) -> Grants:

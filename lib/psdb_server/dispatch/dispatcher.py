@@ -159,9 +159,10 @@ class CommandNode(NodeBase):
         """Look up and validate a command, and begin its operation, which the caller must end."""
         from_server = connection.kind is PeerKind.SERVER or message.internal
         parsed = self.parser.parse(connection, message, body, from_server=from_server)
-        command, name, db, target, args, generic, body, sequences, overrides = parsed
-        if overrides is not None:
-            message.overrides, message.decoded = overrides, body
+        if parsed.overrides is not None:
+            message.has_session = type(body.get("lsid")) is dict
+            message.overrides, message.decoded = parsed.overrides, parsed.body
+        command, name, db, target, args, generic, body, sequences, _ = parsed
         message.generic = generic
         if connection.cluster_id is not None:
             self._check_cluster(connection, command)

@@ -137,7 +137,8 @@ class CommandParser:
         sequences: dict[str, list[bytes]] = {}
         if command.forwarded and not is_authorized_here:
             # The shard validates the command's own arguments.
-            generic, args, target = parse_generic(command, body), body, next(iter(body.values()))
+            generic = message.generic or parse_generic(command, body)
+            args, target = body, next(iter(body.values()))
         else:
             whole = body
             if message.sequences:
@@ -153,7 +154,7 @@ class CommandParser:
 def _validate(
     command: Command, body: Document, generic: Generic | None
 ) -> tuple[Generic, Document]:
-    """Validate all arguments, and the generic ones unless an in-process router has done so."""
+    """Validate all arguments, and the generic ones unless a router or template has done so."""
     if generic is None:
         try:
             generic = parse_generic(command, body)

@@ -4,7 +4,9 @@ A small request spends most of its time decoding and validating fields that neve
 command has succeeded on the general path, its connection may keep a template: the message's bytes,
 with placeholders for the documents, session, cluster times, time limit and comment, and for the
 skip and limit of a `find`. A later message whose other bytes are identical would pass the same
-validation, so it is offered to the node's fast path (`Node.open_fast_path`).
+validation, so it is offered to the node's fast path (`Node.open_fast_path`). If there is none, as
+for a request that a router sends to another process, or if it declines, the template decodes the
+message for the general path, which then authorizes and runs it like any other.
 
 Invariants: a template establishes only what the bytes mean and that this account may run them. The
 fast path is responsible for every other condition that the middleware checks. It either replies
@@ -17,14 +19,20 @@ from __future__ import annotations
 import struct
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from itertools import takewhile
+from typing import Any, Final, TypeAlias
+
+from bson.binary import UUID_SUBTYPE, Binary
+from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import MongoError
+from psdb_base.errors import MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server.arguments.generic_values import Generic
+from psdb_server.auth.grants import AUDIT_FIELD, Grants
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.dispatcher import CommandNode
 from psdb_server.dispatch.operations import Operation
@@ -34,14 +42,12 @@ from psdb_wire.frames import BODY_AT, OP_MSG, Message
 from psdb_wire.states import PeerKind
 from psdb_world.hybrid_clock import int_to_timestamp
 
-if TYPE_CHECKING:
-    from psdb_server.auth.grants import Grants
-
 _GENERIC: Final = frozenset(
     (
         "$clusterTime", "$db", "$readPreference", "apiDeprecationErrors", "apiStrict", "apiVersion",
         "autocommit", "comment", "databaseVersion", "lsid", "maxTimeMS", "readConcern",
         "shardVersion", "startTransaction", "txnNumber", "writeConcern",
+        AUDIT_FIELD, ORIGINAL_SHAPE_HASH, "fromRouter",
     )
 )  # fmt: skip
 _FIND_OPTIONS: Final = (
@@ -56,6 +62,8 @@ _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "_shardsvrPrepareTransaction": ((), ()),
     "aggregate": (("pipeline",), ("allowDiskUse", "cursor", "hint")),
     "commitTransaction": ((), ("recoveryToken",)),
+    "count": (("query",), ("hint", "limit", "skip")),
+    "distinct": (("query",), ("hint", "key")),
     "delete": (("deletes",), ("ordered",)),
     "find": (("filter",), _FIND_OPTIONS),
     "findAndModify": (_MODIFY_FIELDS, ()),
@@ -119,10 +127,16 @@ class RequestTemplate:
         "_after",
         "_comment",
         "_constants",
+        "_decoded_session",
+        "_decoded_time",
         "_grants",
+        "_is_bound",
         "_is_from_server",
+        "_leading",
         "_number",
         "_page",
+        "_parts",
+        "_proof",
         "_sequence",
         "_session",
         "_tail",
@@ -169,17 +183,21 @@ class RequestTemplate:
         constant = (*_FIELDS[self.name][1], "writeConcern")
         while rest and rest[0][0] in constant:
             first = rest.pop(0)
+        trailing = {name for name, *_ in rest}
+        self._leading = dict.fromkeys(takewhile(lambda name: name not in trailing, body))
+        self._is_bound = message.overrides is not None
         self.varying = tuple(name for name, *_ in rest if name in varying)
         self.body = {name: value for name, value in body.items() if name not in varying}
         count = len(self.varying)
         if any(name in varying for name, *_ in rest[count:]) or len(message.sequences) > 1:
             raise ValueError
-        if len({name for name, *_ in rest}) < len(rest):
+        if len(trailing) < len(rest):
             raise ValueError
         self.head = raw[4 : first[3]]
         self._sequence = message.sequences[0][0].encode() + b"\0" if message.sequences else b""
         self._compile_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
         self.raw = self.elements = self.statement = b""
+        self._decoded_session, self._decoded_time = b"", -1
         self.request_id = 0
         self.is_batch = False
         self.after: int | None = None
@@ -211,6 +229,7 @@ class RequestTemplate:
             places.get(name, 0)
             for name in ("session", "number", "time", "after", "timeout", "comment")
         )
+        self._proof = places.get("proof", 0)
         self._page = {name: places[name] for name in _PAGE if name in places}
         self.page: list[int] = []
 
@@ -248,7 +267,7 @@ class RequestTemplate:
         if self.name == "find" and self.varying:  # other options may follow the filter
             if not raw.startswith(_SIZE.pack(end - start - _FILTER_AT), start + _FILTER_AT):
                 return False
-        self.raw, self.elements = raw, raw[start:end]
+        self.raw, self.elements, self._parts = raw, raw[start:end], parts
         if self._number:
             self.txn_number = number = parts[self._number]
             return bool(number >= 0)
@@ -270,6 +289,47 @@ class RequestTemplate:
                 return False
             self.body["comment"] = parts[self._comment].decode()
         return True
+
+    def decode(self, message: Message) -> bool:
+        """Give the latest request's message its decoded body and its generic arguments.
+
+        Returns False, and changes nothing, unless the varying bytes are well-formed varying fields.
+        """
+        try:
+            fields = bson_codec.decode(close_body(self.elements)) if self.elements else {}
+        except MongoError as error:
+            without_traceback(error)
+            return False
+        generic = self.generic.copy()
+        # The Stable API's check of the fields is a part of parsing the generic arguments.
+        if generic.api_strict or not all(map(_FIELDS[self.name][0].__contains__, fields)):
+            return False
+        self._update_identifiers()
+        body = message.decoded = {**self._leading, **fields, **self.body}
+        generic.lsid, generic.txn_number = self.lsid, self.txn_number
+        if self._number:
+            body["txnNumber"] = Int64(self.txn_number)
+        if self._timeout:
+            generic.max_time_ms = body["maxTimeMS"]
+        if self._after:
+            body["readConcern"] = generic.read_concern = self.read_concern
+        if self._is_bound:
+            message.overrides, message.has_session = {"lsid": body["lsid"]}, bool(self._session)
+        message.generic = generic
+        return True
+
+    def _update_identifiers(self) -> None:
+        """Put the latest request's session and cluster time into `body`, if they have changed."""
+        body, parts = self.body, self._parts
+        if self._session and parts[self._session] != self._decoded_session:
+            self._decoded_session = parts[self._session]
+            body["lsid"] = {**body["lsid"], "id": Binary(parts[self._session], UUID_SUBTYPE)}
+        if self._time and parts[self._time] != self._decoded_time:
+            self._decoded_time = parts[self._time]
+            gossip = {**body["$clusterTime"], "clusterTime": int_to_timestamp(parts[self._time])}
+            if self._proof:
+                gossip["signature"] = {**gossip["signature"], "hash": parts[self._proof]}
+            body["$clusterTime"] = gossip
 
     def may(self, action: str) -> bool:
         """Return whether the first request was authorized for an action on its collection."""
@@ -353,19 +413,16 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
             and template.match(raw)
         ):
             node = template.node
-            if (
-                node.optimizations.allows("fastPath")
-                and not node.fail_points.active
-                and (account is None or template.is_still_authorized())
-            ):
+            if node.optimizations.allows("fastPath") and not node.fail_points.active:
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(
                     template, template.generic.routed
                 )
-                template.send = send
-                if fast_path is not None and (reply := fast_path(template, connection)) is not None:
-                    node.optimizations.count("fastPath")
-                    return reply
-            connection.template_misses -= 1  # do not learn a duplicate of this template
+                if fast_path is not None and (account is None or template.is_still_authorized()):
+                    template.send = send
+                    if (reply := fast_path(template, connection)) is not None:
+                        node.optimizations.count("fastPath")
+                        return reply
+            connection.matched = template
             break
     return None
 
@@ -414,6 +471,11 @@ def handle(
         held: list[bytes] = []  # hold the reply, which must be compressed first
         if (reply := try_fast_path(connection, message.raw, held.append)) is not None:
             return held.pop() if held else reply
+    template, connection.matched = connection.matched, None
+    if template is not None and template.raw is message.raw:
+        if node.optimizations.allows("requestTemplates") and template.decode(message):
+            node.optimizations.count("requestTemplates")
+        return node.handle(connection, message)
     connection.template_misses += 1
     if connection.template_misses < LEARN_EVERY:
         return node.handle(connection, message)

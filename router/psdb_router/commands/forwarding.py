@@ -1,14 +1,17 @@
-"""Forwards commands to shards, and retries them when the routing turns out to be stale.
+"""The forwarding function, through which every routed command passes.
 
-`forward` is the handler of every `Route` in `psdb_router.commands.routes`. If one shard can run the
-command, the client's bytes and the shard's reply pass through unchanged.
+`forward` is the handler of every `Route` in `psdb_router.commands.routes`. It looks up the
+placement of the collection, sends the command, and repeats both if a shard finds the placement
+stale. If one shard can run the command, the client's bytes and the shard's reply pass through
+undecoded. A request template only spares a repeated request its parsing, so privileges, time
+limits, error labels and retries are those of the first.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
@@ -21,11 +24,10 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import REROUTE_CODES, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed import views
-from psdb_router.commands.routed.writes import retry_rejected_statements
+from psdb_router.commands.routed.writes import has_unfinished, retry_rejected_statements
 from psdb_router.server import Router
 from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS, interrupted_write
 from psdb_server.dispatch.command import Command, Handler, Request
-from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, append_fields
 
@@ -91,21 +93,13 @@ class Route(Command, frozen=True):
         """Whether it is an insert, update or delete, whose statements are retried singly."""
         return self.name in STATEMENT_FIELDS
 
-    @cached_property
-    def direct(self) -> bool:
-        """Whether it can go straight to the cached shard of an unsharded collection."""
-        plain = self.custom is None and not self.database_level and not self.alters_metadata
-        return self.batch_write or plain
-
 
 async def _answer(request: Request[Router], route: Route) -> Any:
     """Run a command; if it reads a view on sharded collections, run the equivalent pipeline."""
-    reply: Any = None
+    name = request.target if type(request.target) is str and not route.database_level else ""
+    attempt = partial(_attempt, request, route, name)
     try:
-        if route.direct and request.op.transaction is None:
-            reply = await _forward_direct(request, route)
-        if reply is None:
-            reply = await _by_route(request, route)
+        return await retry_on_stale(request.node.routing, f"{request.db}.{name}", attempt)
     except MongoError as error:
         if snapshot_reads.should_retry_snapshot(request, error):
             return await _answer(request, route)
@@ -113,7 +107,48 @@ async def _answer(request: Request[Router], route: Route) -> Any:
             raise
         inner = views.pipeline_for(request, error)
         return views.answer_of(request, await _answer(inner, inner.command))  # type: ignore[arg-type]
+
+
+async def _attempt(request: Request[Router], route: Route, name: str) -> Any:
+    """Run a command on the current placement of its collection. Raises if that is stale."""
+    routing = request.node.routing
+    reply = NotImplemented if route.custom is None else await route.custom(request)
+    if reply is NotImplemented:
+        placement = routing.known(request.db, name) or await routing.find(
+            request.db, name, create=route.creates
+        )
+        try:
+            reply = await _run_on(placement, request, route)
+        finally:
+            if route.drops and type(placement) is Target:
+                routing.forget_dropped(f"{request.db}.{name}")
+    if type(reply) is not bytes:
+        return reply
+    if reply[25:37] == NOT_OK:
+        error = error_of(bson_codec.decode(reply[BODY_AT:]))
+        if error.code in REROUTE_CODES:
+            raise error
+    elif route.batch_write and has_unfinished(reply):
+        return await retry_rejected_statements(request, reply)
     return reply
+
+
+def _run_on(placement: Target | ChunkMap, request: Request[Router], route: Route) -> Awaitable[Any]:
+    """Forward a command to its collection's only shard, or call the route's sharded handler."""
+    if isinstance(placement, Target):
+        if not route.alters_metadata or placement.moved is None:
+            return request.node.forwarder.forward(
+                request, placement.channel, placement.routed, opens_cursor=route.opens_cursor
+            )
+        placement = placement.moved
+    if route.sharded is None:
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"can't do command: {route.name} on sharded collection: {placement.ns}",
+        )
+    if route.collated and placement.collation and not request.body.get("collation"):
+        request = replace(request, body={**request.body, "collation": placement.collation})
+    return route.sharded(request, placement)
 
 
 def statement_count(kind: str, message: Message, body: Document) -> int:
@@ -130,79 +165,3 @@ def acknowledged(message: Message) -> Message:
     flags = raw[_FLAGS_AT] & ~MORE_TO_COME
     raw = raw[:_FLAGS_AT] + bytes((flags,)) + raw[_FLAGS_AT + 1 :]
     return replace(message, raw=raw, flags=message.flags & ~(MORE_TO_COME | CHECKSUM_PRESENT))
-
-
-async def _forward_direct(request: Request[Router], route: Route) -> Any:
-    """Forward a command to the cached shard of an unsharded collection.
-
-    Returns None if the placement is not cached or is stale. Most commands take this path, so it
-    avoids the overhead of the retry loop in `_by_route`.
-    """
-    router = request.node
-    message = request.message
-    target = router.routing.known(request.db, request.target)
-    if type(target) is not Target:
-        return None
-    message.routed = target.routed
-    reply = await target.channel.forward(request.connection, message)
-    assert reply is not None, "the command expects a reply"
-    if reply[25:37] != NOT_OK:
-        if route.opens_cursor and request.body.get("singleBatch") is not True:
-            cursor = read_cursor(reply[BODY_AT:])
-            if cursor is not None and cursor[0]:
-                router.owners.remember(cursor[0], target.channel, request.generic.lsid)
-        elif route.batch_write and b"\x04writeErrors\x00" in reply:
-            return await retry_rejected_statements(request, reply)
-        return reply
-    error = error_of(bson_codec.decode(reply[BODY_AT:]))
-    if error.code not in REROUTE_CODES:
-        return reply
-    if not router.routing.invalidate_for(error, f"{request.db}.{request.target}"):
-        raise error
-    return None
-
-
-async def _by_route(request: Request[Router], route: Route) -> Any:
-    """Run a command through its route's handlers, retrying on stale routing."""
-    router = request.node
-    name = request.target if type(request.target) is str and not route.database_level else ""
-
-    async def attempt() -> Any:
-        reply: Any = NotImplemented
-        if route.custom is not None:
-            reply = await route.custom(request)
-        if reply is NotImplemented:
-            reply = await _by_target(request, route, name)
-        if type(reply) is bytes and reply[25:37] == NOT_OK:
-            error = error_of(bson_codec.decode(reply[BODY_AT:]))
-            if error.code in REROUTE_CODES:
-                raise error
-        return reply
-
-    return await retry_on_stale(router.routing, f"{request.db}.{name}", attempt)
-
-
-async def _by_target(request: Request[Router], route: Route, name: str) -> Any:
-    """Forward a command to its collection's shard, or call the route's sharded handler."""
-    router = request.node
-    target = router.routing.known(request.db, name)
-    if target is None:
-        target = await router.routing.find(request.db, name, create=route.creates)
-    if route.alters_metadata and isinstance(target, Target):
-        target = target.moved or target
-    if isinstance(target, ChunkMap):
-        if route.sharded is None:
-            raise MongoError(
-                Code.ILLEGAL_OPERATION,
-                f"can't do command: {route.name} on sharded collection: {target.ns}",
-            )
-        if route.collated and target.collation and not request.body.get("collation"):
-            request = replace(request, body={**request.body, "collation": target.collation})
-        return await route.sharded(request, target)
-    try:
-        return await router.forwarder.forward(
-            request, target.channel, target.routed, opens_cursor=route.opens_cursor
-        )
-    finally:
-        if route.drops:
-            router.routing.forget_dropped(f"{request.db}.{name}")

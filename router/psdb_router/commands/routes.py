@@ -66,14 +66,7 @@ COMMANDS: Final = (
     Route("createSearchIndexes", sharded=search_indexes.change, alters_metadata=True),
     Route("dataSize", custom=catalog.data_size, database_level=True),
     Route("dbStats", custom=catalog.db_stats, database_level=True),
-    Route(
-        "delete",
-        custom=writes.write,
-        sharded=writes.write_sharded,
-        write_concern=True,
-        api_v1=True,
-        retryable=True,
-    ),
+    Route("delete", sharded=writes.write_sharded, write_concern=True, api_v1=True, retryable=True),
     Route("deleteIndexes", sharded=indexes.alter, write_concern=True, alters_metadata=True),
     Route("distinct", sharded=reads.distinct, collated=True, read_concern=True),
     Route(
@@ -113,7 +106,6 @@ COMMANDS: Final = (
     Route("getMore", custom=cursors.get_more, database_level=True, api_v1=True),
     Route(
         "insert",
-        custom=writes.write,
         sharded=writes.write_sharded,
         creates=True,
         write_concern=True,
@@ -144,7 +136,6 @@ COMMANDS: Final = (
     Route("setIndexCommitQuorum", sharded=catalog.on_all),
     Route(
         "update",
-        custom=writes.write,
         sharded=writes.write_sharded,
         creates=True,
         write_concern=True,

@@ -5,33 +5,26 @@ from __future__ import annotations
 from functools import partial
 
 from psdb_router.catalog.routing_table import RoutingTable, Target
-from psdb_router.fast_path.relay import Relay, may_relay
 from psdb_router.fast_path.transactions import TransactionFastPath
 from psdb_router.servers.shards import LocalShard
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 
 
 class FastPathSelector:
-    def __init__(
-        self, routing: RoutingTable, relay: Relay, transactions: TransactionFastPath
-    ) -> None:
+    def __init__(self, routing: RoutingTable, transactions: TransactionFastPath) -> None:
         self._routing = routing
-        self._relay = relay
         self._transactions = transactions
 
     def select(self, template: RequestTemplate) -> FastPath | None:
         """Return the fast path for a template's requests, or None if there is none.
 
-        A shard in this process serves the requests on its own fast path; for a remote shard they
-        are relayed.
+        Only a shard in this process has one. Requests for any other shard are forwarded.
         """
         if template.name == "commitTransaction":
             return self._transactions.commit
         target = self._routing.known(template.db, template.target)
-        if type(target) is not Target:
+        if type(target) is not Target or type(target.channel) is not LocalShard:
             return None
-        if type(target.channel) is not LocalShard:
-            return self._relay.answer if may_relay(template) else None
         shard = target.channel.node
         shard_path = None if shard is None else shard.open_fast_path(template, target.routed)
         if shard_path is None or template.generic.autocommit is None:

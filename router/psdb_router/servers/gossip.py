@@ -44,7 +44,7 @@ class Gossip:
         self._clock = None if self._is_foreign else clock
 
     def stamp(self, request: bytes, body: Document) -> bytes:
-        """Return an OP_MSG with at least this server's time. `body` has the names of its fields."""
+        """Return an OP_MSG with this server's time. `body` has the names of its fields."""
         return request if self._clock is None else _with_time(request, body, self._clock.number)
 
     def observe(self, reply: bytes) -> None:
@@ -53,7 +53,11 @@ class Gossip:
 
 
 def _with_time(request: bytes, body: Document, time: int) -> bytes:
-    """Set `$clusterTime` without decoding the request. Servers do not check its signature."""
+    """Set `$clusterTime` without decoding the request.
+
+    Servers do not check its signature, so a client's later time, which this server has not adopted,
+    must not be passed on.
+    """
     element = b"%b%b\0" % (_BEFORE_OWN_TIME, _TIME.pack(time))
     if _FIELD not in body and _OPENING not in request:
         return append_fields(request, element)
@@ -65,7 +69,7 @@ def _with_time(request: bytes, body: Document, time: int) -> bytes:
         and request.find(_OPENING, at) < 0  # otherwise a document has a field of that name
         and not request[_FLAGS_AT]  # there is no checksum
     ):
-        if _TIME.unpack_from(request, at)[0] >= time:
+        if _TIME.unpack_from(request, at)[0] == time:
             return request
         return b"".join((request[:at], _TIME.pack(time), memoryview(request)[at + _TIME.size :]))
     message = parse(request)

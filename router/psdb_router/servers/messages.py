@@ -7,23 +7,42 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_server.dispatch.replies import read_cursor
 from psdb_wire.channel import check_reply, error_of
 from psdb_wire.frames import Message, append_fields
 
 NOT_OK: Final = b"\x01ok\x00\0\0\0\0\0\0\0\0"
 STATEMENT_FIELDS: Final = {"delete": "deletes", "insert": "documents", "update": "updates"}
 """The field that holds the statements of each write command."""
+_BATCH_NAME_AT: Final = len(b"size\x03cursor\0size\x04")
+_SESSION: Final = b"\x03lsid\0"
+_OWNED_SESSION: Final = _SESSION + b"\x48\0\0\0\x05id\0\x10\0\0\0\x04%b\x05uid\0\x20\0\0\0\0%b\0"
 _TIMES: Final = ("$clusterTime", "operationTime")
 
 
 def as_forwarded(message: Message) -> bytes:
     """Return a client's message with the routing versions, session owner and grants appended."""
     extra = b"" if message.routed is None else message.routed.elements
-    if message.overrides is not None:
-        extra += bson_codec.encode(message.overrides)[4:-1]
     if message.grants is not None:
-        extra += bson_codec.encode(message.grants.audit_field())[4:-1]
-    return append_fields(message.raw, extra) if extra else message.raw
+        extra += message.grants.audit_element()
+    if message.overrides is None:
+        return append_fields(message.raw, extra) if extra else message.raw
+    extra += _session_element(message.overrides["lsid"])
+    body = message.body
+    if not message.has_session or body.count(_SESSION) > 1:
+        return append_fields(message.raw, extra)  # of a repeated field the last one counts
+    # The client's own field is removed, since a shard has no template for a repeated field.
+    start = body.index(_SESSION)
+    value = start + len(_SESSION)
+    end = value + int.from_bytes(body[value : value + 4], "little")
+    return append_fields(message.raw, extra, (start, end))
+
+
+def _session_element(lsid: Document) -> bytes:
+    """Encode a validated `lsid` that has its owner's digest."""
+    if len(lsid) == 2:
+        return _OWNED_SESSION % (lsid["id"], lsid["uid"])
+    return bson_codec.encode({"lsid": lsid})[4:-1]
 
 
 def is_error(body: bytes) -> bool:
@@ -56,6 +75,10 @@ def read_batch(body: bytes) -> tuple[int, list[bytes]]:
     """Return the cursor id and raw documents of a reply body; raise its error if it is one."""
     if is_error(body):
         raise error_of(bson_codec.decode(body))
+    if (known := read_cursor(body)) is not None:  # PSDB's layout, which begins with the batch
+        start = body.index(0, _BATCH_NAME_AT) + 1
+        end = start + int.from_bytes(body[start : start + 4], "little")
+        return known[0], bson_codec.documents_in(body[start:end])
     cursor = next((value for name, _, value in bson_codec.fields(body) if name == "cursor"), None)
     if cursor is None:
         raise MongoError(Code.PROTOCOL_ERROR, "a cursor was expected")

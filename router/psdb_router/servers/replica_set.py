@@ -150,18 +150,17 @@ class ReplicaSetShard:
 
     # -- the `Shard` protocol -----------------------------------------------------------------
 
-    async def forward(self, _connection: Connection, message: Message) -> bytes | None:
+    def forward(self, _connection: Connection, message: Message) -> Awaitable[bytes | None]:
         body = message.decoded
         if body is None:
             message.decoded = body = bson_codec.decode(message.body)
-        return await self._request(as_forwarded(message), body, retry=may_retry(body))
+        return self._request(as_forwarded(message), body)
 
     async def command(self, db: str, command: Document) -> Document:
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
         raw = bson_codec.encode({**command, "$db": db})
         message = build_op_msg(self._last_request_id, 0, raw)
-        retry = may_retry(command) or is_idempotent(command)
-        reply = await self._request(message, command, retry=retry, internal=True)
+        reply = await self._request(message, command, internal=True)
         return check_reply(bson_codec.decode(reply[BODY_AT:]))
 
     def gossip(self, clock: HybridClock) -> None:
@@ -233,15 +232,15 @@ class ReplicaSetShard:
 
     # -- requests -----------------------------------------------------------------------------
 
-    async def _request(
-        self, raw: bytes, body: Document, *, retry: bool, internal: bool = False
-    ) -> bytes:
+    async def _request(self, raw: bytes, body: Document, *, internal: bool = False) -> bytes:
         """Send a message to a suitable member, retrying after a failover where allowed."""
         raw, preference = self._gossip.stamp(raw, body), preference_of(body)
-        attempts = ATTEMPTS_MAX
+        attempts, cursor_id = ATTEMPTS_MAX, _cursor_of(body)
         while True:
             attempts -= 1
-            address = self._cursor_owner(body) or await self._select(preference, body)
+            address = None if cursor_id is None else self._cursor_owner(cursor_id)
+            while address is None and (address := self._select(preference)) is None:
+                await self._wait_for_member(preference, body)
             member = self._member(address)
             try:
                 reply = await member.pool.request(
@@ -253,48 +252,48 @@ class ReplicaSetShard:
                     attempts += self._may_answer(member)
                     if attempts:
                         continue
-                if retry and attempts and error.code in _UNREACHABLE and not _is_bound(body):
+                if attempts and error.code in _UNREACHABLE and _is_repeatable(body, internal):
                     continue
                 raise
             self._gossip.observe(reply)
             code = _failure(reply)
             if code:
                 self._on_state_error(address, code)
-                if attempts and (retry or (internal and code in _REFUSED)) and not _is_bound(body):
+                was_refused = internal and code in _REFUSED and not _is_bound(body)
+                if attempts and (was_refused or _is_repeatable(body, internal)):
                     continue
             else:
-                self._note_cursor(address, body, reply)
+                self._note_cursor(address, cursor_id, body, reply)
                 self._priorities.note(body, reply)
             return reply
 
-    async def _select(self, preference: Preference, body: Document) -> str:
-        """Return a suitable member's address, or raise FailedToSatisfyReadPreference (133)."""
+    def _select(self, preference: Preference) -> str | None:
+        """Return the address of a suitable member, or None if there is none at present."""
         found = allowed(self.view, preference, AWAIT_SECONDS)
-        if not found:
-            # In a getMore, `maxTimeMS` limits only the wait for new data.
-            limit: Any = None if "getMore" in body else body.get("maxTimeMS")
-            is_limited = type(limit) in (int, Int64) and limit > 0
-            try:
-                async with asyncio.timeout(limit / 1000 if is_limited else None):
-                    found = await self._wait_for(preference, self._selection_seconds)
-            except TimeoutError:
-                raise MongoError(
-                    Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit"
-                ) from None
-        if len(found) == 1:
-            return found[0].address
+        if len(found) <= 1:
+            return found[0].address if found else None
         return found[self._world.random.below(len(found))].address
 
-    async def _wait_for(self, preference: Preference, seconds: float) -> list[Server]:
+    async def _wait_for_member(self, preference: Preference, body: Document) -> None:
+        """Wait for a suitable member, or raise FailedToSatisfyReadPreference (133)."""
+        # In a getMore, `maxTimeMS` limits only the wait for new data.
+        limit: Any = None if "getMore" in body else body.get("maxTimeMS")
+        is_limited = type(limit) in (int, Int64) and limit > 0
+        try:
+            async with asyncio.timeout(limit / 1000 if is_limited else None):
+                await self._wait_for(preference, self._selection_seconds)
+        except TimeoutError:
+            raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
+
+    async def _wait_for(self, preference: Preference, seconds: float) -> None:
         self._sync_monitors()
         try:
             async with asyncio.timeout(seconds):
                 while True:
                     if self._closed:
                         raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is shutting down")
-                    found = allowed(self.view, preference, AWAIT_SECONDS)
-                    if found:
-                        return found
+                    if allowed(self.view, preference, AWAIT_SECONDS):
+                        return
                     if self._changed is None:
                         self._changed = asyncio.get_running_loop().create_future()
                     await shield(self._changed)
@@ -307,15 +306,15 @@ class ReplicaSetShard:
 
     # -- cursor affinity ----------------------------------------------------------------------
 
-    def _cursor_owner(self, body: Document) -> str | None:
-        cursor_id = _cursor_of(body)
-        owner = None if cursor_id is None else self._cursors.get(cursor_id)
+    def _cursor_owner(self, cursor_id: int) -> str | None:
+        owner = self._cursors.get(cursor_id)
         return owner if owner is not None and self.view.server(owner) is not None else None
 
-    def _note_cursor(self, address: str, body: Document, reply: bytes) -> None:
+    def _note_cursor(
+        self, address: str, cursor_id: int | None, body: Document, reply: bytes
+    ) -> None:
         """Record which member holds a cursor, for as long as the cursor is open."""
-        cursor_id = _cursor_of(body)
-        cursor = read_cursor(reply[BODY_AT:])
+        cursor = read_cursor(reply, BODY_AT + 4)
         if cursor is not None and cursor[0]:
             if len(self._cursors) >= CURSORS_MAX:
                 del self._cursors[next(iter(self._cursors))]
@@ -484,6 +483,11 @@ def _cursor_of(body: Document) -> int | None:
     if type(cursors) is list and cursors and type(cursors[0]) in (int, Int64):
         return int(cursors[0])
     return None
+
+
+def _is_repeatable(body: Document, internal: bool) -> bool:
+    """Return whether a command that may have run can be sent again, to any member."""
+    return not _is_bound(body) and (may_retry(body) or (internal and is_idempotent(body)))
 
 
 def _is_bound(body: Document) -> bool:

@@ -261,7 +261,14 @@ def with_body(message: Message, body: Document) -> Message:
     raw_body = bson_codec.encode(body)
     raw = build_op_msg(message.request_id, 0, raw_body, sequences=message.sequences)
     return replace(
-        message, raw=raw, body=raw_body, flags=0, decoded=body, generic=None, compressor=None
+        message,
+        raw=raw,
+        body=raw_body,
+        flags=0,
+        decoded=body,
+        generic=None,
+        compressor=None,
+        overrides=None,  # `body` has the session, which may be a child of the client's
     )
 
 

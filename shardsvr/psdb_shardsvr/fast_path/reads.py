@@ -43,6 +43,11 @@ class _Read(FastPathCommand):
         super().__init__(context, template, routed)
         self._end = b"%b\0" % document_elements({"id": Int64(0), "ns": template.ns})
 
+    def prepare(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
+        owned = self.ownership
+        if owned is not None and self.context.sharding.is_clean(owned, in_past=self.in_transaction):
+            self.ownership = None  # there are no orphans to hide
+
     def run(self, read: PreparedRead | None, state: State, spec: Any) -> bytes | None:
         """Return the reply to a read, or None if it needs the general path."""
         raws = None if read is None else read.run(self.op, state, spec, self.ownership)
@@ -71,6 +76,7 @@ class Find(_Read):
     _returns_as_stored = False
 
     def prepare(self, collection: Collection, template: RequestTemplate) -> None:
+        super().prepare(collection, template)
         read = self._read
         if read is None or read.collation != collection.collation or template.page != self._page:
             self._page = template.page

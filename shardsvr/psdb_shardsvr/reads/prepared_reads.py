@@ -21,6 +21,7 @@ from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.context import DEFAULT_CONTEXT, Collation
 from psdb_query.filters.shapes import is_by_id
 from psdb_query.projection import compile_project
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.stages.emulation.sbe import supports_filter
 from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import has_only_fields, plain_projection
@@ -45,7 +46,7 @@ from psdb_store.records.states import State
 FIND_OPTIONS: Final = frozenset(
     (
         "allowDiskUse", "batchSize", "collation", "filter", "find", "hint", "limit",
-        "noCursorTimeout", "projection", "singleBatch", "skip", "sort",
+        "noCursorTimeout", "projection", "singleBatch", "skip", "sort", ORIGINAL_SHAPE_HASH,
     )
 )  # fmt: skip
 """The fields of a `find` that `prepare_find` takes into account."""

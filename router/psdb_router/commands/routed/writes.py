@@ -35,25 +35,14 @@ def _raws(message: Message, body: Document, field: str) -> list[bytes] | None:
     return [value for _n, _k, value in parts] if all(k == 3 for _, k, _ in parts) else None
 
 
-async def write(request: Request[Router]) -> Any:
-    """Forward a write on an unsharded collection; retry the statements rejected as stale."""
-    router = request.node
-    name = request.target if type(request.target) is str else ""
-    placement = router.routing.known(request.db, name)
-    if placement is None:
-        creates = request.command.name != "delete"
-        placement = await router.routing.find(request.db, name, create=creates)
-    if isinstance(placement, ChunkMap):
-        return NotImplemented
-    reply = await router.forwarder.forward(request, placement.channel, placement.routed)
-    return await retry_rejected_statements(request, reply)
+def has_unfinished(reply: bytes) -> bool:
+    """Return False if a shard's reply certainly leaves no statement to the router."""
+    return b"\x04writeErrors\x00" in reply or MOVED_FIELD_BYTES in reply
 
 
 @pausable
-async def retry_rejected_statements(request: Request[Router], reply: bytes | None) -> Any:
+async def retry_rejected_statements(request: Request[Router], reply: bytes) -> Any:
     """Return a shard's reply, or finish the statements that it left to the router."""
-    if reply is None or not (b"\x04writeErrors\x00" in reply or MOVED_FIELD_BYTES in reply):
-        return reply
     first = bson_codec.decode(reply[BODY_AT:])
     rejected = any(row.get("code") in REROUTE_WRITE_CODES for row in first.get("writeErrors", ()))
     if not rejected and MOVED_FIELD not in first:
@@ -97,8 +86,7 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     shard = None if writes is None else _only_shard(chunk_map, writes)
     if writes is None or not writes or shard is not None:
         # Any shard can report a malformed command.
-        reply = await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
-        return reply if writes is None else await retry_rejected_statements(request, reply)
+        return await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
     if kind == "insert" and "_id" in chunk_map.pattern.names:
         for statement in writes:
             if "_id" not in statement.document:
