@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.stages.namespaces import foreign_names
@@ -85,8 +86,12 @@ class Grants(Struct):
                 return True
         return False
 
+    def audit_field(self) -> Document:
+        """Return the field that carries the grants to a remote shard."""
+        return bson_codec.decode(bson_codec.with_size(self.audit_element() + b"\0"))
+
     def audit_element(self) -> bytes:
-        """Return the encoded field that carries the grants to a remote shard."""
+        """Return `audit_field` as a BSON element."""
         privileges = (*self.required, *self.implied)
         encode = _audit_element if len(privileges) <= _CACHED_MAX else _audit_element.__wrapped__
         return encode(self.user, tuple(self.roles), privileges)

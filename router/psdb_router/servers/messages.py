@@ -29,7 +29,7 @@ def as_forwarded(message: Message) -> bytes:
         return append_fields(message.raw, extra) if extra else message.raw
     extra += _session_element(message.overrides["lsid"])
     body = message.body
-    if not message.has_session or body.count(_SESSION) > 1:
+    if not message.has_session or body.count(_SESSION) != 1:
         return append_fields(message.raw, extra)  # of a repeated field the last one counts
     # The client's own field is removed, since a shard has no template for a repeated field.
     start = body.index(_SESSION)
