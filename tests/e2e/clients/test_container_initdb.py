@@ -44,14 +44,14 @@ def mongosh(monkeypatch: pytest.MonkeyPatch) -> None:
     use_mongosh(monkeypatch)
 
 
-def container(dbpath: Path, *flags: str, script: str = "") -> Server:
-    """Run the entry point on a new volume, and return the server that it would execute."""
-    (dbpath / "lost+found").mkdir(parents=True)
+def container(dbpath: Path, *flags: str, script: str = "", port: int = 0) -> Server:
+    """Run the entry point on a volume, and return the server that it would execute."""
+    (dbpath / "lost+found").mkdir(parents=True, exist_ok=True)
     scripts = dbpath.with_suffix(".initdb")
-    scripts.mkdir()
+    scripts.mkdir(exist_ok=True)
     if script:
         (scripts / "init.js").write_text(script, encoding="utf-8")
-    (port,) = free_ports(1)
+    port = port or free_ports(1)[0]
     arguments = ["mongod", "--bind_ip", "127.0.0.1", "--port", str(port), "--dbpath", str(dbpath)]
     started: list[list[str]] = []
     assert main([*arguments, *flags], scripts, lambda _, argv: started.append(argv)) == 0
@@ -107,6 +107,25 @@ def test_members_with_the_same_initialization_form_a_set(
             with connect(servers[1], **ROOT) as second:
                 wait_until(lambda: second.test.seed.distinct("_id") == ["a", "z"], "the data")
             assert_protected(servers[1])
+
+
+@pytest.mark.workload
+@pytest.mark.usefixtures("root_user")
+def test_an_initialized_volume_becomes_an_arbiter_and_starts_again(tmp_path, key):
+    flags = ["--replSet", "rs0", "--keyFile", key]
+    servers = [container(tmp_path / name, *flags) for name in ("data", "arbiter")]
+    hosts = [f"127.0.0.1:{server.port}" for server in servers]
+    members = [{"_id": 0, "host": hosts[0]}, {"_id": 1, "host": hosts[1], "arbiterOnly": True}]
+    with servers[0], connect(servers[0], **ROOT) as primary:
+        with servers[1]:
+            primary.admin.command("replSetInitiate", {"_id": "rs0", "members": members})
+            wait_until(lambda: primary.admin.command("hello")["isWritablePrimary"])
+            primary.shop.c.insert_one({"_id": 1})
+        again = container(tmp_path / "arbiter", *flags, port=servers[1].port)
+        with again, connect(again) as arbiter:
+            assert health_check(hosts[1]) == 0
+            wait_until(lambda: arbiter.admin.command("hello").get("arbiterOnly"))
+            wait_until(lambda: primary.shop.c.update_one({}, {"$set": {"n": 1}}).matched_count)
 
 
 def test_data_written_after_initialization_is_never_discarded(tmp_path: Path, key: str) -> None:
