@@ -53,18 +53,20 @@ class SplitPipeline(Struct, frozen=True):
         shard_stages: The stages that each shard runs.
         merger: The pipeline that the router runs over the shards' results.
         sort: The order in which the shards' streams are sorted and must be merged, or None.
+        shard_specs: The specifications of each of `shard_stages`, if they are known to be final.
         is_plain: The shards send ordinary documents, without scores or partial states.
     """
 
     shard_stages: tuple[Stage, ...]
     merger: Pipeline
     sort: Sorter | None
+    shard_specs: tuple[list[Document], ...] = ()
     is_plain: bool = False
 
     @property
     def shard_pipeline(self) -> list[Document]:
         """The specification to send to the shards, which compile it with place `internal`."""
-        return [spec for stage in self.shard_stages for spec in stage.wire()]
+        return list(chain(*self.shard_specs or [stage.wire() for stage in self.shard_stages]))
 
     @property
     def merges_columns(self) -> bool:
@@ -87,7 +89,33 @@ class SplitPipeline(Struct, frozen=True):
 
 
 def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
-    """Split a compiled, optimized pipeline for a sharded collection."""
+    """Split a compiled, optimized pipeline for a sharded collection.
+
+    A cached pipeline is split once. Its copies differ only in `$match` stages, which are replaced.
+    """
+    if pipeline.source_stage is not None:  # the router completes a search stage with its synonyms
+        return _split(pipeline)
+    if "split" not in pipeline.derived:
+        split = _split(pipeline)
+        specs = tuple([stage.wire() for stage in split.shard_stages])
+        pipeline.derived["split"] = pipeline.stages, replace(split, shard_specs=specs)
+    first, split = pipeline.derived["split"]
+    pairs = zip(first, pipeline.stages, strict=True)
+    return _with_stages(split, {id(old): new for old, new in pairs if old is not new})
+
+
+def _with_stages(split: SplitPipeline, replacements: dict[int, Stage]) -> SplitPipeline:
+    """Return a split in which some stages, given by their identity, are replaced."""
+    stages, specs, merger = list(split.shard_stages), list(split.shard_specs), split.merger
+    for at, stage in enumerate(stages):
+        if (new := replacements.pop(id(stage), None)) is not None:
+            stages[at], specs[at] = new, new.wire()
+    if replacements:
+        merger = _merger([replacements.get(id(each), each) for each in merger.stages], merger)
+    return SplitPipeline(tuple(stages), merger, split.sort, tuple(specs), split.is_plain)
+
+
+def _split(pipeline: Pipeline) -> SplitPipeline:
     stages = list(pipeline.stages)
     if isinstance(search := pipeline.source_stage, SearchStage):
         on_shards, merging = split_search(search)
@@ -151,9 +179,12 @@ def _make_split(
     pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: Sorter | None
 ) -> SplitPipeline:
     sbe.revert(merge)
-    spec = tuple(spec for stage in merge for spec in stage.wire())
-    merger = Pipeline(tuple(merge), spec, needed_paths(merge), pipeline.context)
-    return SplitPipeline(tuple(shard), merger, sort)
+    return SplitPipeline(tuple(shard), _merger(merge, pipeline), sort)
+
+
+def _merger(stages: Sequence[Stage], whole: Pipeline) -> Pipeline:
+    spec = tuple(spec for stage in stages for spec in stage.wire())
+    return Pipeline(tuple(stages), spec, needed_paths(stages), whole.context)
 
 
 async def merge_streams(

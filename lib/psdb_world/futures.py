@@ -1,9 +1,9 @@
-"""Keeps asyncio from logging the exceptions of futures that have lost their waiter."""
+"""Variants of asyncio's helpers that log no exception of an abandoned future, or save a task."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -44,3 +44,8 @@ def shield(work: Awaitable[T]) -> asyncio.Future[T]:
     inner.add_done_callback(on_inner_done)
     outer.add_done_callback(on_outer_done)
     return outer
+
+
+async def gather(works: Sequence[Awaitable[T]]) -> list[T]:
+    """Like `asyncio.gather`, but a single awaitable runs in the caller's task."""
+    return [await works[0]] if len(works) == 1 else await asyncio.gather(*works)

@@ -9,26 +9,28 @@ collections. These must carry the client's session, time limit, read concern and
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import chain
+from itertools import chain, starmap
 from typing import Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
+from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import CHECK
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_router.forwarder import deliver
 from psdb_router.servers.messages import decoded
 from psdb_router.servers.shards import Shard
 from psdb_router.snapshot_reads import pin_snapshot_time
-from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import read_times
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
+from psdb_world.futures import gather
 
 _WRITE_COMMANDS: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})
 _DESTRUCTIVE: Final = frozenset({"bulkWrite", "delete", "update"})
@@ -39,7 +41,6 @@ _ALL: Final = frozenset({"getMore", "read", "write"})
 _INTERNAL: Final = frozenset({"internal"})
 """Internal commands get no Stable API arguments, because they are in no API version."""
 _REQUEST_KINDS: Final = {
-    "$clusterTime": _ALL | _INTERNAL,
     "$readPreference": _READ,
     "apiDeprecationErrors": _ALL,
     "apiStrict": _ALL,
@@ -56,7 +57,12 @@ _REQUEST_KINDS: Final = {
 """The kinds of subrequest that receive each generic argument.
 
 `maxTimeMS` is recomputed for every subrequest. Statement ids travel with their statements.
+The channels add `$clusterTime`.
 """
+_ARGUMENTS: Final = {
+    kind: tuple(name for name, kinds in _REQUEST_KINDS.items() if kind in kinds)
+    for kind in _ALL | _INTERNAL
+}
 
 
 def _uses_current_time(raw: bytes) -> bool:
@@ -91,6 +97,7 @@ class Passthrough:
         self.connection = connection
         self.body = body
         self.op = op
+        op.cancel_when_killed()
 
     @classmethod
     def of(cls, request: Request) -> Passthrough:
@@ -105,6 +112,7 @@ class Passthrough:
         """Continue under another operation: the getMore that now reads from the cursor."""
         op.grants = self.op.grants  # Stages open collections as they run.
         self.op = op
+        op.cancel_when_killed()
         if op.connection is not None:
             self.connection = op.connection
 
@@ -128,14 +136,7 @@ class Passthrough:
 
     def _fields(self, kind: str, extra: Sequence[str]) -> Document:
         body = self.body
-        fields: Document = {
-            name: body[name]
-            for name, kinds in _REQUEST_KINDS.items()
-            if name in body and kind in kinds
-        }
-        for name in extra:
-            if name in body:
-                fields[name] = body[name]
+        fields = {name: body[name] for name in (*_ARGUMENTS[kind], *extra) if name in body}
         if kind != "getMore":
             remaining = self.op.remaining_seconds()
             if remaining is not None:
@@ -152,6 +153,33 @@ class Passthrough:
 
     # -- subrequests -----------------------------------------------------------------------------
 
+    def message(
+        self, db: str, command: Document, sequences: Sequence[tuple[str, list[bytes]]] = ()
+    ) -> Message:
+        """Encode a subrequest, which may then be sent to several shards."""
+        command, name = {**command, "$db": db}, next(iter(command))
+        if self._name and name in _DESTRUCTIVE and self.op.transaction is None:
+            command["$client"] = {"command": self._name}  # a field that older shards ignore
+        body = bson_codec.encode(command)
+        statements = () if name == "insert" else chain(*[rows for _, rows in sequences])
+        if self.moment is not None and any(map(_uses_current_time, chain((body,), statements))):
+            now, time = self.moment(self.op)  # all shards must see the same time
+            command["runtimeConstants"] = {"localNow": now, "clusterTime": time}
+            body = bson_codec.encode(command)
+        raw, grants = build_op_msg(1, 0, body, sequences=sequences), self.op.grants
+        return Message(
+            raw, 1, 0, OP_MSG, 0, body, [*sequences], decoded=command, grants=grants, internal=True
+        )
+
+    async def send_message(
+        self, channel: Shard, message: Message, routed: RoutingMetadata | None
+    ) -> bytes:
+        """Send a subrequest and return the raw body of the reply, even if it is an error."""
+        reply = await deliver(self.op, self.connection, channel, replace(message, routed=routed))
+        assert reply is not None, "the command expects a reply"
+        self.note_write(reply)
+        return reply[BODY_AT:]
+
     async def send(
         self,
         channel: Shard,
@@ -160,40 +188,8 @@ class Passthrough:
         routed: RoutingMetadata | None = None,
         sequences: Sequence[tuple[str, list[bytes]]] = (),
     ) -> bytes:
-        """Send a command and return the raw body of the reply, even if it is an error."""
-        command = {**command, "$db": db}
-        if self._name and next(iter(command)) in _DESTRUCTIVE and self.op.transaction is None:
-            command["$client"] = {"command": self._name}  # a field that older shards ignore
-        body = bson_codec.encode(command)
-        if self.moment is not None and (
-            _uses_current_time(body)
-            or any(map(_uses_current_time, chain(*(rows for _, rows in sequences))))
-        ):
-            now, time = self.moment(self.op)  # all shards must see the same time
-            command["runtimeConstants"] = {"localNow": now, "clusterTime": time}
-            body = bson_codec.encode(command)
-        raw = build_op_msg(1, 0, body, sequences=sequences)
-        message = Message(
-            raw,
-            1,
-            0,
-            OP_MSG,
-            0,
-            body,
-            list(sequences),
-            decoded=command,
-            routed=routed,
-            grants=self.op.grants,
-            internal=True,
-        )
-        transaction: RoutedTransaction | None = self.op.transaction
-        if transaction is None:
-            reply = await channel.forward(self.connection, message)
-        else:
-            reply = await transaction.forward(self.connection, channel, message)
-        assert reply is not None, "the command expects a reply"
-        self.note_write(reply)
-        return reply[BODY_AT:]
+        """Encode and send a subrequest; see `send_message`."""
+        return await self.send_message(channel, self.message(db, command, sequences), routed)
 
     def note_write(self, reply: bytes) -> None:
         """Make the `operationTime` of a write command the latest of those of its parts."""
@@ -205,4 +201,15 @@ class Passthrough:
         self, channel: Shard, db: str, command: Document, routed: RoutingMetadata | None = None
     ) -> Document:
         """Run a command and return its decoded reply, or raise its error."""
-        return decoded(await self.send(channel, db, command, routed))
+        return decoded(await self.send_message(channel, self.message(db, command), routed))
+
+    async def run_on_each(
+        self, targets: Sequence[tuple[Shard, RoutingMetadata | None]], db: str, command: Document
+    ) -> list[Document]:
+        """Run a command on several shards at once; return their replies, or raise an error."""
+        message = self.message(db, command)
+
+        async def run(channel: Shard, routed: RoutingMetadata | None) -> Document:
+            return decoded(await self.send_message(channel, message, routed))
+
+        return await gather(list(starmap(run, targets)))

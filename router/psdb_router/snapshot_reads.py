@@ -47,11 +47,6 @@ def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
     first = time is None and request.op.snapshot is None
     if time is None:
         time = clock.now
-        # Gossip the time as well, because the shards may not have seen it yet.
-        body = {
-            **body,
-            "readConcern": {**concern, "atClusterTime": time},
-            "$clusterTime": {"clusterTime": time},
-        }
+        body = {**body, "readConcern": {**concern, "atClusterTime": time}}
     request.op.snapshot = SnapshotTime(time, is_first_choice=first)
     return body

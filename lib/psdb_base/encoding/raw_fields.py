@@ -86,6 +86,16 @@ class FieldSelector:
         """Return a document of only the selected fields, in their original order."""
         return excerpt(raw, self.spans(raw))
 
+    def select_all(self, raw: bytes) -> bytes:
+        """Like `select`, in any order, for a document that may have duplicate field names."""
+        spans = []
+        for name in self._names:
+            at = 4
+            while (span := locate(raw, name, at, len(raw))) is not None:
+                spans.append(span)
+                at = span[1]
+        return excerpt(raw, spans)
+
     def omit(self, raw: bytes) -> bytes:
         """Return a document of all other fields."""
         edges = [4, *chain.from_iterable(self.spans(raw)), len(raw) - 1]

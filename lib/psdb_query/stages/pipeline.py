@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from itertools import takewhile
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import paced
@@ -23,12 +23,15 @@ class Pipeline(Struct, frozen=True):
         spec: The specification as the client sent it.
         paths: The dotted paths that it reads from its input, or None for whole documents.
         context: The context in which it was compiled.
+        derived: What other modules have computed from its shape, such as its split for shards.
+            Copies with other constants in their `$match` stages share it.
     """
 
     stages: tuple[Stage, ...]
     spec: tuple[Document, ...]
     paths: frozenset[str] | None
     context: StageContext
+    derived: dict[str, Any] = field(default_factory=dict)
 
     @property
     def foreign(self) -> tuple[tuple[str, str], ...]:

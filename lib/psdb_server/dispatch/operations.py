@@ -145,6 +145,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     task: asyncio.Task[Any] | None = None
     _watchdog: asyncio.TimerHandle | None = None
     _is_canceling = False
+    _cancels_when_killed = False
     progress: Document | None = None
     waiting = False
     execution: ExecutionT | None = None
@@ -212,6 +213,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         """Start or restart the grace period of an operation that has been interrupted."""
         self._set_watchdog(GRACE_SECONDS, self._cancel)
 
+    def cancel_when_killed(self) -> None:
+        """Let every `kill` start the grace period, since the operation waits for other servers."""
+        self._cancels_when_killed = True
+
     def _cancel(self) -> None:
         if self._killed is None and self.remaining_seconds() != 0:
             self._on_deadline()  # the deadline has changed
@@ -244,6 +249,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             self._killed = error or MongoError(Code.INTERRUPTED, "operation was interrupted")
             if self.on_kill is not None:
                 self.on_kill()
+            if self._cancels_when_killed:
+                self.grant_grace()
 
     @property
     def killed(self) -> MongoError | None:

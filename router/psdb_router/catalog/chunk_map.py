@@ -109,6 +109,8 @@ class ChunkMap:
         for low, high in ranges:
             first = max(0, bisect_right(self.lows, low) - 1)
             last = bisect_left(self.lows, high)
+            if not first and last == len(self.lows):
+                return self.owners
             found.update(self.shards[first : max(last, first + 1)])
             if len(found) == len(self.owners):
                 break

@@ -56,8 +56,7 @@ def shards_for(
     key = statement_key(chunk_map.pattern, spec, body.get("collation"), body)
     if key is not None:
         return [chunk_map.shard_of(key)]
-    context, env = contexts.for_command(body)
-    ranges = prepared_ranges(contexts, chunk_map, spec, context, env)
+    ranges = prepared_ranges(contexts, chunk_map, spec, body)
     return chunk_map.shards_of(ranges) or chunk_map.owners[:1]
 
 
@@ -116,20 +115,25 @@ def upsert_key(pattern: KeyPattern, spec: Document, context: CompileContext) -> 
 
 
 def prepared_ranges(
-    contexts: QueryContexts, chunk_map: ChunkMap, spec: Document, context: CompileContext, env: Env
+    contexts: QueryContexts, chunk_map: ChunkMap, spec: Document, options: Document
 ) -> list[Range]:
-    """Like `key_ranges`, but a filter of simple conditions is validated only once per shape."""
-    optimizations = contexts.optimizations
+    """Like `key_ranges`, but a filter of simple conditions is validated only once per shape.
+
+    `options` has the statement's `collation` and `let`.
+    """
+    optimizations, pattern = contexts.optimizations, chunk_map.pattern
     found = parameterize_simple(spec) if optimizations.allows("preparedStatements") else None
     if found is None:
-        return key_ranges(chunk_map.pattern, spec, context, env)
+        return key_ranges(pattern, spec, *contexts.for_command(options))
     shape, normal = found
     if not chunk_map.statements.get(("valid", shape)):
-        ranges = key_ranges(chunk_map.pattern, spec, context, env)
+        ranges = key_ranges(pattern, spec, *contexts.for_command(options))
         chunk_map.statements.put(("valid", shape), True, sum([len(path) for path, _ in shape]))
         return ranges
     optimizations.count("preparedStatements")
-    return _ranges_of(chunk_map.pattern, simple_tree(normal, shape), context, env)
+    if pattern.names[0] not in normal and not (options.get("collation") or options.get("let")):
+        return EVERYTHING  # and no option is left to validate
+    return _ranges_of(pattern, simple_tree(normal, shape), *contexts.for_command(options))
 
 
 def key_ranges(

@@ -200,7 +200,7 @@ async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> As
     # The pipeline's collation overrides the collection's default.
     command["collation"] = passthrough.body.get("collation", {"locale": "simple"})
     try:
-        streams = await ports.op.wait(_open_anywhere(ports, db, name, command))
+        streams = await _open_anywhere(ports, db, name, command)
     except MongoError as error:
         if "resolvedView" not in error.extra:
             raise
@@ -286,7 +286,7 @@ async def documents_of(stream: ShardCursor, ports: RouterPorts) -> AsyncIterator
     """Yield the decoded batches of a shard cursor, prefetching the next one."""
     while True:
         if not stream.batch and not stream.at_end:
-            await ports.op.wait(stream.fill())
+            await stream.fill()
         if not stream.batch:
             return
         raws = list(stream.batch)
@@ -355,9 +355,7 @@ async def open_pipeline(
         targets = await ports.routing.endpoints(placement, shards)
     else:
         targets = [(placement.channel, placement.routed)]
-    streams, _missing = await ports.op.wait(
-        open_shard_cursors(ports.passthrough, body["$db"], command, targets)
-    )
+    streams, _missing = await open_shard_cursors(ports.passthrough, body["$db"], command, targets)
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
     if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
         from psdb_query.columnar.stages.model import as_columns

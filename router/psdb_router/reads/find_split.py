@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.limits import FIRST_BATCH_COUNT
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import compile_filter
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
     from psdb_query.projection import Projection
     from psdb_query.sorting import Sorter
 
+_DocumentKey: TypeAlias = Callable[[Document], Any]
+
 _OF_SHARDS: Final = {
     "indexKey": f"{SCORE_FIELD}IndexKey",
     "recordId": f"{SCORE_FIELD}RecordId",
@@ -38,8 +42,6 @@ def split_find(
 ) -> tuple[Key | None, Any, Document]:
     """Return the merge sort key, the projection to apply after the merge, and the shard command."""
     body = passthrough.body
-    context, env = contexts.for_command(body)
-    compiler = Compiler(contexts.optimizations, chunk_map.statements, context)
     command = passthrough.command_fields("skip", "limit", "singleBatch") | passthrough.for_read()
     command[ORIGINAL_SHAPE_HASH] = hash_of(shape_of_command(body, body["$db"]))
     limit, skip = int(body.get("limit", 0)), int(body.get("skip", 0))
@@ -50,8 +52,14 @@ def split_find(
     elif skip and "batchSize" in command:
         command["batchSize"] = sum_of(command["batchSize"], skip)
     sort, spec = body.get("sort"), body.get("projection")
+    if not sort and not _may_be_near(body.get("filter", {})):
+        return None, None, command
+    context, env = contexts.for_command(body)
+    compiler = Compiler(contexts.optimizations, chunk_map.statements, context)
     sorter = compiler.sort(sort) if sort and "$natural" not in sort else None
-    key: Key | None = None
+    if sorter is not None and _is_plain_merge(sorter, body):
+        return _key_of_excerpt(sorter), None, command
+    key: _DocumentKey | None = None
     if sorter is not None:
         key = lambda document: sorter.key(document, _with_meta(document, env))  # noqa: E731
     elif not sort:
@@ -74,7 +82,40 @@ def split_find(
             key = _after(shape, key)  # MongoDB's shards project, so skipped documents can fail
     if wanted:
         command["projection"] = {_OF_SHARDS[kind]: {"$meta": kind} for kind in sorted(wanted)}
-    return key, shape, command
+    return _key_of_whole(key), shape, command
+
+
+def _is_plain_merge(sorter: Sorter, body: Document) -> bool:
+    """Return whether the shards can send the final documents, which have the fields of the sort."""
+    if sorter.needs_meta or "returnKey" in body:
+        return False
+    spec = body.get("projection")
+    if not spec:
+        return True
+    if not has_only_fields(spec):
+        return False
+    is_inclusion = all(spec.values()) or any(spec[path] for path in spec if path != "_id")
+    nested = {path.partition(".")[0] for path in spec if "." in path}
+    names = [part.parts[0] for part in sorter.parts]
+    return nested.isdisjoint(names) and all(
+        spec.get(name, name == "_id" or not is_inclusion) for name in names
+    )
+
+
+def _key_of_excerpt(sorter: Sorter) -> Key:
+    """Return a key function that decodes only the fields of the sort."""
+    selector = FieldSelector([part.parts[0] for part in sorter.parts])
+    whole_bytes_max = selector.worthwhile_bytes
+
+    def key(raw: bytes) -> bytes:
+        excerpt = selector.select_all(raw) if len(raw) > whole_bytes_max else raw
+        return sorter.key(bson_codec.decode(excerpt))
+
+    return key
+
+
+def _key_of_whole(key: _DocumentKey) -> Key:
+    return lambda raw: key(bson_codec.decode(raw))
 
 
 def _projected(
@@ -101,7 +142,7 @@ def _with_record_id(result: Document, document: Document) -> Document:
     return {**result, "$recordId": document["$recordId"]} if "$recordId" in document else result
 
 
-def _after(check: Callable[[Document], Any], key: Key) -> Key:
+def _after(check: Callable[[Document], Any], key: _DocumentKey) -> _DocumentKey:
     """Return a key function that first calls `check`, which may raise."""
 
     def checked_key(document: Document) -> Any:
@@ -126,10 +167,12 @@ def _stored(document: Document) -> Document:
     return {name: value for name, value in document.items() if name not in _HIDDEN}
 
 
-def _near_key(spec: Document, context: CompileContext) -> Key | None:
+def _may_be_near(spec: Document) -> bool:
+    return any("near" in str(value) for value in spec.values())
+
+
+def _near_key(spec: Document, context: CompileContext) -> _DocumentKey | None:
     """Return the merge key of a `$near` query, which is the distance, or None."""
-    if not any("near" in str(value) for value in spec.values()):
-        return None
     near = compile_filter(spec, context).near
     if near is None:
         return None

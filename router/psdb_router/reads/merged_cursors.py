@@ -12,6 +12,7 @@ import heapq
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -19,15 +20,17 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
-from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
+from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import read_batch
 from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.operations import Operation
+from psdb_wire.frames import Message
 from psdb_world.futures import shield
 
-Key = Callable[[Document], Any]
+Key = Callable[[bytes], Any]
+"""Returns the sort key of an encoded document."""
 _GROWTH: Final = 8
 """Read-ahead grows with the number of documents read, so an abandoned cursor holds little."""
 _UNREACHABLE: Final = frozenset(
@@ -66,13 +69,21 @@ class ShardCursor:
     def at_end(self) -> bool:
         return not self.batch and not self.cursor_id
 
-    def prefetch(self) -> None:
-        """Request the next batch, unless the cursor is exhausted or a request is outstanding."""
+    def take(self, count: int) -> list[bytes]:
+        """Remove up to `count` documents from the buffer."""
+        take = self.batch.popleft
+        return [take() for _ in range(min(count, len(self.batch)))]
+
+    def prefetch(self, wanted: int = 0) -> None:
+        """Request the next batch, unless the cursor is exhausted or a request is outstanding.
+
+        `wanted` is the number of documents that the client is waiting for.
+        """
         if self.cursor_id and self._next is None:
             command: Document = {
                 "getMore": Int64(self.cursor_id),
                 "collection": self._collection,
-                "batchSize": _GROWTH * (self._received + 1),
+                "batchSize": max(wanted, _GROWTH * (self._received + 1)),
                 **self.passthrough.for_get_more(),
             }
             work = self.passthrough.send(self._channel, self._db, command)
@@ -122,45 +133,64 @@ async def open_shard_cursors(
     command: Document,
     targets: list[tuple[Shard, RoutingMetadata | None]],
     *,
-    partial: bool = False,
+    allows_partial: bool = False,
 ) -> tuple[list[ShardCursor], bool]:
     """Open a cursor on every target, or on none if one fails.
 
     Args:
         command: A `find` or `aggregate`.
         targets: The channel of each shard, with the versions to attach.
-        partial: Skip unreachable shards (`allowPartialResults`).
+        allows_partial: Skip unreachable shards (`allowPartialResults`).
 
     Returns:
         The cursors in the order of the targets, and whether any shard was skipped.
     """
-    loop = asyncio.get_running_loop()
-
-    async def send(channel: Shard, routed: RoutingMetadata | None) -> bytes:
-        try:
-            async with asyncio.timeout(passthrough.op.remaining_seconds() if partial else None):
-                return await passthrough.send(channel, db, command, routed)
-        except TimeoutError:
-            raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
-
-    requests = [loop.create_task(send(*target)) for target in targets]
+    message = passthrough.message(db, command)
+    send = partial(_reply_or_error, passthrough, message, is_timed=allows_partial)
+    # The first shard is asked in this task, which saves a task and two loop iterations.
+    others = [asyncio.create_task(send(*target)) for target in targets[1:]]
+    bodies: list[bytes | BaseException] = []
     try:
-        bodies = await asyncio.gather(*requests, return_exceptions=True)
-    except asyncio.CancelledError:
-        bodies = await asyncio.gather(*requests, return_exceptions=True)
+        bodies.append(await send(*targets[0]))
+        bodies += [await request for request in others]
+    except BaseException:
+        for request in others:
+            request.cancel()
+        bodies = bodies or [asyncio.CancelledError()]
+        bodies += await asyncio.gather(*others, return_exceptions=True)
         for stream in _streams(passthrough, db, command, targets, bodies)[0]:
             await stream.close()
         raise
     streams, errors = _streams(passthrough, db, command, targets, bodies)
-    missing = [error for error in errors if partial and _is_unreachable(error)]
+    missing = [error for error in errors if allows_partial and _is_unreachable(error)]
     if len(missing) < len(errors):
         for stream in streams:
             await stream.close()
         try:
             raise next(error for error in errors if error not in missing)
         finally:
-            del requests, bodies, errors, missing  # the traceback refers to this frame
+            del others, bodies, errors, missing  # the traceback refers to this frame
     return streams, bool(missing)
+
+
+async def _reply_or_error(
+    passthrough: Passthrough,
+    message: Message,
+    channel: Shard,
+    routed: RoutingMetadata | None,
+    *,
+    is_timed: bool,
+) -> bytes | MongoError:
+    """Send a request. With `is_timed`, the operation's deadline ends only this request."""
+    try:
+        if not is_timed:
+            return await passthrough.send_message(channel, message, routed)
+        async with asyncio.timeout(passthrough.op.remaining_seconds()):
+            return await passthrough.send_message(channel, message, routed)
+    except TimeoutError:
+        return MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")
+    except MongoError as error:
+        return without_traceback(error)
 
 
 def _is_unreachable(error: BaseException) -> bool:
@@ -199,7 +229,7 @@ class MergedSource:
         skip: The number of documents to skip.
         limit: The maximum number of documents to return; 0 for no limit.
         shape: The projection to apply after the merge, if any.
-        partial: Skip shards that are or become unreachable.
+        allows_partial: Skip shards that are or become unreachable.
 
     Attributes:
         missing: Whether a shard has been skipped.
@@ -213,16 +243,17 @@ class MergedSource:
         skip: int = 0,
         limit: int = 0,
         shape: Callable[[Document], Document] | None = None,
-        partial: bool = False,
+        allows_partial: bool = False,
     ) -> None:
-        self._partial = partial
+        self._allows_partial = allows_partial
         self.missing = False
         self._streams = streams
         self._key = key
         self._skip = skip
         self._remaining = limit or None
         self._shape = shape
-        self._heap: list[tuple[Any, int, bytes]] | None = None
+        self._heap: list[tuple[Any, int, bytes]] = []
+        self._not_in_heap = list(range(len(streams)))
         self.exhausted = False
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
@@ -236,18 +267,23 @@ class MergedSource:
             wanted = min(wanted, self._remaining)
         while len(found) < wanted and size < REPLY_BATCH_BYTES_MAX:
             op.check()
-            raw = await self._next()
-            if raw is None:
+            missing = self._skip + wanted - len(found)
+            step = min(missing, YIELD_DOCUMENTS)
+            if self._shape is not None:  # a projection may enlarge a document, or fail
+                step = min(step, self._skip or 1)
+            if self._key is None:
+                taken = await self._next_unordered(step, min(missing, wanted))
+            else:
+                taken = await self._next_sorted(step, self._key)
+            if not taken:
                 self.exhausted = True
                 break
-            if self._skip:
-                self._skip -= 1
-                continue
+            raws, self._skip = taken[self._skip :], max(0, self._skip - len(taken))
             if self._shape is not None:
-                raw = bson_codec.encode(self._shape(bson_codec.decode(raw)))
-            found.append(raw)
-            size += len(raw)
-            await op.yield_point(1)
+                raws = [bson_codec.encode(self._shape(bson_codec.decode(raw))) for raw in raws]
+            found += raws
+            size += sum(map(len, raws))
+            await op.yield_point(len(taken))
         if self._remaining is not None:
             self._remaining -= len(found)
             if not self._remaining:
@@ -257,47 +293,50 @@ class MergedSource:
                 stream.prefetch()
         return found
 
-    async def _next(self) -> bytes | None:
-        if self._key is None:
-            return await self._any()
-        if self._heap is None:
-            self._heap = []
-            for number in range(len(self._streams)):
-                await self._push(number)
-        if not self._heap:
-            return None
-        _key, number, raw = heapq.heappop(self._heap)
-        await self._push(number)
-        return raw
+    async def _next_sorted(self, count: int, key: Key) -> list[bytes]:
+        """Return up to `count` documents that precede all others, or none at the end.
 
-    async def _push(self, number: int) -> None:
-        stream = self._streams[number]
-        await self._fill(stream)
-        if stream.batch:
-            raw = stream.batch.popleft()
-            assert self._key is not None
-            assert self._heap is not None
-            heapq.heappush(self._heap, (self._key(bson_codec.decode(raw)), number, raw))
+        The heap holds the first remaining document of each cursor.
+        """
+        heap, streams = self._heap, self._streams
+        while self._not_in_heap:
+            number = self._not_in_heap[0]
+            if not streams[number].batch:
+                await self._fill(streams[number])
+            if streams[number].batch:
+                raw = streams[number].batch.popleft()
+                heapq.heappush(heap, (key(raw), number, raw))
+            del self._not_in_heap[0]
+        raws: list[bytes] = []
+        while heap and len(raws) < count and not self._not_in_heap:
+            _key, number, raw = heap[0]
+            raws.append(raw)
+            if batch := streams[number].batch:
+                raw = batch.popleft()
+                heapq.heapreplace(heap, (key(raw), number, raw))
+            else:
+                heapq.heappop(heap)
+                self._not_in_heap.append(number)
+        return raws
 
-    async def _any(self) -> bytes | None:
-        """Return a document from the first cursor that has one; wait if none has."""
-        open_shard_cursors = [stream for stream in self._streams if not stream.at_end]
-        for stream in open_shard_cursors:
+    async def _next_unordered(self, count: int, wanted: int) -> list[bytes]:
+        """Return documents from the first cursor that has any; wait if none has."""
+        for stream in self._streams:
             if stream.batch:
-                return stream.batch.popleft()
-        for stream in open_shard_cursors:
-            stream.prefetch()
-        for stream in open_shard_cursors:
+                return stream.take(count)
+        for stream in self._streams:
+            stream.prefetch(wanted)
+        for stream in self._streams:
             await self._fill(stream)
             if stream.batch:
-                return stream.batch.popleft()
-        return None
+                return stream.take(count)
+        return []
 
     async def _fill(self, stream: ShardCursor) -> None:
         try:
             await stream.fill()
         except MongoError as error:
-            if not self._partial or not _is_unreachable(error):
+            if not self._allows_partial or not _is_unreachable(error):
                 raise
             stream.cursor_id = 0
             self.missing = True

@@ -16,7 +16,6 @@ may both find nothing and both insert, unless a unique index prevents it.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Final
 
@@ -134,13 +133,8 @@ class WriteAttempt:
         Otherwise return the shard and a filter that selects the chosen document. The filter is None
         if the shard has already executed the statement.
         """
-        channels = [await self._writer.routing.shard(shard) for shard in shards]
-        parts = await asyncio.gather(
-            *(
-                self._passthrough.run(channel, self._db, self._command, self.routed(shard))
-                for shard, channel in zip(shards, channels, strict=True)
-            )
-        )
+        targets = [(await self._writer.routing.shard(each), self.routed(each)) for each in shards]
+        parts = await self._passthrough.run_on_each(targets, self._db, self._command)
         candidates: list[tuple[str, Document]] = []
         for shard, part in zip(shards, parts, strict=True):
             if part.get("executed"):

@@ -54,6 +54,7 @@ from psdb_router.writes.keyless_writes import (
 from psdb_router.writes.statements import Result, Write
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_wire.channel import error_of
+from psdb_world.futures import gather
 
 ROUND_STATEMENTS: Final = 8192
 """The most statements that are sent at once. This bounds the work on each request and reply."""
@@ -171,9 +172,7 @@ class WriteBatch:
             if self.ordered and planned and shards[0] not in planned:
                 break
             planned.setdefault(shards[0], []).append(write)
-        done = await asyncio.gather(
-            *(self._batch(placement, shard, part) for shard, part in planned.items())
-        )
+        done = await gather([self._batch(placement, *each) for each in planned.items()])
         stale = next((error for _left, error in done if error is not None), None)
         retries = {write.index for rejected, _error in done for write in rejected}
         taken = sum(map(len, planned.values()))
@@ -201,14 +200,14 @@ class WriteBatch:
         is_multi_upsert = write.multi and write.document.get("upsert")
         if key is not None and not is_multi_upsert:
             return [placement.shard_of(key)]
-        context, env = self._writer.contexts.for_command({**self.options, "collation": collation})
+        contexts, options = self._writer.contexts, {**self.options, "collation": collation}
         if is_multi_upsert:
-            key = targeting.upsert_key(pattern, spec, context)
+            key = targeting.upsert_key(pattern, spec, contexts.for_command(options)[0])
             if key is None:
                 raise missing_shard_key_error()
             return [placement.shard_of(key)]
         pace(30)
-        ranges = targeting.prepared_ranges(self._writer.contexts, placement, spec, context, env)
+        ranges = targeting.prepared_ranges(contexts, placement, spec, options)
         shards = placement.shards_of(ranges) or placement.owners[:1]
         return placement.owners if write.document.get("upsert") and shards[1:] else shards
 

@@ -247,17 +247,18 @@ def prepare_stages(
 
     Args:
         source: The BSON of `specs`.
-        options: The command's `cursor` and `hint`.
+        options: The command's `cursor`, `hint` and `fromRouter`.
     """
     cursor, hint = options.get("cursor"), options.get("hint")
     if len(source) > SOURCE_BYTES_MAX or type(cursor) is not dict:
         return None
     cache = cache_of(collection)
-    key = "read", source, repr(cursor) if cursor else None, hint_key(hint)
+    place = "internal" if options.get("fromRouter") else "top"
+    key = "read", source, place, repr(cursor) if cursor else None, hint_key(hint)
     read: PreparedRead | None = cache.get(key, _UNKNOWN)
     if read is _UNKNOWN:
         try:
-            read = _read_of_stages(contexts, collection, specs, source)
+            read = _read_of_stages(contexts, collection, specs, source, place)
             read.batch_size = _amount(cursor.get("batchSize", FIRST_BATCH_COUNT), 1)
             read.hint = hint
         except (MongoError, RecursionError, ValueError):
@@ -268,7 +269,7 @@ def prepare_stages(
 
 
 def _read_of_stages(
-    contexts: QueryContexts, collection: Collection, specs: list[Any], source: bytes
+    contexts: QueryContexts, collection: Collection, specs: list[Any], source: bytes, place: str
 ) -> PreparedRead:
     """Return what the stages after a `$match` do. Raises ValueError if that is unsupported."""
     stages, read = list(map(stage_of, specs)), PreparedRead(collection.collation)
@@ -276,7 +277,7 @@ def _read_of_stages(
         raise ValueError
     _take_selection(stages, read)
     if stages:
-        read.stages = prepare_pipeline(contexts, collection, specs[-len(stages) :], source)
+        read.stages = prepare_pipeline(contexts, collection, specs[-len(stages) :], source, place)
         read.needed = read.stages.needed
     return read
 

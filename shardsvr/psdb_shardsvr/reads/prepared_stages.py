@@ -109,7 +109,11 @@ async def _collected(batches: AsyncIterator[Batch]) -> Batch:
 
 
 def prepare_pipeline(
-    contexts: QueryContexts, collection: Collection, specs: list[Document], source: bytes
+    contexts: QueryContexts,
+    collection: Collection,
+    specs: list[Document],
+    source: bytes,
+    place: str,
 ) -> PreparedStages:
     """Prepare the `SUPPORTED_STAGES` after a selection. Raises ValueError if that is impossible."""
     names = [name for stage in specs for name in stage]
@@ -121,7 +125,7 @@ def prepare_pipeline(
     specs, values = parameterize_stages(specs, source)
     context = contexts.prepared(collection.collation).binding(*values)
     compiler = compiler_for(contexts.optimizations, collection, context)
-    stages = compiler.pipeline(specs, collection.db, collection.name, "top").stages
+    stages = compiler.pipeline(specs, collection.db, collection.name, place).stages
     # The planner could do better with a leading selection, or with a group that only has keys.
     if not stages or stages[0].name in _SELECTING or getattr(stages[0], "accumulators", 1) == {}:
         raise ValueError

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 from typing import Any
 
@@ -41,7 +40,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
         request.db,
         command,
         await router.routing.endpoints(chunk_map, shards),
-        partial=is_partial,
+        allows_partial=is_partial,
     )
     source = MergedSource(
         streams,
@@ -49,7 +48,7 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
         skip=int(body.get("skip", 0)),
         limit=int(body.get("limit", 0)),
         shape=shape,
-        partial=is_partial,
+        allows_partial=is_partial,
     )
     source.missing = missing
     if missing and request.op.deadline is not None:
@@ -117,9 +116,7 @@ async def _on_each(
     shards: list[str],
 ) -> list[Document]:
     targets = await request.node.routing.endpoints(chunk_map, shards)
-    return await asyncio.gather(
-        *(passthrough.run(channel, request.db, command, routed) for channel, routed in targets)
-    )
+    return await passthrough.run_on_each(targets, request.db, command)
 
 
 async def distinct(request: Request[Router], chunk_map: ChunkMap) -> Any:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeGuard
+from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -13,7 +13,6 @@ from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.output import check_output_read_concern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
-from psdb_router.catalog.targeting import exact_key
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.execution import (
     RoutedSource,
@@ -38,8 +37,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     context, env = router.contexts.for_command(body, request.op)
     name = body["aggregate"]
     ns = f"{request.db}.{name if type(name) is str else '$cmd.aggregate'}"
-    # Splitting a pipeline changes its stages, so only one that stays whole can be cached.
-    cache = placement.statements if _stays_whole(placement, body) else None
+    cache = placement.statements if isinstance(placement, ChunkMap) else None
     compiled = Compiler(router.optimizations, cache, context).pipeline(
         pipeline, body["$db"], name if type(name) is str else None, "top"
     )
@@ -69,18 +67,6 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
         check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)
         size = max(size, 1)
     return await first_batch(router.cursors, request, source, ns, size)
-
-
-def _stays_whole(placement: ChunkMap | Target, body: Document) -> TypeGuard[ChunkMap]:
-    """Return whether a pipeline joins nothing, and its first stage selects one shard key."""
-    stages = body["pipeline"]
-    if not isinstance(placement, ChunkMap) or any(type(stage) is not dict for stage in stages):
-        return False
-    spec = stages[0].get("$match") if stages else None
-    if type(spec) is not dict or any("$lookup" in stage for stage in stages):
-        return False
-    collation = body.get("collation") or placement.collation
-    return exact_key(placement.pattern, spec, collation) is not None
 
 
 def _calls_scripts(spec: Any) -> bool:

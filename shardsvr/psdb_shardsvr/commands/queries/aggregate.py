@@ -8,6 +8,7 @@ from typing import Any, Final
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.output import check_output_read_concern
 from psdb_query.stages.transactions import check_in_transaction
@@ -65,7 +66,9 @@ async def aggregate(request: Request[Member]) -> Reply:
     return await _write(request, lambda: first_batch(request, source, ns, size, writes=True))
 
 
-_PREPARED_OPTIONS: Final = frozenset(("aggregate", "allowDiskUse", "cursor", "hint", "pipeline"))
+_PREPARED_OPTIONS: Final = frozenset(
+    ("aggregate", "allowDiskUse", "cursor", "fromRouter", "hint", "pipeline", ORIGINAL_SHAPE_HASH)
+)
 _PREPARED_STAGES_MAX: Final = 16
 
 
