@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 import struct
+from functools import lru_cache
 from hashlib import md5
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.objectid import ObjectId
 
+from psdb_base.documents import order
 from psdb_base.documents.values import MISSING
 from psdb_base.encoding.bson_codec import encode, fields
 from psdb_base.errors import Code, MongoError
@@ -43,18 +45,36 @@ def hash64(value: Any) -> int:
 
     Raises BSONObjectTooLarge (10334) if the value does not fit in a document.
     """
+    seeded = _seeded(value)
+    return _hash_encoded(value) if seeded is None else _digest(seeded)
+
+
+def hashed_key(value: Any) -> bytes:
+    """Return the sortable key of a value's hash, for a hashed index or shard key."""
+    seeded = _seeded(value)
+    return order.key(_hash_encoded(value)) if seeded is None else _key_of_digest(seeded)
+
+
+def _seeded(value: Any) -> bytes | None:
+    """Return the input of the digest for an integer or an ObjectId, and None for other values."""
     kind = type(value)
     if (kind is int or kind is Int64) and _LONG_MIN <= value <= _LONG_MAX:
-        hashed = _seeded_number(0, _RANKS[18], value)
-    elif kind is ObjectId:
-        hashed = _seeded_object_id(0, _RANKS[7], value.binary)
-    else:
-        return _hash_encoded(value)
-    return int(_int64.unpack_from(md5(hashed, usedforsecurity=False).digest())[0])
+        return _seeded_number(0, _RANKS[18], value)
+    return _seeded_object_id(0, _RANKS[7], value.binary) if kind is ObjectId else None
+
+
+def _digest(seeded: bytes) -> int:
+    return int(_int64.unpack_from(md5(seeded, usedforsecurity=False).digest())[0])
+
+
+@lru_cache(maxsize=1024)
+def _key_of_digest(seeded: bytes) -> bytes:
+    """Cached, because a shard needs each key twice: to check its ownership, and for the index."""
+    return order.key(_digest(seeded))
 
 
 def _hash_encoded(value: Any) -> int:
-    """Hash any value through its BSON encoding. `hash64` has a fast path for common types."""
+    """Hash any value through its BSON encoding."""
     raw = encode({"": None if value is MISSING else value})
     if len(raw) > DOCUMENT_INTERNAL_BYTES_MAX:
         raise MongoError(

@@ -20,7 +20,7 @@ from bson.min_key import MinKey
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.sharding.shard_hash import hash64
+from psdb_base.sharding.shard_hash import hash64, hashed_key
 
 HASHED: Final = "hashed"
 _PAST_ALL_KEYS: Final = b"\xff"
@@ -44,7 +44,7 @@ class KeyPattern:
         self.names = tuple(spec)
         self._fields = tuple((paths.split(name), spec[name] == HASHED) for name in spec)
         self.hashed = next((name for name in spec if spec[name] == HASHED), None)
-        is_single_field = len(self.names) == 1 and self.hashed is None and "." not in self.names[0]
+        is_single_field = len(self.names) == 1 and "." not in self.names[0]
         self._single = self.names[0] if is_single_field else None
 
     @property
@@ -103,13 +103,12 @@ class KeyPattern:
         if self._single is not None:
             value = document.get(self._single, None)
             if type(value) is not list:
-                return order.key(value)
+                return order.key(value) if self.hashed is None else hashed_key(value)
         pieces: list[bytes] = []
         for parts, hashed in self._fields:
             value = _value(document, parts)
-            if hashed:
-                value = Int64(hash64(value))
-            pieces.append(order.key(None if value is MISSING else value))
+            encode = hashed_key if hashed else order.key
+            pieces.append(encode(None if value is MISSING else value))
         return b"".join(pieces)
 
     def bound_key(self, bound: Document) -> bytes:

@@ -59,6 +59,8 @@ GENERIC_FIELDS: Final = frozenset(
         "writeConcern",
     }
 )
+REQUEST_FIELDS: Final = ("$attempt", "$client", "stmtIds")
+"""The generic arguments that a router computes anew for each subrequest of a write."""
 READ_CONCERN_LEVELS: Final = ("available", "linearizable", "local", "majority", "snapshot")
 
 _LSID_PARTS: Final = {"id": "uuid", "txnNumber": "int", "txnUUID": "uuid", "uid": "binary"}
@@ -82,6 +84,14 @@ def parse_generic(command: Command, body: Document) -> Generic:
     elif generic.autocommit is not None or generic.start_transaction:
         check_statement(generic, command.name, body)
     return generic
+
+
+def parse_request_fields(generic: Generic, body: Document) -> None:
+    """Update `generic` for the next subrequest of a router, which differs in `REQUEST_FIELDS`."""
+    if "stmtIds" in body:
+        generic.stmt_ids = _statement_ids(body["stmtIds"])
+    if "$attempt" in body and generic.has_routing_versions:
+        generic.routed = _routed(body)
 
 
 def _check_transaction_number(generic: Generic, command: Command, body: Document) -> None:
@@ -182,8 +192,11 @@ def _txn_number(generic: Generic, value: Any, _command: Command) -> None:
 
 
 def _stmt_ids(generic: Generic, value: Any, _command: Command) -> None:
-    items = CHECKS["array"](value, "stmtIds")
-    generic.stmt_ids = [CHECKS["int"](item, "stmtIds") for item in items]
+    generic.stmt_ids = _statement_ids(value)
+
+
+def _statement_ids(value: Any) -> list[int]:
+    return [CHECKS["int"](item, "stmtIds") for item in CHECKS["array"](value, "stmtIds")]
 
 
 def _stmt_id(generic: Generic, value: Any, _command: Command) -> None:

@@ -31,6 +31,7 @@ from psdb_base.errors import MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
+from psdb_server.arguments.generic import REQUEST_FIELDS, parse_request_fields
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import AUDIT_FIELD, Grants
 from psdb_server.dispatch import replies
@@ -47,7 +48,7 @@ _GENERIC: Final = frozenset(
         "$clusterTime", "$db", "$readPreference", "apiDeprecationErrors", "apiStrict", "apiVersion",
         "autocommit", "comment", "databaseVersion", "lsid", "maxTimeMS", "readConcern",
         "shardVersion", "startTransaction", "txnNumber", "writeConcern",
-        AUDIT_FIELD, ORIGINAL_SHAPE_HASH, "fromRouter",
+        AUDIT_FIELD, ORIGINAL_SHAPE_HASH, "fromRouter", *REQUEST_FIELDS,
     )
 )  # fmt: skip
 _FIND_OPTIONS: Final = (
@@ -59,9 +60,11 @@ _MODIFY_FIELDS: Final = (
 )  # fmt: skip
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "_shardsvrDecideTransaction": (("commitTimestamp",), ()),
+    "_shardsvrFindForWrite": (("filter",), ("collation", "hint", "sort")),
     "_shardsvrPrepareTransaction": ((), ()),
     "aggregate": (("pipeline",), ("allowDiskUse", "cursor", "hint")),
     "commitTransaction": ((), ("recoveryToken",)),
+    "coordinateCommitTransaction": ((), ("participants",)),
     "count": (("query",), ("hint", "limit", "skip")),
     "distinct": (("query",), ("hint", "key")),
     "delete": (("deletes",), ("ordered",)),
@@ -84,6 +87,7 @@ _AFTER: Final = b"\x11afterClusterTime\0"
 _INTEGERS: Final = {0x10: "i", 0x12: "q"}
 _PAGE: Final = ("limit", "skip")
 _STRING: Final = 0x02
+_CONTAINERS: Final = (0x03, 0x04)
 _MAX_TIME_MS_MAX: Final = 2**31 - 1
 _OPENING: Final = struct.Struct("<4xi4x9si")
 """The request id, then the opcode, flags and first section's kind, then that section's size."""
@@ -93,6 +97,8 @@ _SIZE: Final = struct.Struct("<i")
 _FILTER_AT: Final = len(b"\x03filter\0")
 _LONG: Final = 0x12
 _MESSAGE_BYTES_MAX: Final = 16 * 1024
+_REQUEST_FIELD_BYTES_MAX: Final = 96
+"""Each length of such a field needs its own template, and long ones seldom repeat."""
 _TEMPLATES_MAX: Final = 64
 _TEMPLATES_PER_TARGET: Final = 16
 """The templates for one command on one collection are tried in turn."""
@@ -119,6 +125,7 @@ class RequestTemplate:
         raw, lsid, txn_number, request_id: Its whole message and its identifiers.
         page: Its limit and skip, as far as they have placeholders. They are also in `body`.
         after: Its `afterClusterTime`, as an integer.
+        request_fields: For each of its `REQUEST_FIELDS`, the constant bytes and the placeholder.
         send: Sends its reply at once, so that the client need not wait for the accounting.
         fast_path: The cached handler, or None if it has not been opened or has been invalidated.
     """
@@ -158,6 +165,7 @@ class RequestTemplate:
         "ns",
         "page",
         "raw",
+        "request_fields",
         "request_id",
         "send",
         "statement",
@@ -202,6 +210,8 @@ class RequestTemplate:
         self.is_batch = False
         self.after: int | None = None
         self._is_from_server = connection.kind is PeerKind.SERVER
+        if self.request_fields and not self._is_from_server:
+            raise ValueError
         self.fast_path: FastPath | None = None
 
     def _compile_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
@@ -229,6 +239,11 @@ class RequestTemplate:
             places.get(name, 0)
             for name in ("session", "number", "time", "after", "timeout", "comment")
         )
+        self.request_fields = {
+            name: (b"%c%b\0%b" % (kind, name.encode(), raw[start : start + 4]), places[name])
+            for name, kind, start, _ in fields
+            if name in REQUEST_FIELDS
+        }
         self._proof = places.get("proof", 0)
         self._page = {name: places[name] for name in _PAGE if name in places}
         self.page: list[int] = []
@@ -293,14 +308,17 @@ class RequestTemplate:
     def decode(self, message: Message) -> bool:
         """Give the latest request's message its decoded body and its generic arguments.
 
-        Returns False, and changes nothing, unless the varying bytes are well-formed varying fields.
+        Returns False, and leaves it alone, unless the varying bytes are well-formed varying fields.
         """
+        generic = self.generic.copy()
         try:
             fields = bson_codec.decode(close_body(self.elements)) if self.elements else {}
+            if self.request_fields:
+                self.body |= self.decode_request_fields()
+                parse_request_fields(generic, self.body)
         except MongoError as error:
             without_traceback(error)
             return False
-        generic = self.generic.copy()
         # The Stable API's check of the fields is a part of parsing the generic arguments.
         if generic.api_strict or not all(map(_FIELDS[self.name][0].__contains__, fields)):
             return False
@@ -317,6 +335,12 @@ class RequestTemplate:
             message.overrides, message.has_session = {"lsid": body["lsid"]}, bool(self._session)
         message.generic = generic
         return True
+
+    def decode_request_fields(self) -> Document:
+        """Return the latest request's `REQUEST_FIELDS`. Raises InvalidBSON (22)."""
+        parts = self._parts
+        elements = [start + parts[place] for start, place in self.request_fields.values()]
+        return bson_codec.decode(close_body(b"".join(elements)))
 
     def _update_identifiers(self) -> None:
         """Put the latest request's session and cluster time into `body`, if they have changed."""
@@ -384,6 +408,10 @@ def _placeholders_of(
         yield name, start, _INTEGERS[kind]
     elif name == "comment" and kind == _STRING and raw[start + 4 : end].isascii():
         yield "comment", start + 4, f"{end - start - 5}s"
+    elif name in REQUEST_FIELDS:
+        if kind not in _CONTAINERS or end - start > _REQUEST_FIELD_BYTES_MAX:
+            raise ValueError
+        yield name, start + 4, f"{end - start - 4}s"
     elif name == "readConcern" and raw.count(_AFTER, start, end):
         if raw.count(_AFTER, start, end) > 1:
             raise ValueError
@@ -413,7 +441,8 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
             and template.match(raw)
         ):
             node = template.node
-            if node.optimizations.allows("fastPath") and not node.fail_points.active:
+            is_eligible = not (template.request_fields or node.fail_points.active)
+            if is_eligible and node.optimizations.allows("fastPath"):
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(
                     template, template.generic.routed
                 )

@@ -14,14 +14,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
-from bson.int64 import Int64
-
 from psdb_base.documents.order import Collation, descending, key
 from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHUNK, declare_pure, paced
-from psdb_base.sharding.shard_hash import hash64
+from psdb_base.sharding.shard_hash import hashed_key
 
 declare_pure(__name__)
 
@@ -49,7 +47,7 @@ def component(value: Any, direction: Any, collation: Collation | None) -> bytes:
     if direction == "hashed":
         if collation is not None:
             value = key(value, collation)
-        return key(Int64(hash64(value)))
+        return hashed_key(value)
     encoded = key(value, collation)
     return descending(encoded) if direction < 0 else encoded
 

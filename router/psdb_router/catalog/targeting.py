@@ -9,13 +9,12 @@ from __future__ import annotations
 from itertools import starmap
 from typing import Any, Final
 
-from bson.int64 import Int64
 from bson.regex import Regex
 
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, SCALAR_TYPES, Document, RawRegex
 from psdb_base.scheduling.pausing import paced
-from psdb_base.sharding.shard_hash import hash64
+from psdb_base.sharding.shard_hash import hashed_key
 from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import ALL, MAX_KEY, MIN_KEY, FieldBounds
@@ -93,7 +92,7 @@ def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | No
         values[name] = value
     return b"".join(
         [
-            order.key(Int64(hash64(value)) if name == pattern.hashed else value)
+            hashed_key(value) if name == pattern.hashed else order.key(value)
             for name, value in values.items()
         ]
     )
@@ -218,7 +217,7 @@ def _ends(bounds: FieldBounds, *, hashed: bool) -> list[Range]:
         return [(each.low[0], each.high[0]) for each in bounds.intervals]
     if not bounds.is_points:
         return [(MIN_KEY, MAX_KEY)]
-    keys = sorted(order.key(Int64(hash64(each.low_value))) for each in bounds.intervals)
+    keys = sorted(hashed_key(each.low_value) for each in bounds.intervals)
     return list(zip(keys, keys, strict=True))
 
 

@@ -36,7 +36,7 @@ _RESHAPING: Final = frozenset(name for name, row in STAGES.items() if row.in_upd
 _SELECTING: Final = frozenset(("$limit", "$match", "$skip", "$sort"))
 SUPPORTED_STAGES: Final = _RESHAPING | _SELECTING | {"$count", "$group", "$sortByCount", "$unwind"}
 SOURCE_BYTES_MAX: Final = 2048
-_INPUT_BYTES_MAX: Final = 64 * 1024
+_INPUT_BYTES_MAX: Final = 256 * 1024
 _UNWOUND_MAX: Final = 1024
 
 
@@ -60,7 +60,7 @@ class PreparedStages(Struct):
         sizes = [len(record.raw) for record in records]
         if not records or sum(sizes) > _INPUT_BYTES_MAX:
             return None if records else []
-        most = min(_UNWOUND_MAX, 16 * _INPUT_BYTES_MAX // max(sizes))
+        most = min(_UNWOUND_MAX, 4 * _INPUT_BYTES_MAX // max(sizes))
         batch, raws, size = documents_of(records), [], 0
         try:
             with steps.limited(PAUSE_STEPS):
