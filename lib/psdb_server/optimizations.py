@@ -18,6 +18,7 @@ DISABLED: Final = "disabledOptimizations"
 Name: TypeAlias = Literal[
     "bulkInsert",
     "fastPath",
+    "plainMerges",
     "preparedStatements",
     "requestTemplates",
     "statementBatches",
@@ -30,6 +31,7 @@ Name: TypeAlias = Literal[
 OPTIMIZATIONS: Final[dict[Name, str]] = {
     "bulkInsert": "Checks, indexes and logs the documents of an insert together",
     "fastPath": "Serves a repeated request without parsing it",
+    "plainMerges": "Merges the shards' results by their sort keys, without decoding the rest",
     "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
     "requestTemplates": "Parses only the varying fields of a repeated request with no fast path",
     "statementBatches": "Runs consecutive prepared statements in one write unit",

@@ -30,6 +30,10 @@ ROTATION = (
     *("bulk", "queries", "writes", "pipelines", "bulk", "constraints", "expressions", "pipelines"),
     *("output-stages", "text-and-geo", "queries", "transactions", "change-streams"),
 )
+ALWAYS_SHARDED = (7, 10)
+"""The positions in the rotation that always run through a router: pipelines and queries."""
+OF_ROUTER = ("plainMerges", "preparedStatements", "requestTemplates")
+"""The optimizations that a router must use. Members do not have the first."""
 WATCHED = ("bulk", "constraints", "writes")
 """The areas whose change events and counters are compared too."""
 LEARN_EVERY = "psdb_server.dispatch.templates.LEARN_EVERY"
@@ -39,7 +43,7 @@ SORT_MEMORY = "internalQueryMaxBlockingSortMemoryUsageBytes"
 def compare(seed, uses):
     """Return the number of cases and the differences. Add the subject's optimizations to `uses`."""
     rng, area = random.Random(f"itself {seed}"), ROTATION[seed % len(ROTATION)]
-    sharded = rng.random() < 0.2
+    sharded = rng.random() < 0.2 or seed % len(ROTATION) in ALWAYS_SHARDED
     batch = generate(area, f"itself{seed}", sharded=sharded, areas=AREAS | OWN_AREAS)
     cases = [_watched(case) if area in WATCHED and not sharded else case for case in batch.cases]
     parameters = {"disabledOptimizations": sorted(OPTIMIZATIONS)}
@@ -72,6 +76,9 @@ def compare(seed, uses):
                     break
         for member in subject[0].primaries:
             uses.update(member.optimizations.uses())
+        if sharded:
+            routed = subject[0].entry.node.optimizations.uses()
+            uses.update({f"{name} on a router": routed[name] for name in OF_ROUTER})
     return len(cases), differences
 
 
@@ -125,7 +132,9 @@ def main(arguments):
     uses = Counter()
     failed = run_seeds(__doc__, arguments, lambda seed: compare(seed, uses))
     print("Uses:", dict(uses))
-    unused = [name for name in OPTIMIZATIONS if not uses[name]]
+    expected = [name for name in OPTIMIZATIONS if name != OF_ROUTER[0]]
+    expected += [f"{name} on a router" for name in OF_ROUTER]
+    unused = [name for name in expected if not uses[name]]
     if unused:
         print("Never used:", *unused)
     return int(failed or bool(unused))

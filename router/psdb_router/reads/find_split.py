@@ -57,7 +57,8 @@ def split_find(
     context, env = contexts.for_command(body)
     compiler = Compiler(contexts.optimizations, chunk_map.statements, context)
     sorter = compiler.sort(sort) if sort and "$natural" not in sort else None
-    if sorter is not None and _is_plain_merge(sorter, body):
+    if sorter and contexts.optimizations.allows("plainMerges") and _is_plain_merge(sorter, body):
+        contexts.optimizations.count("plainMerges")
         return _key_of_excerpt(sorter), None, command
     key: _DocumentKey | None = None
     if sorter is not None:

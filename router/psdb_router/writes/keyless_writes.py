@@ -147,8 +147,10 @@ class WriteAttempt:
         document = first["document"]
         self.target = document
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
-        identifier = {"_id": {"$eq": document.get("_id", MISSING)}}
-        return shard, key_filter | identifier | self._same_place(document)
+        # A second condition on `_id` would keep the shard from using a prepared lookup.
+        if self._statement.get("collation") or not self.selects_by_id:
+            key_filter["_id"] = {"$eq": document.get("_id", MISSING)}
+        return shard, key_filter | self._same_place(document)
 
     def _same_place(self, document: Document) -> Document:
         """Return a filter that holds while the fields that sort a document keep their values."""

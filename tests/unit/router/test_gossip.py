@@ -34,6 +34,7 @@ def gossiping(**options):
         {"$clusterTime": {"clusterTime": EARLIER}},
         {"$clusterTime": {"clusterTime": EARLIER, "signature": SIGNATURE}},
         {"$clusterTime": {"signature": SIGNATURE, "clusterTime": EARLIER}},
+        {"$clusterTime": {"clusterTime": LATER, "signature": SIGNATURE}},  # not adopted
     ],
 )
 def test_a_request_gets_the_time_and_keeps_its_documents(given, in_body, document, flags):
