@@ -36,6 +36,7 @@ from psdb_base.documents.paths import PathSet, array_index, overlaps
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
+from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
 from psdb_query.numeric import fits_long
@@ -226,22 +227,11 @@ def _before_array_index(path: str) -> str:
 def _is_movable(node: tree.Node) -> bool:
     """Return whether a node is deterministic and can be evaluated anywhere in a pipeline."""
     if isinstance(node, tree.ExprNode):
-        return not _is_nondeterministic(node.spec)
+        return not is_nondeterministic(node.spec)
     return not isinstance(node, _IMMOVABLE)
 
 
 _IMMOVABLE: Final = (tree.Guard, tree.JsonSchema, tree.Near, tree.SampleRate, tree.Text, tree.Where)
-_NONDETERMINISTIC: Final = ("$createObjectId", "$createUUID", "$currentDate", "$function", "$rand")
-
-
-def _is_nondeterministic(spec: Any) -> bool:
-    if type(spec) is dict:
-        return any(
-            name in _NONDETERMINISTIC or _is_nondeterministic(value) for name, value in spec.items()
-        )
-    return type(spec) is list and any(map(_is_nondeterministic, spec))
-
-
 _GROUP_SAFE: Final = (tree.And, tree.Compare, tree.In, tree.Nor, tree.Not, tree.Or)
 
 

@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-from parity import operations, saved
+from parity import cliffs, operations, saved
 from parity.campaign import Campaign
 from parity.generators.areas import AREAS, generate, generate_collections
 from parity.judge import Judge
@@ -48,6 +48,8 @@ def parse(arguments):
     add("--replay", type=Path, metavar="FILE", help="run the cases of an earlier --output")
     add("--uri", help="test this deployment instead of starting PSDB; needs one --topology")
     add("--record", action="store_true", help="record the suite of `psdb compat`")
+    add("--cliffs", type=Path, metavar="MONGOD", help="rank shapes by CPU time over this mongod's")
+    add("--shapes", type=int, default=300, metavar="N", help="shapes that --cliffs measures")
     add("--if-available", action="store_true", help="succeed if MongoDB cannot be installed")
     options = parser.parse_args(arguments)
     if options.uri and len(options.topology or ()) != 1:
@@ -91,6 +93,12 @@ def compare_operations(options, mongod):
 
 def main(arguments=None):
     options = parse(arguments)
+    if options.cliffs:
+        topologies = options.topology or (Topology.REPLICA_SET, Topology.SHARDED)
+        runs = [
+            cliffs.run(options.cliffs, each, options.seed, options.shapes) for each in topologies
+        ]
+        return int(any(runs))
     mongod = find_mongod()
     if mongod is None:
         print(f"MongoDB {VERSION} is needed: put mongod on PATH, or install micromamba.")

@@ -39,6 +39,10 @@ class Server:
     def __exit__(self, *_):
         self._resources.close()
 
+    @property
+    def client(self):
+        return self._client
+
     def _start(self):
         """Start the servers, register them in `_resources`, and return a connection string."""
         raise NotImplementedError

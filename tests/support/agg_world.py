@@ -50,6 +50,10 @@ class MemoryForeign:
         self.world.foreign_runs += 1
         return pipeline.run(batches(self.docs, 3), Run(self.world, env))
 
+    def index_entries(self, path: str, values: list[Any], collation: Any) -> int | None:
+        """Overestimate for a single value, so that tests reach the planned subqueries too."""
+        return 1000 * (len(values) == 1) if path in self.indexed else None
+
     async def lookup(
         self, path: str, values: list[Any], collation: Any
     ) -> list[dict[str, Any]] | None:

@@ -145,6 +145,7 @@ _BY_MODULE = {
         "_CACHE_BYTES": SIZES,
         "_SCAN_BLOCK": FEW,
     },
+    "psdb_query.stages.joins.subqueries": {"MATCHES_MIN": (0, 1, 2)},
     "psdb_query.stages.batch_sizes": {"BATCH_BYTES": SIZES, "_FIRST_DOCUMENTS": (1, 2)},
     "psdb_query.stages.model": {"BATCH_DOCUMENTS": FEW},
     "psdb_query.stages.spilling": {"_CHUNK_BYTES": SIZES, "_OUT_RECORDS": FEW},
@@ -238,6 +239,7 @@ _BY_MODULE = {
     },
     "psdb_shardsvr.planning.stages.column_sort": {"_ROWS_MIN": FEW},
     "psdb_shardsvr.planning.stages.combining": {"_EAGER_KEYS_THRESHOLD": FEW, "_TRIM_SLACK": (0,)},
+    "psdb_shardsvr.planning.stages.group_scan": {"RUN_MIN": (1, 2)},
     "psdb_shardsvr.planning.stages.geo_near": {
         "SPLIT_THRESHOLD": FEW,
         "_SCAN_KEYS": FEW,

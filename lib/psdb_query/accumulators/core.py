@@ -20,7 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX
 from psdb_query.accumulators.table import ACCUMULATORS
 from psdb_query.context import CompileContext, Env, Evaluate
-from psdb_query.expressions.core import Expr
+from psdb_query.expressions.core import ARRAY_LITERAL, CONSTANT, FIELD_PATH, OBJECT_LITERAL, Expr
 from psdb_query.sorting import Sorter, column_of
 
 Values: TypeAlias = Callable[[list[Document], Env], list[Any]]
@@ -67,9 +67,13 @@ class Column(ABC):
 
 
 class Ranking(Struct, frozen=True):
-    """Only the first or last `n` documents of a group, by a sort on paths, affect a result."""
+    """Only the first or last `n` documents of a group affect a result.
 
-    sorter: Sorter
+    Attributes:
+        sorter: A sort on paths, or None for the order of the input.
+    """
+
+    sorter: Sorter | None
     n: int
     last: bool
 
@@ -253,6 +257,13 @@ def compile_named_accumulator(name: str, argument: Any, ctx: CompileContext) -> 
     module = importlib.import_module(f"psdb_query.accumulators.{module_name}")
     compiled: Accumulator = module.ACCUMULATORS[name](argument, ctx)
     return compiled
+
+
+def cannot_fail(expr: Expr) -> bool:
+    """Return whether an expression consists of paths and constants, in objects and arrays."""
+    if expr.operator in (ARRAY_LITERAL, OBJECT_LITERAL):
+        return all(map(cannot_fail, expr.operands))
+    return expr.operator in (CONSTANT, FIELD_PATH)
 
 
 def null_if_missing(value: Any) -> Any:

@@ -6,13 +6,17 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import MISSING, Document
 from psdb_query.accumulators.core import (
     Accumulator,
     Column,
+    Ranking,
     State,
     StateColumn,
     Values,
+    cannot_fail,
     null_if_missing,
     simple,
 )
@@ -192,22 +196,31 @@ def _may_fail(operand: Expr) -> bool:
     return operand.path is None and not operand.is_constant
 
 
+def _ranked(accumulator: Accumulator, n: Any, *, last: bool) -> Accumulator:
+    """Declare which documents an accumulator needs, if `n` is a constant."""
+    is_fixed = type(n) is int and n > 0 and cannot_fail(accumulator.operands[0])
+    return replace(accumulator, ranking=Ranking(None, n, last)) if is_fixed else accumulator
+
+
 def _compile_first(argument: Any, ctx: CompileContext) -> Accumulator:
     operand = compile_expression(argument, ctx)
-    return simple("$first", argument, operand, partial(FirstColumn, may_fail=_may_fail(operand)))
+    column = partial(FirstColumn, may_fail=_may_fail(operand))
+    return _ranked(simple("$first", argument, operand, column), 1, last=False)
 
 
 def _compile_last(argument: Any, ctx: CompileContext) -> Accumulator:
     operand = compile_expression(argument, ctx)
-    return simple("$last", argument, operand, partial(LastColumn, may_fail=_may_fail(operand)))
+    column = partial(LastColumn, may_fail=_may_fail(operand))
+    return _ranked(simple("$last", argument, operand, column), 1, last=True)
 
 
 def _compile_first_n(argument: Any, ctx: CompileContext) -> Accumulator:
-    return compile_with_n("$firstN", argument, ctx, FirstN, FirstNColumn)
+    accumulator = compile_with_n("$firstN", argument, ctx, FirstN, FirstNColumn)
+    return _ranked(accumulator, argument["n"], last=False)
 
 
 def _compile_last_n(argument: Any, ctx: CompileContext) -> Accumulator:
-    return compile_with_n("$lastN", argument, ctx, LastN)
+    return _ranked(compile_with_n("$lastN", argument, ctx, LastN), argument["n"], last=True)
 
 
 ACCUMULATORS: Final = {

@@ -19,22 +19,14 @@ from psdb_query.accumulators.core import (
     State,
     StateColumn,
     Values,
+    cannot_fail,
     null_if_missing,
     observed,
 )
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.describe import text_of
-from psdb_query.expressions.core import (
-    ARRAY_LITERAL,
-    CONSTANT,
-    FIELD_PATH,
-    OBJECT_LITERAL,
-    Expr,
-    compile_expression,
-    constant,
-    walk_path,
-)
+from psdb_query.expressions.core import Expr, compile_expression, constant, walk_path
 from psdb_query.sorting import Sorter, compile_sort
 
 _KEY: Final = itemgetter(0)
@@ -151,12 +143,6 @@ def _values(key: Callable[[Document, Env], bytes], output: Expr) -> Values:
     return values
 
 
-def _cannot_fail(output: Expr) -> bool:
-    """Return whether an expression is a path or a constant, or an object or array of those."""
-    parts = output.operands if output.operator in (ARRAY_LITERAL, OBJECT_LITERAL) else (output,)
-    return all(part.operator in (CONSTANT, FIELD_PATH) for part in parts)
-
-
 def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileContext], Accumulator]:
     def compile_ranked(argument: Any, ctx: CompileContext) -> Accumulator:
         spec = _parse(name, argument, has_n=has_n)
@@ -176,7 +162,7 @@ def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileCont
         )
         values = _values(key, output)
         is_fixed = type(n.value) is int and n.value > 0 and not any(p.meta for p in sorter.parts)
-        ranking = Ranking(sorter, n.value, last) if is_fixed and _cannot_fail(output) else None
+        ranking = Ranking(sorter, n.value, last) if is_fixed and cannot_fail(output) else None
         return Accumulator(name, argument, lambda: StateColumn(new, values), (keys,), ranking)
 
     return compile_ranked

@@ -15,14 +15,15 @@ from msgspec import Struct
 from psdb_base.numpy_import import np
 from psdb_query.accumulators.core import Ranking
 from psdb_query.accumulators.sums import AvgColumn, CountColumn
-from psdb_query.columnar.column import DOUBLE, INT, NULL, NUMBERS, OTHER, Column
+from psdb_query.columnar.column import DOUBLE, INT, NULL, NUMBERS, OTHER, STRING, Column
 from psdb_query.columnar.decimal_sums import decimal_sums
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import distinct_rows
-from psdb_query.columnar.ordering import extremes, sort_keys
+from psdb_query.columnar.ordering import collated, extremes, sort_keys
 from psdb_query.columnar.segments import Array, Ints, ranges
 from psdb_query.columnar.sorting import key_values
 from psdb_query.columnar.summation import split_exactly
+from psdb_query.context import Collation
 
 _DOUBLE_PARTS_MAX: Final = 4
 
@@ -132,10 +133,12 @@ def _subtotals(values: Column, groups: Groups) -> list[tuple[Ints, Column]]:
 
 def ranking_keys(ranking: Ranking, documents: Column) -> list[Ints]:
     """Return integer arrays whose lexicographic order is that of a `sortBy`."""
+    if (sorter := ranking.sorter) is None:
+        return []
     return [
         key if part.ascending else ~key
-        for part in ranking.sorter.parts
-        for key in sort_keys(key_values(part, documents, {}))
+        for part in sorter.parts
+        for key in sort_keys(collated(key_values(part, documents, {}), sorter.collation))
     ]
 
 
@@ -160,3 +163,10 @@ REDUCERS: Final[dict[str, Reducer]] = {
     "$push": _add_each,
     "$sum": _sum,
 }
+
+
+def reducer_of(name: str, values: Column, collation: Collation | None) -> Reducer:
+    """Return an accumulator's reducer. Only row code finds the extremes of collated strings."""
+    if collation is not None and name in ("$max", "$min") and STRING in values.kinds:
+        return _add_each
+    return REDUCERS[name]

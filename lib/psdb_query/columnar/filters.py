@@ -63,7 +63,7 @@ class ColumnFilter:
     def __init__(self, filter_: Filter) -> None:
         context, parts = filter_.context, conjuncts(filter_.tree)
         # An `$expr` can fail, so it must not overtake a condition that stays behind.
-        count = len(list(takewhile(partial(_is_supported, ctx=context), parts)))
+        count = len(list(takewhile(_is_supported, parts)))
         self._matches = _all_of([_compile(part, context) for part in paced(parts[:count], 50)])
         self.is_selective = count > 0
         rest = tree.And(tuple(parts[count:]))
@@ -83,10 +83,10 @@ class ColumnFilter:
         return documents.take(np.fromiter(map(passed.__contains__, map(id, keys)), bool))
 
 
-def _is_supported(root: tree.Node, ctx: CompileContext) -> bool:
+def _is_supported(root: tree.Node) -> bool:
     for node in paced(walk(root)):
         if isinstance(node, tree.ExprNode):
-            if ctx.collation is not None or not is_vectorizable(node.expression):
+            if not is_vectorizable(node.expression):
                 return False
         elif is_leaf(node):
             if isinstance(node, _GEOSPATIAL) or is_costly(node):

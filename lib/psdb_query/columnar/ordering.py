@@ -7,7 +7,9 @@ from itertools import count
 from typing import Any, Final
 
 from psdb_base.documents import order
+from psdb_base.documents.values import Symbol
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import paced
 from psdb_query.columnar.column import (
     ARRAY,
     DOUBLE,
@@ -17,12 +19,14 @@ from psdb_query.columnar.column import (
     NULLISH,
     NUMBERS,
     OTHER,
+    STRING,
     Column,
     used_strings,
 )
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.nested import distinct_rows
+from psdb_query.columnar.nested import distinct_rows, distinct_values
 from psdb_query.columnar.segments import Floats, Ints, first_rows
+from psdb_query.context import Collation
 from psdb_query.numeric import INT64_MAX, INT64_MIN
 
 EXACT_BITS: Final = 53
@@ -59,6 +63,22 @@ def sort_keys(column: Column, *, may_widen: bool = False) -> list[Ints]:
     if len(kinds) == 1 or kinds <= NUMBERS:
         return found
     return [np.where(column.has(NUMBERS), INT, column.tags.astype(np.int64)), *found]
+
+
+def collated(column: Column, collation: Collation | None) -> Column:
+    """Return scalars whose binary order is that of the column under a collation.
+
+    Each distinct string is replaced by its sort key in hexadecimal. Symbols are unsupported.
+    """
+    if collation is None or column.kinds.isdisjoint((STRING, OTHER)):
+        return column
+    rare = column.take(column.tags == OTHER)
+    require(not any(type(value) is Symbol for value in distinct_values(rare)[1]))
+    is_text = column.tags == STRING
+    used, codes = np.unique(column.data[is_text], return_inverse=True)
+    sort_key, strings = collation.sort_key, column.strings
+    keys = [sort_key(strings[at]).hex() for at in paced(used.tolist(), 4)]
+    return column.replaced(np.flatnonzero(is_text), Column.uniform(STRING, codes, keys))
 
 
 def _ordered_bits(doubles: Floats) -> Ints:

@@ -8,7 +8,7 @@ from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, IN_HEAP, Column
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.ordering import compare, sort_keys, sorted_rows
+from psdb_query.columnar.ordering import collated, compare, sort_keys, sorted_rows
 from psdb_query.columnar.segments import Ints
 from psdb_query.context import Env
 from psdb_query.sorting import Sorter, SortPart
@@ -20,8 +20,8 @@ def row_bytes(sorter: Sorter) -> int:
 
 
 def can_sort(sorter: Sorter) -> bool:
-    """Return whether every key is a path or a pure expression, and strings compare as binary."""
-    return sorter.collation is None and all(
+    """Return whether every key is a path or a pure expression."""
+    return all(
         part.meta is None or (part.expression is not None and is_vectorizable(part.expression))
         for part in sorter.parts
     )
@@ -32,6 +32,7 @@ class SortKeys:
 
     def __init__(self, sorter: Sorter, limit: int | None) -> None:
         self._parts = sorter.parts
+        self._collation = sorter.collation
         self._limit = limit
         self._batches: list[list[Column]] = []
         self._cutoff: Column | None = None
@@ -40,7 +41,9 @@ class SortKeys:
 
     def add(self, documents: Column, env: Env) -> Ints:
         """Add the rows of a batch that can be within the limit, and return their numbers."""
-        columns = [key_values(part, documents, env) for part in self._parts]
+        columns = [
+            collated(key_values(part, documents, env), self._collation) for part in self._parts
+        ]
         rows = self._within_cutoff(columns[0])
         if self._limit is not None and self._limit < len(rows):
             best = self._sorted([column.take(rows) for column in columns])

@@ -74,6 +74,7 @@ class Expr(Struct, frozen=True):
             whole batches. `argument` is the operator's specification, or the parts of a path.
         function: Computes the result from the values of the operands, if that is possible.
         uncounted: The nodes of the tree whose evaluation counts no steps toward a pause.
+        has_collation: Whether the operator was compiled with a collation.
     """
 
     evaluate: Evaluate
@@ -87,6 +88,7 @@ class Expr(Struct, frozen=True):
     operands: tuple[Expr, ...] = ()
     function: Callable[..., Any] | None = None
     uncounted: int = 1
+    has_collation: bool = False
 
 
 class Operator(Struct, frozen=True):
@@ -119,7 +121,9 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
                 operator, argument = _operator_of(spec, ctx)
                 expr = operator.compile(argument, ctx)
                 if expr.operands and not expr.operator:  # otherwise it reduced to an operand
-                    expr = replace(expr, operator=name, argument=argument)
+                    expr = replace(
+                        expr, operator=name, argument=argument, has_collation=bool(ctx.collation)
+                    )
                 if not operator.folds:
                     expr = replace(expr, variables=expr.variables | {VOLATILE})
                 return _folded(expr, ctx, folds=operator.folds) if expr.is_constant else expr

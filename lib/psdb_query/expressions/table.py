@@ -274,6 +274,14 @@ VECTORIZED: Final[dict[str, str]] = {
 }
 """The operators with a kernel, and its module in `psdb_query.columnar.expressions`."""
 
+COMPARING: Final = frozenset(
+    (
+        "$cmp", "$eq", "$gt", "$gte", "$in", "$indexOfArray", "$lt", "$lte", "$max", "$maxN",
+        "$min", "$minN", "$ne", "$setDifference", "$setEquals", "$setIsSubset", "$setUnion",
+    )
+)  # fmt: skip
+"""The operators whose kernels compare strings as binary, and so do not serve a collation."""
+
 SYSTEM_VARIABLES: Final[dict[str, bool]] = {
     "CLUSTER_TIME": True,
     "CURRENT": True,

@@ -55,6 +55,16 @@ class ForeignSource(Protocol):
         """
         ...
 
+    def index_entries(
+        self, path: str, values: list[Any], collation: Collation | None, /
+    ) -> int | None:
+        """Count the entries for some values in an index that starts with `path`.
+
+        None means that there is no such index, or that `run` is too costly to call for each
+        local document.
+        """
+        ...
+
 
 class SpillFile(Protocol):
     """A temporary file of one blocking stage, which is deleted when it is closed."""

@@ -177,6 +177,12 @@ class RouterForeign:
             found += batch
         return found
 
+    def index_entries(
+        self, _path: str, _values: list[Any], _collation: Collation | None, /
+    ) -> int | None:
+        """Return None: a request to the shards for each local document would cost too much."""
+        return None
+
 
 def _serves(spec: Document, path: str, collation: Collation | None) -> bool:
     """Return whether an index can find every document by equality on `path`."""

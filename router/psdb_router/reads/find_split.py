@@ -78,7 +78,9 @@ def split_find(
         matcher = None if has_only_fields(spec) else compile_filter(body.get("filter", {}), context)
         projection = compiler.projection(spec, matcher)
         wanted |= projection.needs_meta & _OF_SHARDS.keys()
-        shape = partial(_projected, projection, sorter, matcher and matcher.near, env)
+        shape = partial(
+            _projected, projection, sorter, None if matcher is None else matcher.near, env
+        )
         if projection.added and skip:
             key = _after(shape, key)  # MongoDB's shards project, so skipped documents can fail
     if wanted:

@@ -14,6 +14,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query import columnar
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -35,7 +36,7 @@ from psdb_shardsvr.pipelines.geo_near import geo_index
 from psdb_shardsvr.pipelines.source_planning import PlannedSource, look_up_source, plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import Query, next_records, plan_query, scan_report
-from psdb_shardsvr.planning.indexes import same_collation
+from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
 from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups
 from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.reads import oplog
@@ -43,6 +44,7 @@ from psdb_shardsvr.reads.metadata import record_meta
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
+from psdb_store.indexes.keys import component
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of, pieces_of
 from psdb_store.records.states import State
@@ -249,7 +251,22 @@ class Foreign:
                 place=pipeline.context.place,
                 depth=pipeline.context.depth,
             )
-        return run_over(ports, collection, pipeline, env)
+        return run_over(ports, collection, pipeline, env, is_nested=True)
+
+    @pausable
+    def index_entries(
+        self, path: str, values: list[Any], collation: Collation | None
+    ) -> int | None:
+        """Count the entries for some values in an index that starts with `path`, if one does."""
+        collection = self._ports.runner.collections.get(self._ports.op, self._db, self._name)
+        indexes = () if collection is None else ready_indexes(collection)
+        index = next((index for index in indexes if _serves(index, path, collation)), None)
+        if index is None:
+            return None
+        if index.unique and len(index.key_pattern) == 1:
+            return len(values)
+        keys = [component(value, index.key_pattern[path], collation) for value in values]
+        return sum(index.count(key, key + PREFIX_END) for key in keys)
 
     @pausable
     async def lookup(
@@ -271,6 +288,7 @@ class Foreign:
             lookup = bind_lookup(self._ports.op, state, spec, collation=collation)
             if lookup is not None and (records := lookup.records()) is not None:
                 lookup.count_access()
+                self._ports.op.add_examined(lookup.keys_examined, lookup.docs_examined)
                 documents = documents_of(records)
                 await self._ports.yield_point(len(values) + len(records))
                 return documents
@@ -285,8 +303,9 @@ class Foreign:
         ).open()
         found: Batch = []
         while not execution.done:
-            found += [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
+            found += documents_of(execution.next_batch(YIELD_DOCUMENTS))
             await self._ports.yield_point()
+        self._ports.op.add_examined(*execution.examined())
         return found
 
     async def _planned_lookup(
@@ -365,10 +384,12 @@ def run_over(
     hint: Any = None,
     allow_disk_use: bool = True,
     encodes: bool = False,
+    is_nested: bool = False,
 ) -> AsyncIterator[Batch]:
     """Run a pipeline over a collection, pushing its leading match and sort into the planner.
 
-    With `encodes`, a batch may be an `EncodedBatch`.
+    With `encodes`, a batch may be an `EncodedBatch`. The plan of a nested pipeline adds to the
+    operation's counters, but does not become the plan that the profiler shows.
     """
     run = ports.start(pipeline, env, allow_disk_use=allow_disk_use)
     if pipeline.source_stage is not None or collection is None:
@@ -385,9 +406,36 @@ def run_over(
     found = plan_lazy_source(state, pipeline, env, hint, ports.scope)
     if found.near is not None:
         run = replace(run, nearest_first=(found.near.path, found.near.condition))
-    needed = needed_paths(pipeline.stages[found.done :])
     execution = found.plan.open()
+    results = _run_planned(ports, pipeline, found, execution, run, encodes=encodes)
+    if is_nested:
+        return _counted(ports, execution, results)
     ports.op.ran(execution)
+    return results
+
+
+async def _counted(
+    ports: Ports, execution: Any, results: AsyncIterator[Batch]
+) -> AsyncIterator[Batch]:
+    try:
+        async for batch in results:
+            yield batch
+    finally:
+        ports.op.add_examined(*execution.examined())
+        await close(results)
+
+
+@pausable
+def _run_planned(
+    ports: Ports,
+    pipeline: Pipeline,
+    found: PlannedSource,
+    execution: Any,
+    run: Run,
+    *,
+    encodes: bool,
+) -> AsyncIterator[Batch]:
+    needed = needed_paths(pipeline.stages[found.done :])
     needs_fields = needed is None or bool(needed)
     if encodes and found.done == len(pipeline.stages) and not found.wanted:
         return _stored_documents(ports, execution)

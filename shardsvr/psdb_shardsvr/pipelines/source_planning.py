@@ -16,6 +16,11 @@ from psdb_query.stages.model import NOTHING
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.geo_near import NearSource, nearest_first
+from psdb_shardsvr.pipelines.group_scans import (
+    may_order_groups,
+    plan_unsorted_group,
+    with_group_scan,
+)
 from psdb_shardsvr.pipelines.sources import group_keys, group_path, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
 from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
@@ -65,7 +70,7 @@ def look_up_source(
     ):
         return None
     sorter = None if leading.sort is None else leading.sort.sorter
-    if sorter is None and group_path(state, pipeline) is not None:
+    if sorter is None and (group_path(state, pipeline) or may_order_groups(state, pipeline)):
         return None  # a distinct scan reads less
     if sorter is not None and sorter.needs_meta:
         return None
@@ -109,13 +114,13 @@ def plan_source(
     shown = shown_fields(pipeline, leading.after_match)
     if leading.sort is None:
         keys = group_keys(state, pipeline, chosen, env, hint, shown)
-        if keys is not None:
+        query = Query(state, chosen, env, hint=hint, collation=context.collation)
+        if (keys := keys or plan_unsorted_group(pipeline, query)) is not None:
             return PlannedSource(keys, leading.after_match)
         if (
             not chosen.is_trivial
             and needed_paths(pipeline.stages[leading.after_match :]) == NOTHING
         ):
-            query = Query(state, chosen, env, hint=hint, collation=context.collation)
             query.count = query.counted_later = True
             return PlannedSource(plan_query(query), leading.after_match)
     plan = plan_query(
@@ -127,13 +132,13 @@ def plan_source(
             collation=context.collation,
             projection=shown,
             sort=leading.sort.sorter if leading.sort is not None else None,
-            limit=leading.limit if leading.sort is not None else None,
+            limit=leading.limit,
         )
     )
     if leading.sort is None:
         return PlannedSource(plan, leading.after_match)
     if plan.sorted_by_index:
-        return PlannedSource(plan, leading.after_sort)
+        return PlannedSource(with_group_scan(pipeline, plan), leading.after_sort)
     plain = plan_query(
         Query(state, chosen, env, hint=hint, collation=context.collation, projection=shown)
     )

@@ -12,6 +12,7 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning import cardinality, tie_breaks
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.nodes import Node
+from psdb_shardsvr.planning.outlines import outline_of
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import Stage
 from psdb_shardsvr.planning.statement_cache import REPLAN_FACTOR, Entry, cache_key, cache_of
@@ -95,8 +96,20 @@ class Outcome(Struct):
 
 
 @pausable
+def run_cached(query: Query, entry: Entry, plans: list[Node]) -> Outcome | None:
+    """Start the cached winner. Return None if it is not among the plans, or works too much."""
+    for number, plan in enumerate(plans):
+        if outline_of(plan) == entry.outline:
+            cached = Trial(plan, Execution(query, plan))
+            cached.run_until(max(entry.allowance, FIRST_ROUND), query)
+            is_good = cached.has_enough(query) and not cached.failed
+            return Outcome(number, cached.execution, [], entry) if is_good else None
+    return None
+
+
+@pausable
 def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]]) -> Outcome:
-    """Choose a plan from the plan cache or by trial.
+    """Choose a plan by trial, and cache it if it had rivals.
 
     Args:
         query: The query.
@@ -104,19 +117,6 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
         fallbacks: Builds further candidates, which are tried only if the primary ones are wasteful.
     """
     cache = cache_of(query.collection)
-    shape = cache_key(query, len(plans))
-    entry = cache.find(shape)
-    extended = entry is not None and entry.number >= len(plans)
-    if extended:
-        plans += fallbacks()
-    if entry is not None:
-        # The number of fallback plans also depends on the query's constants.
-        if entry.number < len(plans):
-            cached = Trial(plans[entry.number], Execution(query, plans[entry.number]))
-            cached.run_until(max(entry.allowance, FIRST_ROUND), query)
-            if cached.has_enough(query) and not cached.failed:
-                return Outcome(entry.number, cached.execution, [], entry)
-        cache.evict(shape)
     if len(plans) == 1:
         sole = Trial(plans[0], Execution(query, plans[0]))
         sole.run_until(SOLE_PLAN_WORKS, query)
@@ -125,7 +125,7 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
         number, trials = 0, [sole]
     else:
         number, trials = race(query, plans)
-    if trials[number].is_wasteful and not extended:
+    if trials[number].is_wasteful:
         others = fallbacks()
         if others:
             plans += others
@@ -139,7 +139,8 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
             winner = trials[number]
             work = max(winner.work, min(2 * upper_bound, WORKS_MAX // REPLAN_FACTOR))
     if len(plans) > 1:
-        cache.add(shape, Entry(number, work, _creation_stats(query, number, trials)))
+        stats = _creation_stats(query, number, trials)
+        cache.add(cache_key(query), Entry(outline_of(plans[number]), work, stats))
     return Outcome(number, winner.execution, trials if len(plans) > 1 else [])
 
 

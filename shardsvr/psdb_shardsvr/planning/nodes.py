@@ -325,7 +325,7 @@ class Sort(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         assert query.sort is not None
-        is_plain = query.sort.collation is None and not query.sort.needs_meta
+        is_plain = not query.sort.needs_meta
         return (ColumnSort if is_plain and may_vectorize(query) else combining.Sort)(
             self.child.open(query),
             query.state,

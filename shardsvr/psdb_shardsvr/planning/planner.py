@@ -26,12 +26,13 @@ from psdb_shardsvr.planning.index_filters import allowed_indexes, apply_query_se
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.javascript import CandidateSorter, ScriptedPlan
 from psdb_shardsvr.planning.lookup_plans import remember_lookup
-from psdb_shardsvr.planning.multi_planner import choose
+from psdb_shardsvr.planning.multi_planner import choose, run_cached
 from psdb_shardsvr.planning.nodes import Node
+from psdb_shardsvr.planning.outlines import Outline
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.scan_report import is_internal
-from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
+from psdb_shardsvr.planning.statement_cache import StatementCache, cache_key, cache_of
 
 
 @pausable
@@ -54,6 +55,8 @@ def plan_query(query: Query) -> Plan:
             return Plan(query, nodes.IdLookup(key, express_stage(query)))
         return Plan(query, _finish(query, Candidate(nodes.IdLookup(key), sorted=True)))
     cache = cache_of(query.collection)
+    if len(cache) and (cached := _cached_plan(cache, query)) is not None:
+        return cached
     predicates, plans, may_skip = _candidate_plans(cache, query)
     if len(plans) == 1 and not may_skip:
         remember_lookup(cache, query, plans[0])
@@ -69,27 +72,43 @@ def plan_query(query: Query) -> Plan:
 
     plans = list(plans)
     outcome = choose(query, plans, skips)
-    if outcome.entry is not None or len(plans) == 1:
-        remember_lookup(cache, query, plans[outcome.number], outcome.entry)
+    if len(plans) == 1:
+        remember_lookup(cache, query, plans[0])
     return Plan(query, plans[outcome.number], plans, outcome)
 
 
 @pausable
-def _candidate_plans(cache: StatementCache, query: Query) -> tuple[Predicates, list[Node], bool]:
+def _cached_plan(cache: StatementCache, query: Query) -> Plan | None:
+    """Return the cached winner for a query's shape, or evict it if it does not serve the query."""
+    shape = cache_key(query)
+    if (entry := cache.find(shape)) is None:
+        return None
+    plans = _candidate_plans(cache, query, entry.outline)[1]
+    if (outcome := run_cached(query, entry, plans)) is None:
+        cache.evict(shape)
+        return None
+    remember_lookup(cache, query, plans[outcome.number], entry)
+    return Plan(query, plans[outcome.number], plans, outcome)
+
+
+@pausable
+def _candidate_plans(
+    cache: StatementCache, query: Query, winner: Outline | None = None
+) -> tuple[Predicates, list[Node], bool]:
     """Return the result of `_candidates` as plans. They are reused with a cached filter."""
-    key = _plans_key(query) if query.filter.cached_bytes else None
+    key = _plans_key(query, winner) if query.filter.cached_bytes else None
     known: tuple[Predicates, list[Node], bool] | None = key and cache.get(key)
     if known is not None:
         return known
     predicates = retain(Predicates(query.filter.tree, query.env, _deciding_conjunct(query)))
-    found, may_skip = _candidates(query, predicates)
+    found, may_skip = _candidates(query, predicates, winner)
     known = predicates, [_finish(query, candidate) for candidate in found], may_skip
     if key is not None:
         cache.put(key, known, query.filter.cached_bytes)
     return known
 
 
-def _plans_key(query: Query) -> Any:
+def _plans_key(query: Query, winner: Outline | None) -> Any:
     """Return all that determines a query's candidates, or None if variables or data also do."""
     chosen = query.filter
     if chosen.has_expression or chosen.text or chosen.near or query.min or query.max:
@@ -97,7 +116,7 @@ def _plans_key(query: Query) -> Any:
     specs = (query.sort and query.sort.spec, query.projection and query.projection.spec, query.hint)
     amounts = (query.skip, query.limit, query.sort_memory_bytes)
     modes = (query.count, query.counted_later, query.distinct, query.meta, query.allowed)
-    return "plans", chosen, repr(specs), amounts, modes
+    return "plans", chosen, repr(specs), amounts, modes, winner
 
 
 def fast_count_plan(plan: Plan) -> Plan:
@@ -169,8 +188,13 @@ def _deciding_conjunct(query: Query) -> tree.Node | None:
 
 
 @pausable
-def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], bool]:
-    """Return the primary candidates, and whether skip scans are worth considering as well."""
+def _candidates(
+    query: Query, predicates: Predicates, winner: Outline | None = None
+) -> tuple[list[Candidate], bool]:
+    """Return the primary candidates, and whether skip scans are worth considering as well.
+
+    Given a cached `winner`, candidates that use other indexes may be omitted.
+    """
     forced = required_index.candidates(query, predicates) or hints.candidates(query, predicates)
     if forced is not None:
         if isinstance(forced[0].node, nodes.CollectionScan) and _forbids_table_scan(query):
@@ -184,6 +208,8 @@ def _candidates(query: Query, predicates: Predicates) -> tuple[list[Candidate], 
         index_only_plan = index_only.candidate(query, predicates)
         if index_only_plan is not None:
             return [index_only_plan], False
+    if winner is not None and winner.scans:
+        return enumeration.candidates_like(query, predicates, winner), False
     found = enumeration.candidates(query, predicates)
     for candidate in found:
         if candidate.access is not None and candidate.access.is_unique_lookup:

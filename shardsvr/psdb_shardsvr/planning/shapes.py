@@ -37,7 +37,7 @@ def filter_shape(node: tree.Node) -> Shape:
     """Return a filter without its constants."""
     kind = type(node).__name__
     if isinstance(node, tree.And):
-        return (kind, "", *sorted(map(filter_shape, node.children), key=repr))
+        return (kind, "", *sorted(map(filter_shape, node.children)))
     if isinstance(node, (tree.Nor, tree.Or, tree.ElemMatchValue)):
         path = getattr(node, "path", "")
         return (kind, path, *(filter_shape(child) for child in node.children))

@@ -7,8 +7,9 @@ There is one invalidation rule: the cache is discarded when the collection's opt
 change, which includes an index that gets a new array path. Privileges, views, validators and shard
 versions are resolved for each execution, so nothing here depends on them.
 
-A cached winner is not trusted blindly: it gets a small multiple of the work that it needed to win,
-and the query is replanned if that is not enough. As in MongoDB, `explain` bypasses the cache.
+A cached winner spares the enumeration of its rivals, but is not trusted blindly: it gets
+a small multiple of the work that it needed to win, and the query is replanned if that is not
+enough. As in MongoDB, `explain` bypasses the cache.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from psdb_query.context import CompileContext
 from psdb_server.optimizations import Optimizations
 from psdb_server.prepared.compiler import Compiler
 from psdb_server.prepared.parts import PreparedParts
+from psdb_shardsvr.planning.outlines import Outline
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query
 from psdb_store.records.collection import Collection
@@ -41,13 +43,13 @@ class Entry(Struct):
     """A cached winning plan.
 
     Args:
-        number: The plan's position among the candidates.
+        outline: The stages and indexes of the plan, from which it is built for other constants.
         work: The keys and documents that it examined to win the trial.
         creation_stats: The trial statistics that `$planCacheStats` reports.
         is_active: Whether a second query of the same shape has used the entry.
     """
 
-    number: int
+    outline: Outline
     work: int
     creation_stats: Document = field(default_factory=dict)
     is_active: bool = False
@@ -145,7 +147,7 @@ def compiler_for(
     return Compiler(optimizations, None if collection is None else cache_of(collection), context)
 
 
-def cache_key(query: Query, plans: int) -> Shape:
+def cache_key(query: Query) -> Shape:
     """Return a query's cache key: its shape plus the other options that affect the plan."""
     return (
         shape_of_query(query),
@@ -153,5 +155,4 @@ def cache_key(query: Query, plans: int) -> Shape:
         query.limit is not None,
         query.count,
         query.distinct,
-        plans,
     )

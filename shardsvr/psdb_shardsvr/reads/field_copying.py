@@ -63,7 +63,7 @@ class FieldCopier:
 
     def _compute(self, records: list[Record]) -> list[bytes] | None:
         query = self._query
-        if query.collation is not None or self._projection.needs_meta:
+        if self._projection.needs_meta:
             return None
         batch = columns.reader.ColumnReader(query.state).batch_of(records)
         return columnar.pipeline.projected(self._projection, batch, query.env)

@@ -34,7 +34,7 @@ from psdb_query.columnar.segments import Array, Ints, Mask, segment_sums
 from psdb_query.context import VOLATILE, Env
 from psdb_query.expressions import core as rows
 from psdb_query.expressions.core import Expr, truthy
-from psdb_query.expressions.table import VECTORIZED
+from psdb_query.expressions.table import COMPARING, VECTORIZED
 from psdb_query.sizes import repeats
 from psdb_query.stages.batch_sizes import memory_of
 
@@ -80,7 +80,7 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
         return Column.filled(MISSING, 0)
     count_kernel(len(scope))
     kernel = _kernel_of(expr.operator)
-    if kernel is not None:
+    if kernel is not None and not (expr.has_collation and expr.operator in COMPARING):
         try:
             return kernel(expr, scope)
         except UnsupportedError:

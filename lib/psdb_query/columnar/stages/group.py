@@ -11,15 +11,15 @@ from psdb_base.documents.values import MISSING
 from psdb_base.numpy_import import np
 from psdb_query.accumulators.core import Accumulator
 from psdb_query.accumulators.table import VECTORIZED
-from psdb_query.columnar.accumulators import REDUCERS, Groups, contenders
+from psdb_query.columnar.accumulators import Groups, contenders, reducer_of
 from psdb_query.columnar.column import IN_HEAP, Column, batch_of
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, count_kernel, require
 from psdb_query.columnar.nested import distinct_rows, pruned
-from psdb_query.columnar.ordering import sort_keys
+from psdb_query.columnar.ordering import collated, sort_keys
 from psdb_query.columnar.segments import factorize
 from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
-from psdb_query.context import SCRIPT
+from psdb_query.context import SCRIPT, Collation
 from psdb_query.stages.batch_sizes import builds_values
 from psdb_query.stages.grouping.bucket import BucketKey
 from psdb_query.stages.grouping.group import GroupStage, GroupTable
@@ -95,7 +95,9 @@ class Group(ColumnStage[GroupStage]):
 
     def _evaluate(self, scope: Scope) -> _Inputs:
         key = self.stage.key
-        buckets = attempt(_buckets, key, scope) if isinstance(key, BucketKey) else None
+        buckets = None
+        if isinstance(key, BucketKey):
+            buckets = attempt(_buckets, key, scope, self.stage.collation)
         keys = [buckets] if buckets is not None else [evaluate(e, scope) for e in key.expressions]
         arguments = [
             evaluate(accumulator.operands[0], scope)
@@ -116,7 +118,7 @@ class Group(ColumnStage[GroupStage]):
         ):
             if accumulator.name in VECTORIZED:
                 count_kernel(len(values))
-                REDUCERS[accumulator.name](states, values, groups)
+                reducer_of(accumulator.name, values, self.stage.collation)(states, values, groups)
                 await run.ports.yield_point(len(groups))
             else:
                 await _take_documents(accumulator, states, values, groups, run)
@@ -151,10 +153,10 @@ async def _take_documents(
         at += len(batch)
 
 
-def _buckets(key: BucketKey, scope: Scope) -> Column:
+def _buckets(key: BucketKey, scope: Scope, collation: Collation | None) -> Column:
     """Return the `_id` of each row's bucket, by binary search."""
     values, boundaries = evaluate(key.group_by, scope), Column.of(key.boundaries)
-    *by_type, ranks = sort_keys(Column.concat([values, boundaries]))
+    *by_type, ranks = sort_keys(collated(Column.concat([values, boundaries]), collation))
     positions = np.searchsorted(ranks[len(values) :], ranks[: len(values)], side="right") - 1
     outside = (positions < 0) | (positions == len(boundaries) - 1)
     for types in by_type:

@@ -88,7 +88,7 @@ def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Ou
     else:
         ranking = compile_named_accumulator(function, argument, context).ranking
         operand = argument["output"]
-        compute = None if ranking is None else partial(_rank, ranking, "n" in argument)
+        compute = partial(_rank, ranking, "n" in argument) if ranking and ranking.sorter else None
     expression = compile_expression(operand, context)
     if compute is None or not is_vectorizable(expression):
         return None
@@ -111,6 +111,8 @@ def _rank(ranking: Ranking, has_n: bool, values: Column, windows: Windows, scope
 
 class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
     """Regroups its input so that no partition spans batches, which makes them independent."""
+
+    honors_collation = False
 
     def __init__(self, stage: SetWindowFieldsStage, later: Sequence[Stage]) -> None:
         super().__init__(stage, later)

@@ -10,7 +10,9 @@
 - A correlated search runs for each document, because a cache would lose its metadata.
 
 If the first correlated stage is a `$match` whose `$expr` equates a foreign path with a local value,
-the cached documents are hashed on that path, or an index on it is used.
+the cached documents are hashed on that path. If the optimizer has moved such a `$match` to the
+front, an index on the path is used instead. With many matches for each local document, or with an
+index for a range, the sub-pipeline runs as a planned query; see `subqueries`.
 """
 
 from __future__ import annotations
@@ -25,11 +27,14 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.keys import key_of, keys_of
+from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.joins.hash_join import HashTable, local_values
+from psdb_query.stages.joins.subqueries import has_many_matches, restricted
 from psdb_query.stages.model import Run, StageContext, close, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
@@ -40,6 +45,8 @@ _CACHE_BYTES: Final = 8 * 1024 * 1024
 """The limit on the results of index lookups that are kept for later local documents."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
+_SUBQUERY_WORK: Final = 32
+"""Planning a subquery counts as this many documents toward a yield."""
 
 
 class JoinStage(Protocol):
@@ -280,20 +287,49 @@ class EqualityPipelineJoin(Join):
     """An equality join that runs the sub-pipeline over the matches of each local document."""
 
     def __init__(self, stage: JoinStage, run: Run, equality: EqualityJoin) -> None:
+        assert stage.pipeline is not None
+        assert stage.equality is not None
+        local, self._path = stage.equality
+        self._parts = paths.split(local)
         self._stage = stage
+        self._pipeline = stage.pipeline
         self._run = run
         self._equality = equality
+        self._foreign = open_foreign(stage, run)
+        self._is_repeatable = first_correlated(stage) is None and not is_nondeterministic(
+            list(stage.pipeline.spec)
+        )
+        self._results: dict[Any, Batch] = {}
+        self._results_bytes = 0
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        assert self._stage.pipeline is not None
+        stage, pipeline = self._stage, self._pipeline
+        values = [local_values(doc, self._parts) for doc in batch]
+        if has_many_matches(self._foreign, pipeline, self._path, values):
+            return [
+                await self._subquery(own, stage.bind(doc, env))
+                for doc, env, own in zip(batch, envs, values, strict=True)
+            ]
         found = await self._equality.matches(batch, envs)
         self.block_documents = self._equality.block_documents
         self.builds_results = self.block_documents == 1
-        results = []
-        for doc, env, documents in zip(batch, envs, found, strict=True):
-            bound = self._stage.bind(doc, env)
-            results.append(await run_over(self._stage.pipeline, documents, self._run, bound))
-        return results
+        return [
+            await run_over(pipeline, documents, self._run, stage.bind(doc, env))
+            for doc, env, documents in zip(batch, envs, found, strict=True)
+        ]
+
+    async def _subquery(self, values: list[Any], env: Env) -> Batch:
+        """Return the result for one local document, and keep it for others with its values."""
+        key = order.key(values, self._pipeline.context.expressions.collation)
+        if (found := self._results.get(key)) is not None:
+            return found
+        await self._run.ports.yield_point(_SUBQUERY_WORK)
+        query = restricted(self._pipeline, self._path, values)
+        found = await collect(self._foreign.run(query, env)) or []
+        if self._is_repeatable and self._results_bytes < min(_CACHE_BYTES, self._run.memory_bytes):
+            self._results[key] = found
+            self._results_bytes += len(key) + sizes_of(found)
+        return found
 
 
 class DocumentsJoin(Join):
@@ -384,75 +420,100 @@ class SearchJoin(Join):
 
 
 class CorrelatedJoin(Join):
-    """Runs a sub-pipeline whose first use of a `let` variable is in stage `at`."""
+    """Runs a sub-pipeline whose first use of a `let` variable is in stage `at`, as written."""
 
     def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
         assert stage.pipeline is not None
         self._stage = stage
         self._run = run
-        whole = stage.pipeline
-        self._prefix = compile_slice(stage, list(whole.spec[:at]))
-        self._suffix = compile_slice(stage, list(whole.spec[at:]))
-        self._key = find_equality(whole.spec[at], stage)
-        self._indexed = at == 0 and bool(stage.collection) and self._key is not None
-        self._cached: Batch | None = None
+        self._at = at
+        self._pipeline = stage.pipeline
+        self._collation = stage.context.expressions.collation
+        match = stage.pipeline.leading().match if stage.collection else None
+        self._match: Document = {} if match is None else match.spec
+        self._index_keys = find_equalities(self._match, stage)
+        self._cache: _CachedInput | None = None
         # `$geoNear` needs the collection's index, so it cannot run over cached documents.
-        self._cache_attempted = "$geoNear" in whole.spec[at]
-        self._by_key: dict[Any, Batch] | None = None
+        self._may_cache = "$geoNear" not in stage.pipeline.spec[at]
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         bound_envs = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
-        if self._indexed:
-            found = await self._by_index(bound_envs)
-            if found is not None:
+        while self._index_keys:
+            if (found := await self._by_index(self._index_keys[0], bound_envs)) is not None:
                 return found
-            self._indexed = False
-        if not self._cache_attempted:
-            self._cache_attempted = True
-            source = run_foreign(self._stage, self._run, self._prefix, envs[0])
-            self._cached = await collect(source, self._run.memory_bytes)
-            self._hash()
-        return [await self._join_document(bound) for bound in bound_envs]
+            del self._index_keys[0]
+        if self._may_cache:
+            self._may_cache = False
+            if not self._has_indexed_range(bound_envs[0]):
+                self._cache = await self._read_uncorrelated(envs[0])
+        if self._cache is not None:
+            return [await self._cache.join(self._run, env) for env in bound_envs]
+        return [await self._subquery(self._pipeline, env) for env in bound_envs]
 
-    async def _join_document(self, env: Env) -> Batch:
-        await self._run.ports.yield_point(1)
-        if self._cached is None:
-            assert self._stage.pipeline is not None
-            source = run_foreign(self._stage, self._run, self._stage.pipeline, env)
-            return await collect(source) or []
-        documents = self._cached
-        if self._by_key is not None and self._key is not None:
-            key = self._key.key(env)
-            documents = self._by_key.get(key, [])
-        return await run_over(self._suffix, documents, self._run, env)
+    async def _subquery(self, pipeline: Pipeline, env: Env) -> Batch:
+        await self._run.ports.yield_point(_SUBQUERY_WORK)
+        return await collect(run_foreign(self._stage, self._run, pipeline, env)) or []
 
-    def _hash(self) -> None:
-        """Hash the cached documents on the foreign path of the equality condition."""
-        if self._cached is None or self._key is None:
-            return
-        evaluate, collation = self._key.foreign.evaluate, self._key.collation
-        self._by_key = {}
-        for doc in self._cached:
-            key = key_of(evaluate(doc, self._run.env), collation)
-            self._by_key.setdefault(key, []).append(doc)
-
-    async def _by_index(self, bound_envs: list[Env]) -> list[Batch] | None:
-        key = self._key
-        assert key is not None
-        assert key.foreign.path is not None
-        values = [key.value(env) for env in bound_envs]
-        if "." in key.foreign.path and any(type(value) is list for value in values):
+    async def _read_uncorrelated(self, env: Env) -> _CachedInput | None:
+        """Read the output of the stages before `at`. Return None if it exceeds the limit."""
+        stage, spec = self._stage, list(self._pipeline.spec)
+        source = run_foreign(stage, self._run, compile_slice(stage, spec[: self._at]), env)
+        documents = await collect(source, self._run.memory_bytes)
+        if documents is None:
             return None
+        key = next(iter(find_equalities(spec[self._at].get("$match"), stage)), None)
+        return _CachedInput(documents, key, compile_slice(stage, spec[self._at :]), self._run.env)
+
+    def _has_indexed_range(self, env: Env) -> bool:
+        """Return whether an index bounds a comparison with a variable in the leading `$match`."""
+        return any(
+            open_foreign(self._stage, self._run).index_entries(each.path, [], self._collation) == 0
+            for conjunct in _expr_conjuncts(self._match)
+            if references_variable(conjunct, self._stage.let)
+            for each in comparisons(conjunct, env)
+            if each.op != "$eq"
+        )
+
+    async def _by_index(self, key: EqualityKey, envs: list[Env]) -> list[Batch] | None:
+        """Join through an index on the key's foreign path. Return None if there is none."""
+        path, values = key.foreign.path, [key.value(env) for env in envs]
+        assert path is not None
+        if "." in path and any(type(value) is list for value in values):
+            return None
+        foreign, pipeline = open_foreign(self._stage, self._run), self._pipeline
+        if has_many_matches(foreign, pipeline, path, [[value] for value in values]):
+            return [
+                await self._subquery(restricted(pipeline, path, [value]), env)
+                for value, env in zip(values, envs, strict=True)
+            ]
         distinct = {key_of(value, key.collation): value for value in values}
-        foreign = open_foreign(self._stage, self._run)
-        found = await foreign.lookup(key.foreign.path, list(distinct.values()), key.collation)
+        found = await foreign.lookup(path, list(distinct.values()), key.collation)
         if found is None:
             return None
-        self._cached = found
-        self._hash()
-        result = [await self._join_document(env) for env in bound_envs]
-        self._cached, self._by_key = None, None
-        return result
+        candidates = _CachedInput(found, key, pipeline, self._run.env)
+        return [await candidates.join(self._run, env) for env in envs]
+
+
+class _CachedInput:
+    """The input of a correlated pipeline, hashed on the foreign path of its equality, if any."""
+
+    def __init__(
+        self, documents: Batch, key: EqualityKey | None, pipeline: Pipeline, env: Env
+    ) -> None:
+        self._documents = documents
+        self._key = key
+        self._pipeline = pipeline
+        self._by_key: dict[Any, Batch] = {}
+        if key is not None:
+            evaluate, collation = key.foreign.evaluate, key.collation
+            for doc in paced(documents):
+                self._by_key.setdefault(key_of(evaluate(doc, env), collation), []).append(doc)
+
+    async def join(self, run: Run, env: Env) -> Batch:
+        await run.ports.yield_point(1)
+        key = self._key
+        documents = self._documents if key is None else self._by_key.get(key.key(env), [])
+        return await run_over(self._pipeline, documents, run, env)
 
 
 class EqualityKey:
@@ -473,10 +534,11 @@ class EqualityKey:
         return None if value is MISSING else value
 
 
-def find_equality(spec: Document, stage: JoinStage) -> EqualityKey | None:
-    """Find an equality conjunct of a `$match` that can serve as a hash join key."""
+def find_equalities(match: Any, stage: JoinStage) -> list[EqualityKey]:
+    """Return the equality conjuncts of a filter that can serve as a join key."""
+    found = []
     ctx = stage.context.expressions.binding(*stage.let)
-    for conjunct in _expr_conjuncts(spec.get("$match")):
+    for conjunct in _expr_conjuncts(match):
         operands = conjunct.get("$eq") if type(conjunct) is dict else None
         if type(operands) is not list or len(operands) != 2:
             continue
@@ -485,8 +547,8 @@ def find_equality(spec: Document, stage: JoinStage) -> EqualityKey | None:
                 continue
             local = compile_expression(second, ctx)
             if not local.paths:
-                return EqualityKey(compile_expression(first, ctx), local, ctx.collation)
-    return None
+                found.append(EqualityKey(compile_expression(first, ctx), local, ctx.collation))
+    return found
 
 
 def _is_path(spec: Any) -> bool:

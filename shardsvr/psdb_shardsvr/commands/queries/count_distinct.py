@@ -165,9 +165,9 @@ async def _distinct_values(
     execution = plan.open()
     request.op.ran(execution)
     source = ColumnSource(plan.query, execution)
-    if not as_keys and collation is None and await source.is_large(request.op):
-        await _collect_columns(found, source, key, request.op)
-    _collect(found, documents_of(source.read_ahead), key, None)
+    if not as_keys and await source.is_large(request.op):
+        await _collect_columns(found, source, key, collation, request.op)
+    _collect(found, documents_of(source.read_ahead), key, collation)
     while not execution.done:
         records = await next_records(execution, request.op, YIELD_DOCUMENTS)
         _collect(found, documents_of(records), key, collation, as_keys=as_keys)
@@ -185,16 +185,17 @@ def _in_order(found: dict[bytes, Any]) -> list[Any]:
     return [found[key] for key in paced(paced_sorted(found))]
 
 
+@pausable
 async def _collect_columns(
-    found: dict[bytes, Any], source: ColumnSource, key: str, op: Operation
+    found: dict[bytes, Any], source: ColumnSource, key: str, collation: Any, op: Operation
 ) -> None:
     parts = paths.split(key)
     async for batch in source.batches(lambda: op):
-        values = columnar.fallback.attempt(columnar.distinct.values_in, batch, parts)
+        values = columnar.fallback.attempt(columnar.distinct.values_in, batch, parts, collation)
         if values is None:
-            _collect(found, batch.values(frozenset(parts[:1])), key, None)
-        for value in values or ():
-            found.setdefault(order.key(value), value)
+            _collect(found, batch.values(frozenset(parts[:1])), key, collation)
+        for value in paced(values or ()):
+            found.setdefault(order.key(value, collation), value)
 
 
 async def _on_view(request: Request[Member], view: Collection) -> Reply:

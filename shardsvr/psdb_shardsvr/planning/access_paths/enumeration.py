@@ -9,7 +9,7 @@ from operator import is_not
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.index import Predicates, conjuncts
@@ -31,7 +31,9 @@ from psdb_shardsvr.planning.indexes import (
 )
 from psdb_shardsvr.planning.key_filter import FilteredIndexScan, is_on_keys
 from psdb_shardsvr.planning.nodes import Node
+from psdb_shardsvr.planning.outlines import Outline
 from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.planning.shapes import Shape, filter_shape
 from psdb_shardsvr.planning.stages.combining import MergeKey
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
@@ -73,7 +75,7 @@ def conjunction(conjuncts: list[tree.Node]) -> tree.Node | None:
 
 
 @pausable
-def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
+def candidates(query: Query, predicates: Predicates, *, unions: bool = True) -> list[Candidate]:
     """Return the candidate plans that use an index, if any. A unique lookup has no rivals."""
     by_path = predicates.by_path
     ordered = query.sort.paths if query.sort is not None else ()
@@ -91,7 +93,20 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate]:
                 return from_access(query, access, predicates)
             if access is not None:
                 found += from_access(query, access, predicates)
-    return found + or_candidates(query, predicates)
+    return found + or_candidates(query, predicates) if unions else found
+
+
+@pausable
+def candidates_like(query: Query, predicates: Predicates, winner: Outline) -> list[Candidate]:
+    """Return the candidates that use only the indexes of a cached winner."""
+    allowed = winner.indexes if query.allowed is None else winner.indexes & query.allowed
+    query = replace(query, allowed=allowed)
+    if nodes.Or.stage in winner.stages:
+        return or_candidates(query, predicates)
+    return (
+        candidates(query, predicates, unions=winner.may_be_union)
+        or whole_index_candidates(query, predicates, is_required=False)
+    ) + skip_scan_candidates(query, predicates)
 
 
 def wildcard_candidates(query: Query, index: Index, predicates: Predicates) -> list[Candidate]:
@@ -200,14 +215,27 @@ def or_candidates(
             node for position, node in enumerate(paced(predicates.conjuncts)) if position != number
         ]
         choices = []
+        preferred: dict[Shape, list[Index]] = {}
         for child in paced(branches, 100):
-            if not (accesses := _branch(query, child, rest, indexes)):
-                break
+            # Branches of one shape nearly always prefer the same indexes, so those go first.
+            shape = filter_shape(child)
+            accesses = _branch(query, child, rest, preferred[shape]) if shape in preferred else []
+            if not accesses:
+                if not (accesses := _branch(query, child, rest, indexes)):
+                    break
+                preferred[shape] = _preferred_indexes(query.sort, accesses)
             choices.append(accesses)
         else:
             is_rooted = not rest and isinstance(conjunct, tree.Or)
             return _unions(query, choices, predicates, rooted=is_rooted)
     return []
+
+
+def _preferred_indexes(sort: Sorter | None, accesses: list[Access]) -> list[Index]:
+    """Return the indexes of a branch's most selective access, and of those in sort order."""
+    best, *others = accesses
+    ordered = [each for each in others if sort is not None and _ordered_scans(sort, each)]
+    return list(dict.fromkeys(access.index for access in (best, *ordered)))
 
 
 def _alternatives(node: tree.Node) -> Sequence[tree.Node]:

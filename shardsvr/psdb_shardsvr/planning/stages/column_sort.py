@@ -21,7 +21,7 @@ _ROWS_MIN: Final = 512
 class ColumnSort(Sort):
     """Sorts on columns: cached ones after a collection scan, and otherwise temporary ones.
 
-    The sort must have no collation and no `$meta` key.
+    The sort must have no `$meta` key.
     """
 
     _vectorized = 0

@@ -306,6 +306,17 @@ class IndexScan(Stage):
         self.advanced += len(found)
         return found
 
+    def narrow(self, low: bytes, high: bytes) -> None:
+        """Restrict the rest of the scan to a range of keys."""
+        if not self.done:
+            self._low, self._high = max(self._low, low), min(self._high, high)
+            self.done = self._low >= self._high
+
+    def skip_prefix(self, prefix: bytes) -> None:
+        """Continue after the keys that start with `prefix`."""
+        if not self.done:
+            self._seek(prefix if self._reverse else prefix + PREFIX_END)
+
     def remaining(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
         """Return those of some entries that the index still has. This scan has returned them."""
         first, last = (pairs[-1], pairs[0]) if self._reverse else (pairs[0], pairs[-1])

@@ -1,0 +1,133 @@
+"""Queries whose work must not grow with the collection, checked by examined keys and documents."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+POSTS, CATEGORIES = 1200, 6
+ENGLISH = {"locale": "en", "strength": 1}
+
+
+@pytest.fixture(scope="module")
+def blog(member_client):
+    db = member_client.examined_counts
+    db.cats.insert_many({"_id": n, "since": POSTS - 3} for n in range(CATEGORIES))
+    db.posts.insert_many(
+        {"_id": n, "cat": n % CATEGORIES, "at": n, "title": f"{'aAbB'[n % 4]}{n % 50}"}
+        for n in range(POSTS)
+    )
+    db.posts.create_index([("cat", 1), ("at", -1)])
+    db.posts.create_index("at")
+    db.command("profile", 2)
+    yield db
+    member_client.drop_database(db)
+
+
+def run(collection, pipeline, **options):
+    """Return the results and the numbers of examined keys and documents."""
+    results = list(collection.aggregate(pipeline, batchSize=POSTS + 1, **options))
+    entry = collection.database.system.profile.find_one(sort=[("$natural", -1)])
+    return results, entry["keysExamined"], entry["docsExamined"]
+
+
+def join(blog, pipeline, **fields):
+    stage = {"$lookup": {"from": "posts", "as": "p", "pipeline": pipeline, **fields}}
+    results, keys, docs = run(blog.cats, [stage])
+    return [row["p"] for row in results], keys, docs - CATEGORIES
+
+
+BY_FIELD = {"localField": "_id", "foreignField": "cat"}
+LATEST = [{"$sort": {"at": -1}}, {"$limit": 2}, {"$project": {"_id": 1}}]
+LATEST_IDS = [[{"_id": POSTS - 6 + n}, {"_id": POSTS - 12 + n}] for n in range(CATEGORIES)]
+
+
+def test_a_count_in_a_join_reads_no_documents(blog):
+    found, keys, docs = join(blog, [{"$count": "n"}], **BY_FIELD)
+    assert found == [[{"n": POSTS // CATEGORIES}]] * CATEGORIES
+    assert (keys, docs) == (POSTS, 0)
+
+
+def test_the_sort_and_limit_of_a_join_reach_the_index(blog):
+    found, keys, docs = join(blog, LATEST, **BY_FIELD)
+    assert found == LATEST_IDS
+    assert max(keys, docs) <= 8 * CATEGORIES
+
+
+def test_a_correlated_match_moves_ahead_and_reaches_the_index(blog):
+    stages = [{"$set": {"kind": "post"}}, {"$match": {"$expr": {"$eq": ["$cat", "$$id"]}}}]
+    found, keys, docs = join(blog, [stages[1], *LATEST], let={"id": "$_id"})
+    assert found == LATEST_IDS
+    assert max(keys, docs) <= 8 * CATEGORIES
+    found, keys, docs = join(blog, [*stages, {"$limit": 1}], let={"id": "$_id"})
+    assert [(post["cat"], post["kind"]) for (post,) in found] == [(n, "post") for n in range(6)]
+    assert max(keys, docs) <= 8 * CATEGORIES
+
+
+def test_a_correlated_range_reaches_the_index(blog):
+    stages = [{"$match": {"$expr": {"$gt": ["$at", "$$since"]}}}, {"$count": "n"}]
+    found, keys, docs = join(blog, stages, let={"since": "$since"})
+    assert found == [[{"n": 2}]] * CATEGORIES
+    assert keys == docs == 2 * CATEGORIES
+
+
+IN_ORDER = {"$sort": {"cat": 1, "at": -1}}
+
+
+@pytest.mark.parametrize(
+    ("before", "accumulator", "first"),
+    [
+        ([IN_ORDER], {"$first": "$at"}, POSTS - 6),
+        ([IN_ORDER], {"$last": "$at"}, 0),
+        ([{"$sort": {"cat": -1, "at": 1}}], {"$last": "$at"}, POSTS - 6),
+        ([{"$match": {"at": {"$lt": 600}}}, IN_ORDER], {"$first": "$at"}, 594),
+        ([], {"$top": {"sortBy": {"at": 1}, "output": "$at"}}, 0),
+        ([], {"$bottom": {"sortBy": {"at": 1}, "output": "$at"}}, POSTS - 6),
+    ],
+)
+def test_a_group_skips_through_the_index(blog, before, accumulator, first):
+    found, keys, docs = run(blog.posts, [*before, {"$group": {"_id": "$cat", "at": accumulator}}])
+    assert {row["_id"]: row["at"] for row in found} == {n: first + n for n in range(CATEGORIES)}
+    assert keys <= 16 * CATEGORIES
+    assert docs <= 4 * CATEGORIES
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_group_scan_equals_a_collection_scan(member_db, seed):
+    rng, c = random.Random(seed), member_db.c
+    for n in range(150):
+        keys = {
+            name: rng.choice([1, 1, 1, 1.0, "x", None, n]) for name in "ab" if rng.random() < 0.9
+        }
+        c.insert_one({"_id": n, "t": rng.random(), "f": rng.randrange(4), **keys})
+    c.create_index([("a", 1), ("b", -1), ("t", 1)])
+    accumulators = [
+        {"$first": "$_id"},
+        {"$last": "$$ROOT"},
+        {"$firstN": {"input": "$_id", "n": 6}},
+        {"$lastN": {"input": "$_id", "n": 3}},
+    ]
+    for _ in range(20):
+        sign = rng.choice([1, -1])
+        pipeline = [
+            {"$match": rng.choice([{}, {"f": 1}, {"a": {"$in": [1, None]}}, {"t": {"$gt": 0.5}}])},
+            {"$sort": {"a": sign, "b": -sign, "t": sign}},
+            {
+                "$group": {"_id": rng.choice([None, "$a", "$b", {"a": "$a", "b": "$b"}])}
+                | dict(zip("xy", rng.sample(accumulators, 2), strict=True))
+            },
+        ]
+        expected = list(c.aggregate(pipeline, hint={"$natural": 1}))
+        assert repr(list(c.aggregate(pipeline))) == repr(expected), pipeline
+
+
+def test_a_collation_keeps_vectorized_execution(blog):
+    find = {"find": "posts", "sort": {"title": -1, "_id": 1}, "limit": 3, "collation": ENGLISH}
+    assert [row["_id"] for row in blog.command(find)["cursor"]["firstBatch"]] == [59, 159, 259]
+    assert "vectorizedDocs" in str(blog.command("explain", find)["executionStats"])
+    is_first = {"$cond": [{"$eq": ["$title", "A0"]}, 1, 0]}
+    group = {"$group": {"_id": None, "n": {"$sum": is_first}, "top": {"$max": "$title"}}}
+    assert run(blog.posts, [group], collation=ENGLISH)[0] == [{"_id": None, "n": 12, "top": "B9"}]
+    command = {"aggregate": "posts", "pipeline": [group], "cursor": {}, "collation": ENGLISH}
+    assert "'fallbackDocs': 0" in str(blog.command("explain", command))
