@@ -53,9 +53,11 @@ class _Set(Struct):
     def before(self, cut: int) -> Inventory:
         """Return the backup with the entries before a cluster time."""
         lines = list(takewhile(lambda line: entry_times(line)[0] < cut, self.lines))
-        old = self.backup.journal
-        end = position_at(lines[-1]) if lines else old.end
-        return replace(self.backup, journal=replace(old, lines=old.lines + lines, end=end))
+        if not lines:
+            return self.backup
+        old, last = self.backup.journal, lines[-1]
+        journal = replace(old, lines=old.lines + lines, end=position_at(last), last_line=last)
+        return replace(self.backup, journal=journal)
 
 
 def roll_forward(
