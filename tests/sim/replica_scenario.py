@@ -571,8 +571,7 @@ class ReplicaScenario(Trial):
         hashes = {}
         for node in self.present():
             if "arbiterOnly" in self.kinds.get(node.name, ()):
-                engine = node.member.engine
-                expect(set(engine.databases()) <= {"local"}, f"an arbiter has {engine.databases()}")
+                await self.is_empty(node)
                 continue
             member = client.members[node.name, PORT]
             preference: Document = {"$readPreference": {"mode": "secondaryPreferred"}}
@@ -590,6 +589,13 @@ class ReplicaScenario(Trial):
         config = None if leader is None else leader.member.replica_set.config  # type: ignore[union-attr]
         hosts = [] if config is None else [row.host for row in config.members]
         return [node for node in self.nodes if f"{node.name}:{PORT}" in hosts]
+
+    async def is_empty(self, arbiter: SimNode) -> None:
+        """Wait until an arbiter has no data. It may have been started on a data member's copy."""
+        end = self.loop.time() + SETTLE_SECONDS_MAX
+        while found := set(arbiter.member.engine.databases()) - {"local"}:
+            expect(self.loop.time() < end, f"an arbiter has {found}")
+            await asyncio.sleep(0.1)
 
     async def same_state(self) -> None:
         """Wait until all members have applied the primary's log."""
