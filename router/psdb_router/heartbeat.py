@@ -1,6 +1,7 @@
 """The router's heartbeat, which keeps its document in `config.mongos` current.
 
-Each heartbeat also saves the sampled queries, and its reply lists the collections to sample.
+Each heartbeat also saves the sampled queries, and its reply lists the collections to sample. It
+then reloads the list of shards, which is how an idle router learns of a removal.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from bson.int64 import Int64
 
 from psdb_base.errors import MongoError
 from psdb_base.limits import MONGODB_VERSION
+from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.query_sampler import QuerySampler
-from psdb_router.servers.shards import Shard
 from psdb_world.ports import World
 
 PING_SECONDS: Final = 10.0
@@ -26,11 +27,11 @@ class Heartbeat:
     """Reports a router to the config server; `host` returns the router's current address."""
 
     def __init__(
-        self, world: World, config: Shard, sampler: QuerySampler, host: Callable[[], str]
+        self, world: World, routing: RoutingTable, sampler: QuerySampler, host: Callable[[], str]
     ) -> None:
         self._clock = world.clock
         self._log = world.log.bind(component="SHARDING")
-        self._config = config
+        self._routing = routing
         self._sampler = sampler
         self._host = host
         self._started_ms = world.clock.now_ms()
@@ -50,7 +51,7 @@ class Heartbeat:
 
     async def send(self) -> None:
         await self._sampler.save()
-        reply = await self._config.command(
+        reply = await self._routing.config.command(
             "admin",
             {
                 "_configsvrReportRouter": 1,
@@ -62,3 +63,4 @@ class Heartbeat:
             },
         )
         self._sampler.analyzers = {row["_id"]: row for row in reply.get("analyzers", ())}
+        await self._routing.refresh_shards()

@@ -92,7 +92,7 @@ class Router(Node):
             DocumentMover(routing, clock, world.random, self.transactions),
         )
         self.sampler = QuerySampler(world, config)
-        self.heartbeat = Heartbeat(world, config, self.sampler, lambda: self.host)
+        self.heartbeat = Heartbeat(world, routing, self.sampler, lambda: self.host)
         self._all_cursors = CursorDirectory(self.cursors, self.owners)
         self._refresher = SessionRefresher(world.clock, routing, self.sessions, self._all_cursors)
         self._pins = Pins(self._all_cursors, self.transactions, self.services)

@@ -2,7 +2,8 @@
 
 An entry is kept until a shard rejects a request as stale (StaleConfig or StaleDbVersion); it is
 then reloaded and the request is retried. Every request carries the versions that it was routed by
-and the shards check them, so a stale cache costs time but never gives a wrong result.
+and the shards check them, so a stale cache costs time but never gives a wrong result. A removed
+shard may be shut down and can then reject nothing, so all entries are dropped with it.
 """
 
 from __future__ import annotations
@@ -133,11 +134,17 @@ class RoutingTable:
 
     async def refresh_shards(self) -> None:
         """Reload the list of shards from the config server."""
-        self._shards = {
+        shards = {
             row["_id"]: (row["host"], self._channels.to(row["host"]))
             for row in await self.shard_rows()
             if "engine" not in row
         }
+        if any(
+            name not in shards or shards[name][1] is not self._shards[name][1]
+            for name in self._shards
+        ):
+            self.forget_all()
+        self._shards = shards
 
     async def shard_rows(self) -> list[Document]:
         """Return the documents of `config.shards`, from a secondary if there is no primary."""

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from psdb_router.heartbeat import PING_SECONDS
 from psdb_router.servers.shards import connect_over_network
 from sim.operations.scripted import DB, NS, A, B, C, scripted
 from sim.replica_scenario import PORT
@@ -68,6 +71,29 @@ async def test_unsuitable_servers_are_refused_without_a_trace(cluster):
     assert (await cluster.reply("admin", addShard=cluster.host_of(B), name=""))["code"] == 2
     assert await cluster.config("shards") == before
     assert [row["_id"] for row in await cluster.config("databases")] == [DB]
+
+
+@pytest.mark.parametrize("then", ["nothing", "shutdown", "listing"])
+@pytest.mark.parametrize("holds", ["chunk", "database"])
+@scripted
+async def test_a_router_that_missed_a_removal_finds_the_data(cluster, holds, then):
+    await cluster.admin(movePrimary=DB, to=B)
+    if holds == "chunk":
+        await cluster.shard()
+    idle = cluster.router_client().inner
+    await idle.command(DB, {"insert": "c", "documents": [{"k": 1}]})
+    await cluster.admin(movePrimary=DB, to=A)
+    if holds == "chunk":
+        await cluster.move(1, A, _waitForDelete=True)
+    await cluster.admin(removeShard=B)
+    assert (await cluster.admin(removeShard=B))["state"] == "completed"
+    if then == "shutdown":
+        cluster.primary(B).cut_power()
+        await asyncio.sleep(PING_SECONDS + 1)
+    elif then == "listing":
+        await idle.command("admin", {"listDatabases": 1})
+    assert (await idle.command(DB, {"insert": "c", "documents": [{"k": 2}]}))["n"] == 1
+    assert [row["k"] for row in await idle.find_all(DB, {"find": "c"})] == [1, 2]
 
 
 @scripted
