@@ -28,7 +28,7 @@ from psdb_store.files.inventory import Inventory
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times, position_at
 from psdb_store.log.recovery import JournalContents
-from psdb_store.log.segments import START, WITH_CAUSAL_TIMES, is_catalog
+from psdb_store.log.segments import START, WITH_CAUSAL_TIMES, is_catalog, is_membership
 
 _EMPTY: Final = Inventory("", None, manifests.empty(), True, JournalContents(START, START))
 """What a backup holds of a shard that was added after it."""
@@ -55,8 +55,14 @@ class _Set(Struct):
         lines = list(takewhile(lambda line: entry_times(line)[0] < cut, self.lines))
         if not lines:
             return self.backup
-        old, last = self.backup.journal, lines[-1]
-        journal = replace(old, lines=old.lines + lines, end=position_at(last), last_line=last)
+        old = self.backup.journal
+        journal = replace(
+            old,
+            lines=old.lines + lines,
+            landmarks=[*old.landmarks, *filter(is_membership, lines)],  # a restore needs no terms
+            last_line=lines[-1],
+            end=position_at(lines[-1]),
+        )
         return replace(self.backup, journal=journal)
 
 
