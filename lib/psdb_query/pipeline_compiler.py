@@ -125,7 +125,7 @@ def _enable_expansion_checks(stages: list[Stage], depth: int) -> None:
     shaping = [stage for stage in stages if isinstance(stage, Transform) and stage.name != "$match"]
     if len(shaping) > GUARDED_STAGES or depth:
         for stage in shaping:
-            stage.checks_expansion = True
+            stage.checks_expansion = stage.may_expand
 
 
 def _enable_metadata(stages: list[Stage], elements: list[Document]) -> None:

@@ -8,6 +8,7 @@ router, because shards do not route requests. Shards omit the fields that the ro
 |---|---|---|
 | `$group` | partial aggregation | merge the accumulator states |
 | `$sort` | sort (and limit) | merge by sort key (and limit) |
+| `$sort`, `$group` of `$first` | the first of each group, sorted | merge by sort key |
 | `$limit` | limit | limit |
 | `$sample` | sample with random keys | select by random key |
 | `$geoNear` | sort by distance | merge by distance |
@@ -25,11 +26,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
+from psdb_query.accumulators.core import Ranking, cannot_fail
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.emulation import sbe
 from psdb_query.stages.geo_near import GeoNearStage, RestoreDistanceStage
-from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.grouping.group import GroupStage, make_group
 from psdb_query.stages.meta import SCORE_FIELD, asks_for, asks_for_score
 from psdb_query.stages.model import Stage, close
 from psdb_query.stages.pipeline import Pipeline, needed_paths
@@ -135,7 +137,8 @@ def _split(pipeline: Pipeline) -> SplitPipeline:
         if isinstance(stage, SortStage):
             limit_stages = [] if stage.limit is None else [LimitStage(stage.limit)]
             rest = [*limit_stages, *stages[at + 1 :]]
-            return _plain_split(pipeline, stages[: at + 1], rest, stage.sorter)
+            shard_stages = [*stages[: at + 1], *_first_of_each_group(pipeline, stage, rest)]
+            return _plain_split(pipeline, shard_stages, rest, stage.sorter)
         if isinstance(stage, LimitStage):
             return _plain_split(pipeline, stages[: at + 1], stages[at:], None)
         if stage.name == "$skip":
@@ -148,6 +151,23 @@ def _split(pipeline: Pipeline) -> SplitPipeline:
                 rest.insert(0, RestoreDistanceStage(stage.distance_parts))
             return _make_split(pipeline, stages[: at + 1], rest, sorter)
     return _make_split(pipeline, stages, [], None)
+
+
+def _first_of_each_group(pipeline: Pipeline, sort: SortStage, rest: list[Stage]) -> list[Stage]:
+    """Return shard stages that drop the sorted documents which a `$group` with `$first` ignores."""
+    group = rest[0] if rest else None
+    if type(group) is not GroupStage or sort.sorter.needs_meta:
+        return []
+    is_first = [
+        each.ranking == Ranking(None, 1, last=False) for each in group.accumulators.values()
+    ]
+    if not all(is_first) or not all(map(cannot_fail, group.key.expressions)):
+        return []
+    names = sorted({path.partition(".")[0] for path in group.reads | sort.reads})
+    is_whole = len(names) > _PROJECTED_FIELDS_MAX or any(name[:1] in ("", "$") for name in names)
+    kept = "$$ROOT" if is_whole else {name: f"${name}" for name in names}
+    first = make_group({"_id": group.key.spec, "first": {"$first": kept}}, pipeline.context)
+    return [first, *PROJECTIONS["$replaceWith"]("$first", pipeline.context), SortStage(sort.sorter)]
 
 
 def _needs_scores(pipeline: Pipeline) -> bool:

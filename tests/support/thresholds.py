@@ -146,6 +146,7 @@ _BY_MODULE = {
         "_SCAN_BLOCK": FEW,
     },
     "psdb_query.stages.joins.subqueries": {"MATCHES_MIN": (0, 1, 2)},
+    "psdb_query.bounds.index": {"_LONG_OR_BRANCHES": SEVERAL},
     "psdb_query.stages.batch_sizes": {"BATCH_BYTES": SIZES, "_FIRST_DOCUMENTS": (1, 2)},
     "psdb_query.stages.model": {"BATCH_DOCUMENTS": FEW},
     "psdb_query.stages.spilling": {"_CHUNK_BYTES": SIZES, "_OUT_RECORDS": FEW},
@@ -231,6 +232,8 @@ _BY_MODULE = {
     },
     "psdb_shardsvr.planning.statement_cache": {"ENTRIES_MAX": FEW, "SLACK": FEW},
     "psdb_shardsvr.planning.stages.column_scan": {
+        "_DECODED_MAX": (0,),
+        "_FETCHED_MIN": FEW,
         "_DOCUMENTS_MIN": FEW,
         "_LARGE_DOCUMENTS_BYTES": SIZES,
         "_LARGE_DOCUMENTS_MIN": FEW,

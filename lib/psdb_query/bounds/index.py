@@ -8,11 +8,13 @@ fields that traverse the same array, unless one `$elemMatch` on that array conta
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from copy import copy
 from typing import Any, Final
 
 from msgspec import Struct
 
 from psdb_base.documents.paths import array_index
+from psdb_base.documents.values import SCALAR_TYPES
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.bounds.expr import ExprComparison, comparison_bounds, comparisons
 from psdb_query.bounds.intervals import (
@@ -62,6 +64,7 @@ class IndexBounds(Struct, frozen=True):
         return not self.fields[0].is_full
 
 
+_LONG_OR_BRANCHES: Final = 16
 _Scopes = tuple[tuple[int, str], ...]
 """The `$elemMatch` nodes that enclose a predicate, as (identity, path), outermost first."""
 
@@ -114,6 +117,15 @@ class Predicates:
         """Return the conditions that the filter implies for a path."""
         return [predicate.node for predicate in self.by_path.get(path, ())]
 
+    def without(self, is_dropped: Callable[[tree.Node | ExprComparison], bool]) -> Predicates:
+        """Return a copy in which some predicates provide no bounds."""
+        result = copy(self)
+        result.by_path = {
+            path: [each for each in paced(found) if not is_dropped(each.node)]
+            for path, found in paced(self.by_path.items())
+        }
+        return result
+
     def has_positive(self, path: str) -> bool:
         """Return whether a path has a predicate that MongoDB can answer from a sparse index."""
         return any(_is_positive(predicate.node) for predicate in self.by_path.get(path, ()))
@@ -137,6 +149,8 @@ def conjuncts(node: tree.Node) -> list[tree.Node]:
 
 def _projections(node: tree.Node) -> list[tuple[str, tree.Node | None]]:
     """Return the result of `project` for each path. A `$nor` is traversed only once for all."""
+    if isinstance(node, tree.Or) and (simple := _projections_of_branches(node)) is not None:
+        return simple
     paths = _paths(node)
     if not isinstance(node, tree.Nor) or len(paths) < 2:
         return [(path, project(node, path)) for path in paths]
@@ -145,6 +159,27 @@ def _projections(node: tree.Node) -> list[tuple[str, tree.Node | None]]:
         kept.setdefault(frozenset(_whole_paths(child)), []).append(child)
     found = ((path, kept.get(frozenset((path,)))) for path in paced(paths, 2))
     return [(path, tree.Nor(tuple(children))) for path, children in found if children]
+
+
+def _projections_of_branches(node: tree.Or) -> list[tuple[str, tree.Node | None]] | None:
+    """Project a long `$or` of equalities on several paths in one pass, as an `$in` for each."""
+    if len(node.children) < _LONG_OR_BRANCHES:
+        return None
+    columns: dict[str, list[Any]] = {}
+    for child in paced(node.children):
+        if type(child) is not tree.And:
+            return None
+        values = {
+            part.path: part.value
+            for part in paced(child.children)
+            if type(part) is tree.Compare and part.op == "$eq" and type(part.value) in SCALAR_TYPES
+        }
+        if len(values) < len(child.children):
+            return None
+        for path, value in values.items():
+            columns.setdefault(path, []).append(value)
+    count = len(node.children)
+    return [(path, tree.In(path, tuple(of))) for path, of in columns.items() if len(of) == count]
 
 
 def _paths(node: tree.Node) -> list[str]:

@@ -6,11 +6,11 @@ node with a path has both: its match traverses the path and applies its test; se
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeAlias
 
 from psdb_base.documents import order
-from psdb_base.documents.values import MISSING, Symbol
+from psdb_base.documents.values import MISSING, SCALAR_TYPES, Symbol
 from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHUNK, counting, paced, with_pause_points
@@ -337,6 +337,56 @@ def _match_and(node: tree.And, ctx: CompileContext) -> Match:
 
 
 def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
+    implied = _implied_in(node)
+    if implied is None or not all(map(_only_compares, paced(node.children))):
+        return _match_branches(node, ctx)
+    return _KeyedOr(node, implied, ctx).matches
+
+
+def _only_compares(node: tree.Node) -> bool:
+    """Return whether a branch consists of comparisons, which compile without errors."""
+    parts = node.children if type(node) is tree.And else (node,)
+    return all(
+        type(part) in (tree.Compare, tree.Exists) or (type(part) is tree.In and not part.regexes)
+        for part in paced(parts)
+    )
+
+
+class _KeyedOr:
+    """A long `$or` whose branches each require a value at one path.
+
+    A document with a scalar there is tested only against the branches for that value. Branches are
+    compiled on first use, because a selective query reaches few of them.
+    """
+
+    def __init__(self, node: tree.Or, implied: tree.In, ctx: CompileContext) -> None:
+        self._node, self._implied, self._ctx = node, implied, ctx
+        self._parts = implied.path.split(".")
+        self._branches: dict[bytes, list[tree.Node]] | None = None
+        self._compiled: dict[bytes | None, Match] = {}
+
+    def matches(self, document: Any, env: Env) -> bool:
+        value = document
+        for name in self._parts:
+            value = value.get(name) if isinstance(value, dict) else None
+        key = order.key(value, self._ctx.collation) if type(value) in SCALAR_TYPES else None
+        if (match := self._compiled.get(key)) is None:
+            branches = self._node.children if key is None else self._branches_of(key)
+            if not branches:
+                return False
+            match = self._compiled[key] = _match_branches(tree.Or(tuple(branches)), self._ctx)
+        return match(document, env)
+
+    def _branches_of(self, key: bytes) -> Sequence[tree.Node]:
+        if self._branches is None:
+            branches: dict[bytes, list[tree.Node]] = {}
+            for child, value in zip(paced(self._node.children), self._implied.values, strict=True):
+                branches.setdefault(order.key(value, self._ctx.collation), []).append(child)
+            self._branches = branches
+        return self._branches.get(key, ())
+
+
+def _match_branches(node: tree.Or, ctx: CompileContext) -> Match:
     implied, node = split_or(node)
     matches = _in_turn([compile_match(child, ctx) for child in paced(node.children, 10)], node)
 

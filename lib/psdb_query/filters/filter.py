@@ -45,6 +45,7 @@ class Filter:
         is_trivial: Whether every document matches.
         is_costly: Whether one document may take long, as with JavaScript or a backtracking regular
             expression. A scan should then yield frequently.
+        is_long: Whether it has too many conditions to apply each to a whole batch in turn.
         cached_bytes: The size of `spec` if a statement cache reuses this object, otherwise 0.
         guard: The server's additional condition, or None. An incremental reader calls its `verify`
             method before each step.
@@ -56,13 +57,13 @@ class Filter:
         "_conditions",
         "_ctx",
         "_fields",
-        "_is_long",
         "_paths",
         "_position",
         "cached_bytes",
         "guard",
         "has_expression",
         "is_costly",
+        "is_long",
         "is_scripted",
         "is_trivial",
         "matches",
@@ -88,7 +89,7 @@ class Filter:
         self.text: tree.Text | None = None
         nodes = list(paced(walk(node)))
         # `matches` merges the many equalities of an `$all` into a set, which `batch` would undo.
-        self._is_long = len(nodes) > _REORDERED_NODES_MAX
+        self.is_long = len(nodes) > _REORDERED_NODES_MAX
         special = [found for found in nodes if type(found) not in _ORDINARY_NODES]
         self.has_expression = tree.ExprNode in map(type, special)
         ordered = _cheapest_first(node) if self.has_expression else node
@@ -117,7 +118,7 @@ class Filter:
 
     def batch(self, documents: list[Any], env: Env) -> list[Any]:
         """Return the documents that match, in order."""
-        if len(documents) < _REORDERED_BATCH_MIN or self.is_scripted or self._is_long:
+        if len(documents) < _REORDERED_BATCH_MIN or self.is_scripted or self.is_long:
             return [document for document in paced(documents) if self.matches(document, env)]
         if self._conditions is None:
             self._conditions = [compile_match(part, self._ctx) for part in conjuncts(self.tree)]

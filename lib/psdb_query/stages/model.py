@@ -179,6 +179,11 @@ class Transform(Stage):
         """Whether it has one output for each input, which may be far larger."""
         return False
 
+    @property
+    def may_expand(self) -> bool:
+        """Whether its output may repeat parts of its input."""
+        return True
+
     def split(self, batch: Batch) -> Iterable[Batch]:
         """Split a large batch, such as the output of a sort, so that other tasks can run."""
         if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:

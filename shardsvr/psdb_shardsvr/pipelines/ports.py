@@ -36,7 +36,7 @@ from psdb_shardsvr.pipelines.geo_near import geo_index
 from psdb_shardsvr.pipelines.source_planning import PlannedSource, look_up_source, plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import Query, next_records, plan_query, scan_report
-from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
+from psdb_shardsvr.planning.indexes import COLLATABLE_TYPES, ready_indexes, same_collation
 from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups
 from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.reads import oplog
@@ -260,7 +260,7 @@ class Foreign:
         """Count the entries for some values in an index that starts with `path`, if one does."""
         collection = self._ports.runner.collections.get(self._ports.op, self._db, self._name)
         indexes = () if collection is None else ready_indexes(collection)
-        index = next((index for index in indexes if _serves(index, path, collation)), None)
+        index = next((index for index in indexes if _serves(index, path, values, collation)), None)
         if index is None:
             return None
         if index.unique and len(index.key_pattern) == 1:
@@ -277,7 +277,9 @@ class Foreign:
         collection = runner.collections.get(self._ports.op, self._db, self._name)
         if collection is None:
             return None
-        if not any(_serves(index, path, collation) for index in collection.indexes.values()):
+        if not any(
+            _serves(index, path, values, collation) for index in collection.indexes.values()
+        ):
             if not runner.parameters["notablescan"]:
                 if not collection.is_view:
                     scan_report.report(runner.contexts.context(), collection, {"join on": path})
@@ -319,7 +321,7 @@ class Foreign:
         return [doc async for batch in self.run(pipeline, contexts.env()) for doc in batch]
 
 
-def _serves(index: Any, path: str, collation: Collation | None) -> bool:
+def _serves(index: Any, path: str, values: list[Any], collation: Collation | None) -> bool:
     first = next(iter(index.key_pattern.items()))
     return (
         first[0] == path
@@ -327,7 +329,10 @@ def _serves(index: Any, path: str, collation: Collation | None) -> bool:
         and not index.hidden
         and not index.sparse
         and index.partial is None
-        and same_collation(index.collation, collation)
+        and (
+            same_collation(index.collation, collation)
+            or (bool(values) and COLLATABLE_TYPES.isdisjoint(map(type, values)))
+        )
     )
 
 

@@ -11,14 +11,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.documents import order
+from psdb_base.documents.values import Symbol
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
-from psdb_base.scheduling.pausing import pausable
-from psdb_query.bounds import intervals as bounds
+from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import FieldEncoding, KeyRanges, key_ranges
 from psdb_query.context import Collation
+from psdb_query.filters import tree
+from psdb_query.filters.filter import walk
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.eligibility import is_eligible
 from psdb_shardsvr.planning.implication import implies
@@ -47,6 +50,7 @@ class Access(Struct, frozen=True):
         same_collation: Whether the index orders strings as the query does.
         pattern: The key pattern for `explain`; for a wildcard index it names the queried path.
         eligible: Whether MongoDB would consider the index for the filter.
+        array_state: That of a multikey index when the bounds were computed.
     """
 
     index: Index
@@ -57,6 +61,7 @@ class Access(Struct, frozen=True):
     same_collation: bool
     pattern: dict[str, Any]
     eligible: bool = True
+    array_state: tuple[int, ...] | None = None
 
     @property
     def is_useful(self) -> bool:
@@ -124,7 +129,7 @@ def access_of(
     if index.partial is not None and not forced:
         if not same or not implies(predicates, index.partial.tree, query.collation):
             return None
-    fields = fields_of(index)
+    fields, arrays = fields_of(index), index.array_state if index.multikey else None
     eligible = (
         forced
         or index.kind in GEO_KINDS
@@ -132,9 +137,7 @@ def access_of(
     )
     if index.sparse and not eligible and not query.filter.context.skip_scans:
         return None
-    found = index_bounds(predicates, fields, index.collation)
-    if not same:
-        found = without_collated_bounds(found)
+    found = bounds_on(index, predicates, fields, same=same)
     if (
         not forced
         and (index.sparse or index.kind in GEO_KINDS)
@@ -144,7 +147,9 @@ def access_of(
     columns = layout_of(index).columns
     exact = len(found.answered) == len(predicates.conjuncts)
     ranges = key_ranges(found.fields, columns)
-    return retain(Access(index, found, ranges, columns, exact, same, index.key_pattern, eligible))
+    return retain(
+        Access(index, found, ranges, columns, exact, same, index.key_pattern, eligible, arrays)
+    )
 
 
 def _indexes_all_matches(fields: Sequence[IndexField], found: IndexBounds) -> bool:
@@ -158,23 +163,27 @@ def same_collation(left: Collation | None, right: Collation | None) -> bool:
     return left is right or (left is not None and left == right)
 
 
-_COLLATABLE: Final = tuple(
-    (bounds.of_rank(rank),) for rank in (order.RANK_STRING, order.RANK_OBJECT, order.RANK_ARRAY)
-)
+COLLATABLE_TYPES: Final = frozenset((dict, list, str, Symbol))
 """The values that a collation affects: strings, and the objects and arrays that may hold them."""
 
 
-def without_collated_bounds(found: IndexBounds) -> IndexBounds:
-    """Drop the bounds that depend on a collation that the index does not have."""
-    parts = tuple(bounds.UNBOUNDED if _splits_collatable(part) else part for part in found.fields)
-    return IndexBounds(parts, frozenset(), found.present)
+@pausable
+def bounds_on(
+    index: Index, predicates: Predicates, fields: Sequence[IndexField], *, same: bool
+) -> IndexBounds:
+    """Compute bounds. Unless the collation is the `same`, comparisons of strings provide none."""
+    usable = predicates if same else predicates.without(_depends_on_collation)
+    return index_bounds(usable, fields, index.collation)
 
 
-def _splits_collatable(part: FieldBounds) -> bool:
-    """Return whether bounds hold some values of a type that a collation orders, but not all."""
+@pausable
+def _depends_on_collation(predicate: tree.Node | ExprComparison) -> bool:
+    if isinstance(predicate, ExprComparison):
+        return type(predicate.value) in COLLATABLE_TYPES
     return any(
-        bounds.intersect(part.intervals, whole) and not bounds.is_within(whole, part.intervals)
-        for whole in _COLLATABLE
+        (isinstance(node, tree.Compare) and type(node.value) in COLLATABLE_TYPES)
+        or (isinstance(node, tree.In) and not COLLATABLE_TYPES.isdisjoint(map(type, node.values)))
+        for node in paced(walk(predicate))
     )
 
 

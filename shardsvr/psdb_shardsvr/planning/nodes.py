@@ -19,7 +19,12 @@ from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.scan_report import note_scan
 from psdb_shardsvr.planning.stages import combining, count_distinct, scanning
-from psdb_shardsvr.planning.stages.column_scan import ColumnScan, may_scan_columns, may_vectorize
+from psdb_shardsvr.planning.stages.column_scan import (
+    ColumnScan,
+    fetch_selector,
+    may_scan_columns,
+    may_vectorize,
+)
 from psdb_shardsvr.planning.stages.column_sort import ColumnSort
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
 from psdb_store.indexes.index import Index
@@ -74,7 +79,7 @@ def _selector(query: Query, *, needed: bool = True) -> Selector | None:
 
 @pausable
 def _selector_of(part: tree.Node, query: Query) -> Selector:
-    return Selector(Filter(query.filter.spec, part, query.filter.context), query.env)
+    return fetch_selector(query, Filter(query.filter.spec, part, query.filter.context))
 
 
 @pausable
@@ -200,8 +205,9 @@ class Fetch(Node, Struct, frozen=True):
     """Fetches the record of each index entry and applies the filter.
 
     `checked` is False if the bounds alone guarantee a match. The filter is then skipped, unless one
-    of the indexes becomes multikey during execution. On the same condition, only `unanswered` is
-    checked if there is one: the part of the filter that the bounds do not enforce.
+    of the indexes gets an array on a new path during execution. On the same condition, only
+    `unanswered` is checked if there is one: the part of the filter that the bounds do not enforce.
+    `array_state` is that of a single index that was already multikey during planning.
     """
 
     child: Node
@@ -209,6 +215,7 @@ class Fetch(Node, Struct, frozen=True):
     indexes: tuple[Index, ...]
     checked: bool = True
     unanswered: tree.Node | None = None
+    array_state: tuple[int, ...] | None = None
     stage = "FETCH"
 
     @property
@@ -220,11 +227,11 @@ class Fetch(Node, Struct, frozen=True):
         return filter_field(self.filter)
 
     def open(self, query: Query) -> Stage:
-        child, selector = self.child.open(query), _selector(query)
+        child = self.child.open(query)
+        selector = None if query.filter.is_trivial else fetch_selector(query, query.filter)
         if self.unanswered is None:
-            return scanning.Fetch(
-                child, query.state, selector, () if self.checked else self.indexes
-            )
+            trusted = () if self.checked else self.indexes
+            return scanning.Fetch(child, query.state, selector, trusted, None, self.array_state)
         residual = partial(_selector_of, self.unanswered, query)
         return scanning.Fetch(child, query.state, selector, self.indexes, residual)
 

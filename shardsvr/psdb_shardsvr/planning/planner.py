@@ -279,7 +279,7 @@ def _with_skip(query: Query, node: Node) -> Node:
     if not query.skip:
         return node
     if isinstance(node, nodes.Fetch) and not node.checked:  # skipped entries need no fetch
-        return nodes.Fetch(nodes.Skip(node.child, query.skip), None, node.indexes, checked=False)
+        return replace(node, child=nodes.Skip(node.child, query.skip))
     return nodes.Skip(node, query.skip)
 
 

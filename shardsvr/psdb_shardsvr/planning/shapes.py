@@ -35,6 +35,8 @@ def shape_of_query(query: Query) -> Shape:
 
 def filter_shape(node: tree.Node) -> Shape:
     """Return a filter without its constants."""
+    if type(node) is tree.Compare:
+        return ("Compare", node.path, node.op)
     kind = type(node).__name__
     if isinstance(node, tree.And):
         return (kind, "", *sorted(map(filter_shape, node.children)))

@@ -36,7 +36,8 @@ ENTRIES_MAX: Final = 512
 """The maximum number of winners per collection."""
 REPLAN_FACTOR: Final = 3
 SLACK: Final = 64
-"""A cached plan may do `REPLAN_FACTOR` times its original work, and at most this much extra."""
+"""A cached plan may do `REPLAN_FACTOR` times its original work, but at most this much extra, or
+half as much again if that is more."""
 
 
 class Entry(Struct):
@@ -57,7 +58,7 @@ class Entry(Struct):
     @property
     def allowance(self) -> int:
         """The work that the plan may do before the query is replanned."""
-        return min(self.work * REPLAN_FACTOR, self.work + SLACK)
+        return min(self.work * REPLAN_FACTOR, self.work + max(SLACK, self.work // 2))
 
 
 class StatementCache(PreparedParts):

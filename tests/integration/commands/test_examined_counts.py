@@ -131,3 +131,23 @@ def test_a_collation_keeps_vectorized_execution(blog):
     assert run(blog.posts, [group], collation=ENGLISH)[0] == [{"_id": None, "n": 12, "top": "B9"}]
     command = {"aggregate": "posts", "pipeline": [group], "cursor": {}, "collation": ENGLISH}
     assert "'fallbackDocs': 0" in str(blog.command("explain", command))
+
+
+def test_a_join_on_numbers_uses_an_index_of_another_collation(blog):
+    stage = {"$lookup": {"from": "posts", "as": "p", "pipeline": [{"$count": "n"}], **BY_FIELD}}
+    results, keys, docs = run(blog.cats, [{"$limit": 1}, stage], collation=ENGLISH)
+    assert (results[0]["p"], keys, docs) == ([{"n": 200}], 200, 1)
+
+
+def test_an_index_of_another_collation_does_not_bound_strings(member_db):
+    member_db.c.create_index([("a", 1), ("b", 1)])
+    member_db.c.insert_one({"a": 1, "b": "ab"})
+    between = {"a": 1, "b": {"$gt": "a", "$lt": "B"}}  # an empty range in binary order
+    assert member_db.c.count_documents(between, collation={"locale": "en"}) == 1
+
+
+@pytest.mark.parametrize("stored", [7, 7.0, [3, 7], "7", None, {"a": 7}])
+def test_a_long_or_finds_the_branches_of_a_value(member_db, stored):
+    member_db.c.insert_many([{"k": stored, "v": 7}, {"k": stored, "v": 8}])
+    pairs = {"$or": [{"k": n, "v": n} for n in range(40)]}
+    assert member_db.c.count_documents(pairs) == (stored in (7, [3, 7]))

@@ -33,8 +33,13 @@ def has_many_matches(
         return False
     sample = values[:: len(values) // _SAMPLED_DOCUMENTS + 1]
     wanted = [value for each in sample for value in islice(each, _SAMPLED_VALUES)]
-    entries = foreign.index_entries(path, wanted, pipeline.context.expressions.collation)
-    return entries is not None and entries >= MATCHES_MIN * len(sample)
+    collation = pipeline.context.expressions.collation
+    entries = foreign.index_entries(path, wanted, collation)
+    if entries is None or entries < MATCHES_MIN * len(sample):
+        return False
+    # With another collation, the index may serve the sample but not the strings among the rest.
+    one_of_each_type = {type(value): value for each in paced(values) for value in paced(each)}
+    return foreign.index_entries(path, list(one_of_each_type.values()), collation) is not None
 
 
 def restricted(pipeline: Pipeline, path: str, values: list[Any]) -> Pipeline:

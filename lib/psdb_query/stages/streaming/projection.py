@@ -68,6 +68,14 @@ class ProjectionStage(Transform):
     def builds_values(self) -> bool:
         return builds_values(self.spec)
 
+    @property
+    def may_expand(self) -> bool:
+        """A constant is repeated only if its path leads through an array."""
+        return any(
+            isinstance(leaf, tree.Compute) and ("." in path or not leaf.expression.is_constant)
+            for path, leaf in paced(self.projection.leaves)
+        )
+
     def transform(self, batch: Batch, env: Env) -> Batch:
         for name in self.appended:
             batch = [_without(doc, name) if name in doc else doc for doc in batch]

@@ -139,7 +139,9 @@ def _candidate(access: Access, scan: Node, predicates: Predicates, *, is_sorted:
 def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     """Wrap an index scan in a FETCH node with the residual filter."""
     if access.exact:
-        return nodes.Fetch(scan, None, (access.index,), checked=access.index.multikey)
+        index, arrays = access.index, access.array_state if access.index.kind == "btree" else None
+        is_checked = index.multikey and arrays is None
+        return nodes.Fetch(scan, None, (index,), checked=is_checked, array_state=arrays)
     rest = [
         n for at, n in enumerate(paced(predicates.conjuncts)) if at not in access.bounds.answered
     ]

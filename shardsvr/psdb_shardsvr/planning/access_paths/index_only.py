@@ -77,7 +77,7 @@ def of_access(query: Query, access: Access) -> Candidate | None:
     if query.distinct is not None and query.filter.guard is not None:
         # A distinct scan applies the shard filter itself.
         is_exact = len(access.bounds.answered) == len(conjuncts(query.filter.tree)) - 1
-    if not is_exact or not access.same_collation:
+    if not is_exact or not (access.same_collation or query.count):
         return None
     if query.count:
         return Candidate(nodes.CountScan(access.index, access.bounds, access.ranges), access=access)

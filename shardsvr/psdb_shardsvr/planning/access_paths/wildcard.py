@@ -20,16 +20,16 @@ from psdb_base.documents import order
 from psdb_base.documents.paths import array_index
 from psdb_query.bounds import intervals as bounds
 from psdb_query.bounds.expr import ExprComparison
-from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
+from psdb_query.bounds.index import IndexBounds, IndexField, Predicates
 from psdb_query.bounds.intervals import FieldBounds, Interval
 from psdb_query.bounds.ranges import FieldEncoding, key_ranges
 from psdb_query.filters import tree
 from psdb_shardsvr.planning.eligibility import is_eligible
 from psdb_shardsvr.planning.indexes import (
     Access,
+    bounds_on,
     same_collation,
     satisfies_partial_filter,
-    without_collated_bounds,
 )
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
@@ -146,9 +146,7 @@ def _access(
         for n, name in enumerate(names)
     ]
     fields[wildcard_position] = _queried_field(index, path)
-    found = index_bounds(predicates, fields, index.collation)
-    if not same:
-        found = without_collated_bounds(found)
+    found = bounds_on(index, predicates, fields, same=same)
     value = found.fields[wildcard_position]
     root = _without_positions(path)
     objects = bounds.intersect(value.intervals, _OBJECTS)
@@ -192,8 +190,7 @@ def _prefix_access(
         IndexField(name, multikey_mask & ((1 << (name.count(".") + 1)) - 1))
         for name in names[:wildcard_position]
     ]
-    found = index_bounds(predicates, fields, index.collation)
-    prefix_bounds = (found if same else without_collated_bounds(found)).fields
+    prefix_bounds = bounds_on(index, predicates, fields, same=same).fields
     parts = (*prefix_bounds, *[bounds.UNBOUNDED] * (len(names) - wildcard_position + 1))
     return _build_access(index, parts, names, wildcard_position, names[wildcard_position])
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from functools import cached_property
+from types import NoneType
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import pausable
 from psdb_query import columnar
+from psdb_query.filters import Filter
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, check_collection
 from psdb_store import columns
@@ -25,6 +27,9 @@ _LARGE_DOCUMENTS_BYTES: Final = 256 * 1024
 """Columns serve collections of `_DOCUMENTS_MIN` documents, or of fewer that total this size."""
 _PULL_MIN: Final = 256
 """A smaller pull belongs to a query that may need only the first few documents."""
+_FETCHED_MIN: Final = 64
+_DECODED_MAX: Final = 256
+"""After decoding this many fetched records, batches of `_FETCHED_MIN` are filtered as columns."""
 _PULL_MAX: Final = 1024
 """The work after which the executor yields. A whole segment counts as this much."""
 
@@ -146,3 +151,45 @@ class ColumnScan(CollectionScan):
     def counters(self) -> Document:
         extra = {"vectorizedDocs": self.vectorized} if self.vectorized else {}
         return super().counters() | extra
+
+
+def fetch_selector(query: Query, filter_: Filter) -> Selector:
+    """Return the selector for the records that an index scan has found."""
+    is_plain = not (filter_.is_costly or filter_.is_long)
+    if is_plain and may_vectorize(query):
+        return _ColumnSelector(query, filter_)
+    return Selector(filter_, query.env)
+
+
+class _ColumnSelector(Selector):
+    """Reads only the filter's fields of many records, where row code would decode them in full.
+
+    The first records are decoded and cached, which is best for a small query that is repeated.
+    """
+
+    __slots__ = ("_columns", "_query", "_undecoded")
+
+    def __init__(self, query: Query, filter_: Filter) -> None:
+        super().__init__(filter_, query.env)
+        self._query = query
+        self._columns: ColumnFilter | None = None
+        self._undecoded = 0
+
+    @pausable
+    def select(self, records: list[Record]) -> list[Record]:
+        undecoded = [type(record.doc) for record in records].count(NoneType)
+        self._undecoded += undecoded
+        if undecoded < _FETCHED_MIN or self._undecoded <= _DECODED_MAX or not has_numpy():
+            return super().select(records)
+        if self._columns is None:
+            self._columns = columnar.filters.ColumnFilter(self._filter)
+        if self._columns.rest is not None:
+            return super().select(records)
+        batch = columns.reader.ColumnReader(self._query.state).batch_of(records)
+        matches = columnar.fallback.attempt(self._matches, self._columns, batch)
+        return super().select(records) if matches is None else matches
+
+    def _matches(self, filter_: ColumnFilter, batch: Column) -> list[Record]:
+        found = filter_.visible(filter_.select(batch, self._env))
+        records: list[Record] = columns.reader.records_of(found).tolist()
+        return records

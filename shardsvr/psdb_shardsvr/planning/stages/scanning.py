@@ -461,9 +461,18 @@ class Fetch(Stage):
         trusted: Indexes whose bounds enforce the filter, apart from any residual, while none of
             them is multikey. If this is empty, the whole filter is always applied.
         residual: Compiles the rest of the filter. That pays only after some documents.
+        array_state: A multikey index is trusted too, while this is its `array_state`.
     """
 
-    __slots__ = ("_child", "_compile_residual", "_filter", "_residual", "_state", "_trusted")
+    __slots__ = (
+        "_array_state",
+        "_child",
+        "_compile_residual",
+        "_filter",
+        "_residual",
+        "_state",
+        "_trusted",
+    )
 
     def __init__(
         self,
@@ -472,8 +481,10 @@ class Fetch(Stage):
         filter_: Selector | None,
         trusted: tuple[Index, ...] = (),
         residual: Callable[[], Selector] | None = None,
+        array_state: tuple[int, ...] | None = None,
     ) -> None:
         super().__init__(child)
+        self._array_state = array_state
         self._child = child
         self._state = collection
         self._filter = filter_
@@ -498,7 +509,9 @@ class Fetch(Stage):
     @pausable
     def _selector(self) -> Selector | None:
         """Return the conditions that the fetched records must still be checked against."""
-        if not self._trusted or any(index.multikey for index in self._trusted):
+        if not self._trusted or any(
+            index.multikey and index.array_state != self._array_state for index in self._trusted
+        ):
             return self._filter
         if self._compile_residual is not None and self._residual is None:
             if self.docs_examined < _RESIDUAL_DOCUMENTS_MIN:
