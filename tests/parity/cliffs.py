@@ -63,7 +63,7 @@ class Meter:
                 "shardCollection", f"{db.name}.posts", key=applications.SHARD_KEY
             )
         db.users.insert_many(applications.users())
-        db.posts.insert_many(applications.posts(count))
+        db.posts.insert_many(applications.posts(count), ordered=False)
         for keys in applications.INDEXES:
             db.posts.create_index(keys)
         db.client.admin.command("fsync")

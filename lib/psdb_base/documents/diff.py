@@ -38,6 +38,8 @@ Each document level adds two levels to the diff, which must respect a message's 
 POSITION: Final = "$"
 """In `WrittenPaths`, the name of the element that the positional operator selects."""
 _NOT_WRITTEN: Final[Any] = object()
+_PLAIN_SCALARS: Final = (int, str)
+"""The types whose values are identical if they are equal."""
 _COUNTED_CONTAINERS: Final = 32
 _CONTAINER_BYTES: Final = 5
 _ELEMENT_BYTES_MIN: Final = 2
@@ -251,7 +253,10 @@ def _diff_arrays(
         positions = compress(positions, map(is_not, old, new))
     for index in positions:
         value, other = old[index], new[index]
-        if value is not other or (value is None and str(index) in written):
+        if not written and type(other) in _PLAIN_SCALARS:
+            if type(value) is not type(other) or value != other:
+                updated[str(index)] = other
+        elif value is not other or (value is None and str(index) in written):
             _diff_values(str(index), value, other, updated, inner, levels, along)
     for index in paced(range(len(old), len(new))):
         # Null padding is implied by the new length.
@@ -341,7 +346,8 @@ def _diff_values(
                 updated[name] = new
             return
         delta = compare(old, new, levels - 1)
-        if _is_larger(new, oplog_size(delta)):
+        is_replaced = len(delta.get("u", ())) == len(new)  # such a diff cannot be shorter
+        if not is_replaced and _is_larger(new, oplog_size(delta)):
             inner[name] = delta
             return
     elif order.identical(old, new) and not (along and _is_rewritten(old, along().get(name))):

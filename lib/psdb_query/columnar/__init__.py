@@ -12,6 +12,14 @@ from typing import TYPE_CHECKING
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb_query.columnar import bson_projection, distinct, fallback, filters, pipeline, sorting  # noqa: F401
+    from psdb_query.columnar import (  # noqa: F401
+        bson_projection,
+        distinct,
+        fallback,
+        filters,
+        nested,
+        pipeline,
+        sorting,
+    )
 else:
     __getattr__ = submodule_loader(__name__)

@@ -90,7 +90,7 @@ def look_up_source(
 def plan_source(
     state: State, pipeline: Pipeline, env: Env, hint: Any, scope: Scope | None = None
 ) -> PlannedSource:
-    """Plan the leading `$match`, and the `$sort` if an index provides the order."""
+    """Plan the leading `$match`, and the `$sort` if an index or the trial provides the order."""
     leading = pipeline.leading()
     context = pipeline.context.expressions
     guards = scope is not None and scope.is_of(state.ns)
@@ -139,6 +139,8 @@ def plan_source(
         return PlannedSource(plan, leading.after_match)
     if plan.sorted_by_index:
         return PlannedSource(with_group_scan(pipeline, plan), leading.after_sort)
+    if plan.has_results:  # another plan would repeat the work of the trial
+        return PlannedSource(plan, leading.after_sort)
     plain = plan_query(
         Query(state, chosen, env, hint=hint, collation=context.collation, projection=shown)
     )

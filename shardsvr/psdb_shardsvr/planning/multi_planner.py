@@ -131,7 +131,7 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
             plans += others
             number, trials = race(query, plans)
     winner = trials[number]
-    work = winner.work
+    work, is_unfinished = winner.work, not winner.has_enough(query)
     if len(plans) > 1 and not winner.execution.root.done:
         cheaper = cardinality.cheaper_plan(query, plans, number, winner.execution.examined()[::-1])
         if cheaper is not None and not trials[cheaper[1]].failed:
@@ -140,7 +140,8 @@ def choose(query: Query, plans: list[Node], fallbacks: Callable[[], list[Node]])
             work = max(winner.work, min(2 * upper_bound, WORKS_MAX // REPLAN_FACTOR))
     if len(plans) > 1:
         stats = _creation_stats(query, number, trials)
-        cache.add(cache_key(query), Entry(outline_of(plans[number]), work, stats))
+        entry = Entry(outline_of(plans[number]), work, stats, is_unfinished=is_unfinished)
+        cache.add(cache_key(query), entry)
     return Outcome(number, winner.execution, trials if len(plans) > 1 else [])
 
 

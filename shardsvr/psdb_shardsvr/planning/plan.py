@@ -40,6 +40,12 @@ class Plan:
         """Whether an index provides the requested order, so that no blocking sort is needed."""
         return self.query.sort is not None and not cardinality.has_sort(self.winner)
 
+    @property
+    def has_results(self) -> bool:
+        """Whether the trial has already produced records, which ends any blocking sort."""
+        execution = self._trial_execution
+        return execution is not None and execution.failed is None and execution.found > 0
+
     def open(self) -> Execution:
         """Start an execution. The first call resumes the execution that won the trial, if any."""
         resumed, self._trial_execution = self._trial_execution, None

@@ -35,6 +35,8 @@ from psdb_store.records.collection import Collection
 ENTRIES_MAX: Final = 512
 """The maximum number of winners per collection."""
 REPLAN_FACTOR: Final = 3
+UNFINISHED_FACTOR: Final = 10
+"""MongoDB's `internalQueryCacheEvictionRatio`."""
 SLACK: Final = 64
 """A cached plan may do `REPLAN_FACTOR` times its original work, but at most this much extra, or
 half as much again if that is more."""
@@ -48,16 +50,20 @@ class Entry(Struct):
         work: The keys and documents that it examined to win the trial.
         creation_stats: The trial statistics that `$planCacheStats` reports.
         is_active: Whether a second query of the same shape has used the entry.
+        is_unfinished: The trial ended before any plan had a batch, so `work` is a lower bound.
     """
 
     outline: Outline
     work: int
     creation_stats: Document = field(default_factory=dict)
     is_active: bool = False
+    is_unfinished: bool = False
 
     @property
     def allowance(self) -> int:
         """The work that the plan may do before the query is replanned."""
+        if self.is_unfinished:
+            return self.work * UNFINISHED_FACTOR
         return min(self.work * REPLAN_FACTOR, self.work + max(SLACK, self.work // 2))
 
 

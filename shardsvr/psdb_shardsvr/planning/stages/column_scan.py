@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query import columnar
 from psdb_query.filters import Filter
 from psdb_shardsvr.planning.query import Query
@@ -155,8 +155,7 @@ class ColumnScan(CollectionScan):
 
 def fetch_selector(query: Query, filter_: Filter) -> Selector:
     """Return the selector for the records that an index scan has found."""
-    is_plain = not (filter_.is_costly or filter_.is_long)
-    if is_plain and may_vectorize(query):
+    if may_vectorize(query) and not filter_.is_costly:
         return _ColumnSelector(query, filter_)
     return Selector(filter_, query.env)
 
@@ -179,17 +178,23 @@ class _ColumnSelector(Selector):
     def select(self, records: list[Record]) -> list[Record]:
         undecoded = [type(record.doc) for record in records].count(NoneType)
         self._undecoded += undecoded
-        if undecoded < _FETCHED_MIN or self._undecoded <= _DECODED_MAX or not has_numpy():
-            return super().select(records)
-        if self._columns is None:
-            self._columns = columnar.filters.ColumnFilter(self._filter)
-        if self._columns.rest is not None:
+        is_large = undecoded >= _FETCHED_MIN and self._undecoded > _DECODED_MAX
+        if not is_large or "" in self._filter.paths or not has_numpy():
             return super().select(records)
         batch = columns.reader.ColumnReader(self._query.state).batch_of(records)
-        matches = columnar.fallback.attempt(self._matches, self._columns, batch)
+        matches = columnar.fallback.attempt(self._select_columns, records, batch)
         return super().select(records) if matches is None else matches
 
-    def _matches(self, filter_: ColumnFilter, batch: Column) -> list[Record]:
-        found = filter_.visible(filter_.select(batch, self._env))
-        records: list[Record] = columns.reader.records_of(found).tolist()
-        return records
+    @pausable
+    def _select_columns(self, records: list[Record], batch: Column) -> list[Record]:
+        chosen = self._filter
+        if self._columns is None and not chosen.is_long:
+            self._columns = columnar.filters.ColumnFilter(chosen)
+        if self._columns is not None and self._columns.rest is None:
+            found = self._columns.visible(self._columns.select(batch, self._env))
+            matches: list[Record] = columns.reader.records_of(found).tolist()
+            return matches
+        pairs = zip(
+            paced(records), columnar.nested.pruned(batch, chosen.paths)[0].values(), strict=True
+        )
+        return [record for record, fields in pairs if chosen.matches(fields, self._env)]
