@@ -16,7 +16,7 @@ from workloads import Dataset, Workload
 
 ROUNDS = 2
 STALL = "longest ping during an insert with 200,000 index keys"
-"""The measure for `writePlans`, which bounds the delay of other clients and saves no CPU time."""
+"""The measure for `slicedWrites`, which bounds the delay of other clients and saves no CPU time."""
 
 
 def _uses(data: Dataset) -> dict[str, int]:
@@ -57,11 +57,11 @@ def measure(
         for is_off in (True, False) * ROUNDS:
             data.client.admin.command("setParameter", 1, disabledOptimizations=[name] * is_off)
             costs = {each.name: cost(each) for each in chosen}
-            if name == "writePlans":
+            if name == "slicedWrites":
                 costs[STALL] = _longest_ping(data)
             for row, spent in costs.items():
                 least[row, is_off] = min(spent, least.get((row, is_off), spent))
-        rows = [each.name for each in using] + [STALL] * (name == "writePlans")
+        rows = [each.name for each in using] + [STALL] * (name == "slicedWrites")
         gains = [(1 - least[row, False] / least[row, True], row) for row in rows]
         if gains:
             found[name] = dict(zip(("gain", "workload"), max(gains), strict=True))

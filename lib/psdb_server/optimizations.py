@@ -25,7 +25,7 @@ Name: TypeAlias = Literal[
     "updateBatches",
     "vectorized",
     "wideDocuments",
-    "writePlans",
+    "slicedWrites",
 ]
 
 OPTIMIZATIONS: Final[dict[Name, str]] = {
@@ -38,7 +38,7 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "updateBatches": "Changes the documents of a multi-document update or delete together",
     "vectorized": "Runs scans, sorts and stages on columns",
     "wideDocuments": "Stores a document with very many fields without decoding it",
-    "writePlans": "Computes the index entries and log effects of a large write in slices",
+    "slicedWrites": "Computes the index entries and log effects of a large write in slices",
 }
 
 

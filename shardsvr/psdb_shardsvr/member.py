@@ -67,7 +67,7 @@ from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_shardsvr.transactions.snapshot_reads import WINDOW, History, SnapshotReads
 from psdb_shardsvr.transactions.two_phase_commit import CommitCoordinators
 from psdb_shardsvr.writes.inserts import InsertExecutor
-from psdb_shardsvr.writes.new_documents import DocumentPreparer
+from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import WriterFactory
 from psdb_store.engine import Engine
@@ -85,11 +85,9 @@ if TYPE_CHECKING:
     from psdb_shardsvr.pipelines.ports import PipelineRunner
     from psdb_shardsvr.replication.replica_set import ReplicaSet
     from psdb_shardsvr.replication.service import ReplicationService
-    from psdb_shardsvr.writes.selections import DocumentSelector
-    from psdb_shardsvr.writes.statement_batches import StatementBatches
-    from psdb_shardsvr.writes.updates import UpdateExecutor
+    from psdb_shardsvr.writes.executor import StatementExecutor
 
-_PLANNING_COMPONENTS: Final = ("pipelines", "selector", "statement_batches", "updates")
+_PLANNING_COMPONENTS: Final = ("pipelines", "statements")
 """These are built on first use, so that a server can listen before it has imported the planner."""
 
 
@@ -253,34 +251,27 @@ class Member(Node):
             SnapshotCatalog(self.storage, self.identity, self.sharding, self.versions),
             self.world.log,
         )
-        self.preparer = DocumentPreparer(self.clock, self.world.random, self.optimizations)
+        self.new_documents = NewDocuments(self.clock, self.world.random, self.optimizations)
         self.writers = WriterFactory(self.storage, self.transactions)
         self.inserts = InsertExecutor(
-            self.storage, self.collections, self.versions, self.validators, self.preparer
+            self.storage, self.collections, self.versions, self.validators, self.new_documents
         )
         for name in _PLANNING_COMPONENTS:  # a copy of this member builds its own
             vars(self).pop(name, None)
 
     @cached_property
-    def selector(self) -> DocumentSelector:
+    def statements(self) -> StatementExecutor:
+        from psdb_shardsvr.writes.executor import StatementExecutor
         from psdb_shardsvr.writes.selections import DocumentSelector
 
-        return DocumentSelector(
-            self.collections, self.contexts, self.versions, self.sharding.sections
-        )
-
-    @cached_property
-    def updates(self) -> UpdateExecutor:
-        from psdb_shardsvr.writes.updates import UpdateExecutor
-
-        return UpdateExecutor(self.collections, self.selector, self.validators, self.preparer)
-
-    @cached_property
-    def statement_batches(self) -> StatementBatches:
-        from psdb_shardsvr.writes.statement_batches import StatementBatches
-
-        return StatementBatches(
-            self.collections, self.contexts, self.versions, self.validators, self.preparer
+        selector = DocumentSelector(self.collections, self.sharding.sections)
+        return StatementExecutor(
+            self.collections,
+            selector,
+            self.contexts,
+            self.versions,
+            self.validators,
+            self.new_documents,
         )
 
     @cached_property
@@ -315,7 +306,7 @@ class Member(Node):
         from psdb_shardsvr.pipelines.merge import MergeExecutor
         from psdb_shardsvr.pipelines.out import OutExecutor
 
-        shared = self.collections, self.contexts, self.validators, self.preparer
+        shared = self.collections, self.contexts, self.validators, self.new_documents
         return (
             OutExecutor(
                 self.storage, self.catalog, self.collections, self.inserts, self.world.random
@@ -375,7 +366,7 @@ class Member(Node):
             self.sharding,
             self.transactions,
             self.fsync_lock,
-            self.preparer,
+            self.new_documents,
             self.validators,
             self.contexts,
             self.versions,

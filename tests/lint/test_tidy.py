@@ -313,7 +313,7 @@ def test_few_imports_are_inside_functions() -> None:
     assert 0 < len(inside) < 80
 
 
-STORES_DOCUMENTS = re.compile(r"\b(unit|work|plan|transaction)\.(insert|update|replace)(_all)?\(")
+STORES_DOCUMENTS = re.compile(r"\b(unit|work|transaction)\.(insert|update|write|apply)\(")
 OWN_DOCUMENTS = ("catalog/compatibility.py", "maintenance/profiler.py", "migration/")
 """They store the server's own documents, or copies of documents that are stored already."""
 
@@ -326,3 +326,19 @@ def test_client_documents_are_stored_only_by_the_write_path() -> None:
     ]
     others = [name for name in writers if not any(part in name for part in OWN_DOCUMENTS)]
     assert others == ["shardsvr/psdb_shardsvr/writes/storing.py"]
+
+
+MAINTAINS_INDEXES = re.compile(r"\.(conflict|note_paths)\(|\bIndexChange\(")
+
+
+def test_only_changes_maintain_indexes() -> None:
+    """Builds and loading fill an index, staging checks a snapshot, and `validate` only reads."""
+    assert sorted(name for name, text in sources() if MAINTAINS_INDEXES.search(text)) == [
+        "lib/psdb_store/files/loading.py",
+        "lib/psdb_store/indexes/builds.py",
+        "lib/psdb_store/indexes/index.py",
+        "lib/psdb_store/indexes/maintenance.py",
+        "lib/psdb_store/records/changes.py",
+        "lib/psdb_store/transactions/staged.py",
+        "shardsvr/psdb_shardsvr/commands/maintenance/validate.py",
+    ]

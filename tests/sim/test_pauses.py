@@ -13,7 +13,7 @@ from psdb_base.scheduling import pausing
 from psdb_shardsvr.replication.consensus import storage_queue
 from psdb_shardsvr.writes import units
 from psdb_store.log import applier, log_writer, segment_reader
-from psdb_store.write_plan import WritePlan
+from psdb_store.records.change_set import ChangeSet
 from psdb_store.write_unit import WriteUnit
 from sim import sharded
 from sim.replica_scenario import run_seed
@@ -30,6 +30,7 @@ _WRITERS = (
     "psdb_shardsvr.migration",
     "psdb_shardsvr.writes",
     "psdb_store.log.applier",
+    "psdb_store.records.rows",
     "psdb_store.transactions",
 )
 
@@ -47,13 +48,13 @@ def _everything_is_large(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
     apply, applied = WriteUnit.apply, []
 
-    def counting_apply(unit: WriteUnit, plan: WritePlan, **options: bool) -> bool:
-        applied.append(apply(unit, plan, **options))
-        return applied[-1]
+    def counting_apply(unit: WriteUnit, changes: ChangeSet) -> None:
+        apply(unit, changes)
+        applied.append(changes.is_large)
 
     monkeypatch.setattr(WriteUnit, "apply", counting_apply)
     yield
-    assert sum(applied) > 5, "the workload did not reach the write plans"
+    assert sum(applied) > 5, "the workload did not reach the sliced writes"
 
 
 @pytest.mark.parametrize("seed", SEEDS)

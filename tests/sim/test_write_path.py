@@ -49,13 +49,13 @@ def writes(v, n):
     return {
         "insert": (insert(new), "fastPath"),
         "insert many": (insert(new, {"_id": 10 * n + 1}), "bulkInsert"),
-        "insert large": (insert(new | LARGE), "writePlans"),
+        "insert large": (insert(new | LARGE), "slicedWrites"),
         "insert wide": (insert(new | WIDE), "wideDocuments"),
         "update": (update(change), "fastPath"),
         "update statements": (update(change, change), "statementBatches"),
         "update many": (update(change, query={}, multi=True), "updateBatches"),
         "update pipeline": (update([{"$set": {"v": v}}]), None),
-        "replace large": (update({"v": v} | LARGE), "writePlans"),
+        "replace large": (update({"v": v} | LARGE), "slicedWrites"),
         "findAndModify": (
             {"findAndModify": "c", "query": {"_id": 0}, "update": change},
             "fastPath",

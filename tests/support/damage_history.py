@@ -10,8 +10,6 @@ import json
 import random
 from functools import partial
 
-import orjson
-
 from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code, MongoError
@@ -20,6 +18,7 @@ from psdb_store.files.free_space import PROBE_SECONDS
 from psdb_store.files.inventory import data_paths
 from psdb_store.files.manifest import files_of, read_manifest
 from psdb_store.files.snapshot import reopen, switch_manifest
+from psdb_store.records.rows import deletes, inserts
 from psdb_store.repair.rebuild import rebuild
 from psdb_store.repair.salvage import Salvage
 from support.simdisk import SimDisk
@@ -95,7 +94,7 @@ class History:
             for n in range(first, self.serial)
         ]
         raws = list(map(encode, docs))
-        assert unit.insert_all(c, raws, docs, list(map(orjson.dumps, docs)))
+        unit.write(inserts(c, raws, docs))
         documents.update(zip(range(first, self.serial), raws, strict=True))
 
     def update(self, unit, c, documents, ids=None):
@@ -106,7 +105,8 @@ class History:
 
     def delete(self, unit, c, documents, ids=None):
         ids = self.some(documents, 6) if ids is None else ids
-        assert unit.delete_all(c, [c.by_id(key(id_)) for id_ in ids])
+        if ids:
+            unit.write(deletes(c, [c.by_id(key(id_)) for id_ in ids]))
         for id_ in ids:
             del documents[id_]
 

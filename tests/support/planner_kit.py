@@ -6,8 +6,7 @@ from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 
-from psdb_base.documents import order
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.filters import compile_filter
@@ -15,9 +14,10 @@ from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
 from psdb_shardsvr.planning import Plan, Query, plan_query
 from psdb_store.indexes.kinds import make_index
-from psdb_store.indexes.maintenance import change_keys, plan_write
+from psdb_store.records.changes import Changes
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.records.rows import Rows, deletes, inserts, updates
 
 ENV: Env = make_env(DatetimeMS(1_700_000_000_000))
 SKIP_SCANS = CompileContext(skip_scans=True)
@@ -49,31 +49,28 @@ class Kit:
             index.note_paths(paths)
             index.add(keys, record.rid)
 
+    def _write(self, rows: Rows) -> list[Record]:
+        changes = Changes(self.collection, by="")
+        changes.compute(rows)
+        return changes.publish(0, [])
+
     def insert(self, document: Document) -> Record:
-        collection = self.collection
-        rid = collection.next_rid
+        rid = self.collection.next_rid
         document = {"_id": rid, **document}
-        planned = plan_write(collection, rid, None, document)
-        record = Record(rid, bson_codec.encode(document), 0)
-        collection.put(record, order.key(document["_id"]), None)
-        change_keys(planned, rid)
-        return record
+        rows = inserts(self.collection, [bson_codec.encode(document)], [document])
+        rows.rids = [rid]
+        return self._write(rows)[0]
 
     def update(self, record: Record, document: Document) -> Record:
-        collection = self.collection
         old = record.document()
         document = {"_id": old["_id"], **document}
-        planned = plan_write(collection, record.rid, old, document)
-        new = Record(record.rid, bson_codec.encode(document), 0)
-        collection.replace(new, record)
-        change_keys(planned, record.rid)
-        return new
+        raws = [bson_codec.encode(document)]
+        return self._write(
+            updates(self.collection, [record], raws, [document], [old], "replacement")
+        )[0]
 
     def delete(self, record: Record) -> None:
-        document = record.document()
-        for index in self.collection.secondary:
-            index.discard(index.keys_of(document), record.rid)
-        self.collection.mark_deleted(record, order.key(document.get("_id", MISSING)), 0)
+        self._write(deletes(self.collection, [record]))
 
     def plan(
         self,

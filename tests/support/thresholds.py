@@ -217,12 +217,9 @@ _BY_MODULE = {
         "_INPUT_BYTES_MAX": SIZES,
         "_UNWOUND_MAX": FEW,
     },
-    "psdb_shardsvr.writes.statement_batches": {"_EXAMINED_MAX": FEW},
-    "psdb_shardsvr.writes.statement_runs": {
-        "_ARRAY_FILTERS_MAX": FEW,
-        "_BATCHED_MIN": (2,),
-        "_UPDATED_MAX": FEW,
-    },
+    "psdb_shardsvr.writes.executor": {"_EXAMINED_MAX": FEW},
+    "psdb_shardsvr.writes.statement_compiler": {"_ARRAY_FILTERS_MAX": FEW},
+    "psdb_shardsvr.writes.statements": {"_BATCHED_MIN": (2,), "_UPDATED_MAX": FEW},
     "psdb_store.transactions.snapshot": {"_MERGED_ENTRIES": FEW},
     "psdb_shardsvr.planning.multi_planner": {
         "FIRST_ROUND": FEW,
@@ -322,7 +319,7 @@ _BY_MODULE = {
     "psdb_store.repair.scratch": {"_BUFFER_BYTES": SIZES, "_PAGES_BYTES": SIZES},
     "psdb_store.transactions.staged": {"_FEW_KEYS": FEW, "_MANY_INTENTS": FEW},
     "psdb_store.transactions.transaction": {"_DECODED_BYTES_MAX": SIZES, "_SMALL_STEPS": FEW},
-    "psdb_store.write_plan": {"PLAN_ATTEMPTS_MAX": (1, 2)},
+    "psdb_store.records.change_set": {"ATTEMPTS_MAX": (1, 2)},
 }
 DOCUMENT_CACHE_BYTES = "psdb_store.records.record.CACHE_BYTES"
 THRESHOLDS = {

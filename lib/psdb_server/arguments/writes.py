@@ -1,20 +1,46 @@
-"""The statements of `update` and `bulkWrite`, parsed once for authorization and execution."""
+"""The statements of write commands, parsed once for authorization and execution."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from bson.decimal128 import Decimal128
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_base.scheduling.pausing import paced, pausable
-from psdb_server.arguments.fields import Field, FieldSet
+from psdb_query.describe import text_of
+from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.namespaces import check_collection_name, split_namespace
 from psdb_server.arguments.replacements import PLACEHOLDER, replacement_of
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
 
+
+def _limit(value: Any, path: str) -> int:
+    """Accept only 0 and 1, since a fraction truncated to 0 would delete every match."""
+    number = CHECKS["number"](value, path)
+    if type(number) is Decimal128:
+        number = number.to_decimal()
+    if number not in (0, 1):
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            f"The limit field in delete objects must be 0 or 1. Got {text_of(value)}",
+        )
+    return int(number)
+
+
+DELETE_STATEMENT: Final = FieldSet(
+    "delete.deletes",
+    (
+        Field("q", "object", required=True),
+        Field("limit", _limit, required=True),
+        Field("collation", "object"),
+        Field("hint", "hint"),
+    ),
+)
 UPDATE_STATEMENT: Final = FieldSet(
     "update.updates",
     (

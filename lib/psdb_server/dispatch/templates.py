@@ -55,7 +55,7 @@ _FIND_OPTIONS: Final = (
     "allowDiskUse", "batchSize", "hint", "limit", "noCursorTimeout", "projection", "singleBatch",
     "skip", "sort",
 )  # fmt: skip
-_MODIFY_FIELDS: Final = (
+MODIFY_FIELDS: Final = (
     "arrayFilters", "fields", "new", "query", "remove", "sort", "update", "upsert",
 )  # fmt: skip
 _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
@@ -69,7 +69,7 @@ _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "distinct": (("query",), ("hint", "key")),
     "delete": (("deletes",), ("ordered",)),
     "find": (("filter",), _FIND_OPTIONS),
-    "findAndModify": (_MODIFY_FIELDS, ()),
+    "findAndModify": (MODIFY_FIELDS, ()),
     "insert": (("documents",), ("bypassDocumentValidation", "ordered")),
     "ping": ((), ()),
     "update": (("updates",), ("bypassDocumentValidation", "ordered")),

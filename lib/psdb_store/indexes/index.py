@@ -87,7 +87,7 @@ class Index:
         finished: Opens when the build ends, successfully or not.
         stopped: The error that aborts the build, if any.
         ref_count: Number of commands that created the index or found that it already exists.
-        recent: The entries added since a write plan set this list. It is reset to None when it
+        recent: The entries added since a large write set this list. It is reset to None when it
             would grow too long.
     """
 
@@ -316,9 +316,9 @@ class Index:
                     return key
         return None
 
-    def conflicts_of(self, keys: list[bytes], rid: int) -> list[bytes]:
-        """Return all of `keys` that belong to a record other than `rid`."""
-        return [key for key in keys if self.conflict([key], rid) is not None]
+    def conflicts_of(self, entries: Iterable[bytes]) -> list[bytes]:
+        """Return those keys of some entries that also belong to another record."""
+        return [key for key, rid in _pairs(entries) if self.conflict([key], rid) is not None]
 
     def duplicate_keys(self, first: bytes, last: bytes) -> list[bytes]:
         """Return the duplicate keys from the key of entry `first` to that of entry `last`."""
@@ -337,14 +337,7 @@ class Index:
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Add a record's distinct entries. Only an index being built may have them already."""
         suffix = rid.to_bytes(_RID_BYTES, "big")
-        entries = [key + suffix for key in keys]
-        if self.recent is not None:
-            self._note_recent(entries)
-        tree = self._ordered()
-        if type(tree) is PagedTree and self.ready:
-            tree.add_new(entries)
-        else:
-            tree.update(entries)
+        self.add_all([key + suffix for key in keys])
 
     def add_all(self, entries: list[bytes]) -> None:
         """Add encoded entries like `add`, given in any order."""
@@ -353,6 +346,8 @@ class Index:
         tree = self._ordered()
         if type(tree) is PagedTree and self.ready:
             tree.add_new(entries)
+        elif len(entries) == 1:
+            tree.update(entries)
         else:
             tree.merge(sorted(entries))
 

@@ -1,79 +1,171 @@
-"""Index maintenance: the stage that plans a write. It checks all keys before any index changes.
-
-A document's errors have one order: its `_id` is taken, then for each index in turn it has no valid
-keys or a key is taken, and last a transaction holds a write intent on one of its keys.
-"""
+"""Index maintenance: the entries that writes remove from an index and add to it."""
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from collections.abc import Iterable
+from itertools import repeat
+from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
-from psdb_base.scheduling.pausing import pausable
-from psdb_store.indexes.index import Index, duplicate_key_error
+from psdb_base.scheduling.paced_sort import paced_sorted
+from psdb_base.scheduling.pausing import chunks, paced, pausable
+from psdb_store.indexes.btree import BTree
+from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
-from psdb_store.records.collection import Collection
-
-KeyChange: TypeAlias = tuple[Index, list[bytes], list[bytes], MultikeyPaths | None]
-"""An index, the keys that a write removes from it and adds to it, and the new multikey paths."""
 
 
-class RestrictionError(MongoError):
-    """An index could hold a document, but rejects it; see `restrictions`."""
+class IndexChange:
+    """The net change to the entries of one index. Only `publish` modifies the index.
 
+    Attributes:
+        removed, added: The entries, as the keys of dictionaries, or as trees after `sort`.
+    """
 
-def plan_write(
-    c: Collection, rid: int, old: Document | None, doc: Document, id_key: bytes = b"", by: str = ""
-) -> list[KeyChange]:
-    """Check an update, or an insert with its `id_key`, and return its secondary index changes."""
-    intents = c.intents
-    if old is None and id_key in c.ids:
-        raise duplicate_key_error(c.ns, c.indexes["_id_"], doc)
-    if intents is not None and old is None:
-        intents.check_keys(c.indexes["_id_"], (id_key,), by)
-    elif intents is not None:
-        intents.check_record(rid, by)
-    planned: list[KeyChange] = []
-    for index in c.secondary:
-        if not index.ready:
-            added, paths = keys_during_build(index, doc, rid)
-        elif old is not None and index.has_same_keys(old, doc):
-            continue
+    __slots__ = ("_checked", "_paths", "_skipped", "added", "index", "removed")
+
+    def __init__(self, index: Index) -> None:
+        self.index = index
+        self.removed: Any = {}
+        self.added: Any = {}
+        self._paths: dict[MultikeyPaths, None] = {}
+        self._skipped: tuple[int, ...] = ()
+        self._checked: tuple[list[bytes], int] | None = None  # a prefix of `index.recent`
+
+    @pausable
+    def note_versions(
+        self, rids: list[int], old_docs: list[Document], docs: list[Document], *, is_new: bool
+    ) -> None:
+        """Note that distinct records change from some versions to others. Either list may be empty.
+
+        Raises the errors of key generation, and those of `checked_keys` if the write `is_new`.
+        """
+        added = self._new_entries(rids, old_docs, docs, is_new=is_new) if docs else ()
+        self.note(self._old_entries(rids, old_docs) if old_docs else (), added)
+
+    @pausable
+    def note(self, old: Iterable[bytes], new: Iterable[bytes]) -> None:
+        """Note that some entries are removed, and then others added. Opposites cancel out."""
+        removed, added = self.removed, self.added
+        for entry in paced(old) if old else ():
+            if added.pop(entry, True):
+                removed[entry] = None
+        for entry in paced(new) if new else ():
+            if not removed or removed.pop(entry, True):
+                added[entry] = None
+
+    @pausable
+    def _old_entries(self, rids: list[int], docs: list[Document]) -> list[bytes]:
+        index = self.index
+        if len(rids) > 1 and index.ready and (found := index.batch_entries(docs, rids)):
+            return found[0]
+        entries: list[bytes] = []
+        for rid, doc in zip(rids, docs, strict=True):
+            try:
+                entries += _entries(index.keys_of(doc), rid)
+            except MongoError as error:  # a build has skipped this version
+                if index.ready or is_interruption(error):
+                    raise
+        return entries
+
+    @pausable
+    def _new_entries(
+        self, rids: list[int], old_docs: list[Document], docs: list[Document], *, is_new: bool
+    ) -> list[bytes]:
+        index = self.index
+        if len(rids) > 1 and index.ready and (found := index.batch_entries(docs, rids)):
+            self._paths.update(dict.fromkeys(found[1]))
+            return found[0]
+        entries: list[bytes] = []
+        for rid, doc, old in zip(rids, docs, old_docs or repeat(None), strict=False):
+            if index.ready:
+                keys, paths = checked_keys(index, doc, old) if is_new else index.keys_and_paths(doc)
+            else:
+                keys, paths = self._keys_during_build(rid, doc)
+            if paths is not None:
+                self._paths[paths] = None
+            entries += _entries(keys, rid)
+        return entries
+
+    @pausable
+    def _keys_during_build(
+        self, rid: int, doc: Document
+    ) -> tuple[list[bytes], MultikeyPaths | None]:
+        """Return the keys of a document, deferring any violation to the end of the build."""
+        try:
+            return checked_keys(self.index, doc)
+        except MongoError as error:
+            if is_interruption(error):
+                raise
+            self._skipped += (rid,)
+            return [], None
+
+    @pausable
+    def sort(self) -> None:
+        """Turn the entries into trees, which an index adopts without handling each entry."""
+        trees = BTree([]), BTree([])
+        for tree, entries in zip(trees, (self.removed, self.added), strict=True):
+            for chunk in chunks(paced_sorted(entries)):
+                tree.merge(chunk)
+        self.removed, self.added = trees
+
+    @pausable
+    def unique_keys(self) -> list[bytes]:
+        """Return the added keys if the index requires them to be unique."""
+        return [entry[:-8] for entry in paced(self.added)] if self.index.rejects_duplicates else []
+
+    def adds(self, key: bytes) -> bool:
+        """Return whether an entry with this key is added. The entries must be sorted."""
+        return bool(self.added.between(key, key + b"\xff"))
+
+    @pausable
+    def duplicate(self, *, watches: bool) -> bytes | None:
+        """Return the lowest added key that the index already has, or that is added twice.
+
+        After a call that `watches` the index, the next one checks only what others have added.
+        """
+        index, checked = self.index, self._checked
+        if watches:
+            recent = index.recent = [] if index.recent is None else index.recent
+            self._checked = recent, len(recent)
+        if checked is not None and checked[0] is index.recent:
+            keys = [entry[:-8] for entry in checked[0][checked[1] :] if self.adds(entry[:-8])]
         else:
-            added, paths = checked_keys(index, doc, old)
-        removed = [] if old is None else keys_or_none(index, old)
+            keys = self.unique_keys()
+        if len(keys) <= 1:
+            return index.conflict(keys, 0)
+        keys, previous = paced_sorted(keys), None
+        for key in paced(keys, 4):
+            if key == previous or index.conflict([key], 0) is not None:
+                return key
+            previous = key
+        return None
+
+    def publish(self) -> None:
+        index, removed, added = self.index, self.removed, self.added
+        for paths in self._paths:
+            index.note_paths(paths)
+        if index.skipped is not None:
+            index.skipped.update(dict.fromkeys(self._skipped))
+        suspects = index.conflicts if index.unique else None  # those of a build
+        if type(added) is BTree:
+            if suspects is not None:  # too many to look up now, so the build checks them
+                suspects.update(dict.fromkeys(self.unique_keys()))
+            index.change(removed, added)
+            return
         if removed:
-            kept = set(removed).intersection(added)
-            removed = [key for key in removed if key not in kept]
-            added = [key for key in added if key not in kept]
-        if index.ready and index.rejects_duplicates:
-            if (duplicate := index.conflict(added, rid)) is not None:
-                raise duplicate_key_error(c.ns, index, doc, duplicate)
-        planned.append((index, removed, added, paths))
-    if intents is not None:
-        for index, _, added, _ in planned:
-            intents.check_keys(index, added, by)
-    return planned
-
-
-def may_meet_intents(c: Collection, rids: list[int], indexes: list[Index]) -> bool:
-    """Return whether a batch that changes some records and indexes might meet a write intent."""
-    if (intents := c.intents) is None:
-        return False
-    adds_unique_keys = any(index.rejects_duplicates for index in indexes)
-    return (adds_unique_keys and bool(intents.keys)) or not intents.records.keys().isdisjoint(rids)
-
-
-def change_keys(planned: list[KeyChange], rid: int) -> None:
-    """Apply a result of `plan_write`."""
-    for index, removed, added, paths in planned:
-        index.note_paths(paths)
-        if removed:
-            index.discard(removed, rid)
+            index.discard_all(list(removed))
         if added:
-            index.add(added, rid)
+            index.add_all(list(added))
+        if suspects is not None:
+            suspects.update(dict.fromkeys(index.conflicts_of(added)))
+
+
+@pausable
+def _entries(keys: list[bytes], rid: int) -> list[bytes]:
+    suffix = rid.to_bytes(8, "big")
+    return [keys[0] + suffix] if len(keys) == 1 else [key + suffix for key in paced(keys)]
 
 
 @pausable
@@ -88,87 +180,4 @@ def checked_keys(
     error = restriction_error(index, doc, paths)
     if error is None or (old and restriction_error(index, old, index.keys_and_paths(old)[1])):
         return keys, paths
-    raise RestrictionError(error.code, error.message)
-
-
-def keys_during_build(
-    index: Index, doc: Document, rid: int
-) -> tuple[list[bytes], MultikeyPaths | None]:
-    """Return the keys for an index being built, deferring any violation to the end of the build."""
-    try:
-        keys, paths = checked_keys(index, doc)
-    except MongoError as error:
-        if is_interruption(error):
-            raise
-        if index.skipped is not None:
-            index.skipped[rid] = None
-        return [], None
-    if index.conflicts is not None and index.unique:
-        index.conflicts.update(dict.fromkeys(index.conflicts_of(keys, rid)))
-    return keys, paths
-
-
-@pausable
-def keys_or_none(index: Index, doc: Document) -> list[bytes]:
-    """Return a document's keys; none if the index is being built and cannot index it."""
-    try:
-        return index.keys_of(doc)
-    except MongoError as error:
-        if index.ready or is_interruption(error):
-            raise
-        return []
-
-
-def index_batch(indexes: list[Index], rids: list[int], docs: list[Document]) -> bool:
-    """Index a batch of new documents. Return False, changing nothing, if any is rejected."""
-    try:
-        planned = [(index, *index.entries_of(docs, rids)) for index in indexes]
-    except MongoError:
-        return False
-    if not all(_stays_unique(index, entries) for index, entries, _ in planned):
-        return False
-    # The restriction of a wildcard index depends only on the multikey paths.
-    planned = [(index, entries, list(dict.fromkeys(arrays))) for index, entries, arrays in planned]
-    if any(restriction_error(index, {}, paths) for index, _, arrays in planned for paths in arrays):
-        return False
-    for index, entries, arrays in planned:
-        for paths in arrays:
-            index.note_paths(paths)
-        index.add_all(entries)
-    return True
-
-
-def reindex_batch(
-    indexes: list[Index], rids: list[int], old_docs: list[Document], docs: list[Document]
-) -> bool:
-    """Update the entries of a batch of changed documents, which have distinct record ids.
-
-    Return False, changing nothing, if any is rejected. A unique key that moves from one document to
-    another counts as rejected, because the outcome then depends on their order.
-    """
-    planned = []
-    for index in indexes:
-        try:
-            old = dict.fromkeys(index.entries_of(old_docs, rids)[0])
-            entries, arrays = index.entries_of(docs, rids)
-        except MongoError:
-            return False
-        new = dict.fromkeys(entries)
-        added = [entry for entry in new if entry not in old]
-        if not _stays_unique(index, added):
-            return False
-        planned.append((index, [entry for entry in old if entry not in new], added, arrays))
-    for index, removed, added, arrays in planned:
-        for paths in arrays:
-            index.note_paths(paths)
-        index.discard_all(removed)
-        index.add_all(added)
-    return True
-
-
-def _stays_unique(index: Index, added: list[bytes]) -> bool:
-    """Return whether an index that requires unique keys would still have them with new entries."""
-    if not index.rejects_duplicates:
-        return True
-    keys = [entry[:-8] for entry in added]
-    return len(set(keys)) == len(keys) and index.conflict(keys, 0) is None
+    raise MongoError(error.code, error.message)

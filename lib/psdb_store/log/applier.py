@@ -19,7 +19,6 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
 
@@ -27,7 +26,7 @@ import msgspec
 from bson.timestamp import Timestamp
 
 from psdb_base.encoding.extjson import from_json
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.possessive import any_number_of
@@ -46,10 +45,10 @@ from psdb_store.indexes.kinds import make_index
 from psdb_store.log.entry import parse_in_slices
 from psdb_store.log.history import entry_times, position_at
 from psdb_store.log.lines import line_hash
-from psdb_store.log.record_effects import apply_changes, apply_inserts, plan_effects
+from psdb_store.log.record_effects import changes_of
 from psdb_store.log.segments import Position, entry_commit, entry_previous, is_catalog
 from psdb_store.records.catalog import Catalog, attach_index
-from psdb_store.records.change_set import ChangeSet, NotPlannableError
+from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.mvcc import TailEntry
 from psdb_store.records.sessions import SessionTable, read_runs
 from psdb_store.transactions.prepared import KINDS, PreparedTransactions
@@ -61,12 +60,11 @@ APPLICABLE: Final = frozenset({"catalogue", "config", "noop", "write"})
 The effects of a `prepare` wait for its `commit` or `abort`.
 """
 LARGE_ENTRY_BYTES: Final = 1024 * 1024
-"""A follower plans an entry of this size in slices, and yields after this much of smaller ones."""
+"""A follower computes a larger entry in slices, and yields after this much of smaller ones."""
 _CHANGE: Final = re.compile(
     rb'{"op":"[ud]","ns":"%b","ui":"([0-9a-f]{32})","rid":(\d+)' % any_number_of(rb'[^"\\]|\\.')
 )
 _parse: Final = msgspec.json.Decoder(dict[str, Any]).decode
-_OP_AND_UUID: Final = itemgetter("op", "ui")
 
 
 class Applier:
@@ -94,7 +92,7 @@ class Applier:
         self.last_time = Timestamp(0, 0)
         self._lines: deque[bytes] = deque()
         self._built: tuple[int, dict[bytes, Index]] = (0, {})
-        self._planned: tuple[bytes, str, dict[str, Any], ChangeSet | None] | None = None
+        self._computed: tuple[bytes, str, dict[str, Any], ChangeSet | None] | None = None
         self.effects: Counter[str] = Counter()
         self.queued_bytes = 0
         self.skips_effects = False
@@ -166,28 +164,28 @@ class Applier:
         return self.end
 
     async def prepare(self, slice_documents: int) -> None:
-        """Do most of the next entry's work in slices: build its indexes or plan its changes.
+        """Do most of the next entry's work in slices: build its indexes or compute its changes.
 
         No entry may be applied until this returns.
         """
         if self._lines and is_catalog(self._lines[0]):
             await self._build_indexes(slice_documents)
         elif self._lines:
-            await hosted_for_all(self._plan(self._lines[0]))
+            await hosted_for_all(self._compute(self._lines[0]))
 
     @pausable
-    async def _plan(self, line: bytes) -> None:
+    async def _compute(self, line: bytes) -> None:
         def check() -> None:
             if not self._lines or self._lines[0] is not line:  # a new leader has applied it
-                raise NotPlannableError
+                raise MongoError(Code.INTERRUPTED, "the entry has been applied")
 
         body, changes = parse_in_slices(line), None
         hashing = partial(line_hash, line)
         digest = (off_loop(hashing) or hashing)()
-        if body["kind"] in ("write", "prepare", "commit") and not self._prepared.has_planned(body):
-            with suppress(NotPlannableError, MongoError):  # applying the entry reports the error
-                changes = plan_effects(self._catalog, body["effects"], check)
-        self._planned = line, digest, body, changes
+        if body["kind"] in ("write", "prepare", "commit") and not self._prepared.has_computed(body):
+            with suppress(MongoError):  # applying the entry reports the error
+                changes = changes_of(self._catalog, body["effects"], check)
+        self._computed = line, digest, body, changes
 
     async def _build_indexes(self, slice_documents: int) -> None:
         body = _parse(self._lines[0])
@@ -220,9 +218,9 @@ class Applier:
             if self.skips_effects:
                 yield self._skip(line, commit_to)
                 continue
-            planned, self._planned = self._planned, None
-            if planned is not None and planned[0] is line:
-                _, digest, body, changes = planned
+            computed, self._computed = self._computed, None
+            if computed is not None and computed[0] is line:
+                _, digest, body, changes = computed
             else:
                 digest, body, changes = "", _parse(line), None
             commit_to(min(body["commit"], self.applied.index))
@@ -239,7 +237,7 @@ class Applier:
         before, self.applied, self.last_time = self.applied, position_at(line), int_to_timestamp(at)
         return TailEntry(self.applied.index, before, line, wall_ms, at)
 
-    def _apply(self, line: bytes, body: dict[str, Any], planned: ChangeSet | None) -> TailEntry:
+    def _apply(self, line: bytes, body: dict[str, Any], computed: ChangeSet | None) -> TailEntry:
         kind = body["kind"]
         if kind not in APPLICABLE and kind not in KINDS:
             raise unknown_kind(body["index"], kind)
@@ -248,24 +246,15 @@ class Applier:
         at = timestamp_to_int(time)
         entry = TailEntry(body["index"], self.applied, line, body["wall"], at)
         if kind in KINDS:
-            self._prepared.note(entry, body, planned)
+            self._prepared.note(entry, body, computed)
             return entry
-        changes: list[dict[str, Any]] = []
-        remaining = body["effects"]
-        if planned is not None and planned.is_current:
-            self.effects.update(map(itemgetter("op"), remaining))
-            entry.applied, remaining = planned.publish(at), []
-        for (op, uuid), group in groupby(remaining, _OP_AND_UUID):
-            effects = list(group)
-            self.effects[op] += len(effects)
-            if op == "c":
-                changes += effects
-                continue
-            c = self._catalog.by_uuid[bytes.fromhex(uuid)]
-            if op == "i":
-                entry.applied += apply_inserts(c, effects, at)
-            else:
-                entry.applied += apply_changes(c, effects, at)
+        effects = body["effects"]
+        self.effects.update(map(itemgetter("op"), effects))
+        changes = [effect for effect in effects if effect["op"] == "c"]
+        if len(changes) < len(effects):
+            if computed is None or not computed.is_current:
+                computed = changes_of(self._catalog, [e for e in effects if e["op"] != "c"])
+            entry.applied = computed.publish(at)
         if changes:
             entry.on_commit = lambda: self._apply_catalog_changes(changes, body["wall"])
             entry.changes_catalog = True

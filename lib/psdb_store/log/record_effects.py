@@ -1,9 +1,11 @@
-"""Replay of logged inserts, updates and deletes on in-memory collections and their indexes."""
+"""Decoding of logged inserts, updates and deletes into the `Rows` that replay them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, Final, TypeAlias
 
 from psdb_base.documents import diff as differences
 from psdb_base.documents.values import Document
@@ -11,82 +13,54 @@ from psdb_base.encoding.bson_codec import encode, encode_plain
 from psdb_base.encoding.extjson import EXACT, from_json
 from psdb_base.scheduling.pausing import pausable
 from psdb_store.files.document_json import read_all_plain, read_document
-from psdb_store.indexes.index import Index
-from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.kinds import make_index
-from psdb_store.indexes.maintenance import keys_during_build, keys_or_none
-from psdb_store.records.bulk_writes import delete_batch, insert_batch, supports_batch_insert
 from psdb_store.records.catalog import Catalog, attach_index, make_collection
-from psdb_store.records.change_set import ChangeSet, NotPlannableError, Version
+from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.collection import Collection
-from psdb_store.records.mvcc import Applied
-from psdb_store.records.record import NOT_PLAIN, Record, peek_all, pieces_of
+from psdb_store.records.record import Record, pieces_of
+from psdb_store.records.rows import Rows, deletes, inserts
 
-
-def apply_effect(c: Collection, effect: dict[str, Any], at: int) -> Applied:
-    """Apply an insert, update or delete with timestamp `at`, keeping the superseded version."""
-    return _APPLY[effect["op"]](c, effect, at)
-
-
-def apply_changes(c: Collection, effects: list[dict[str, Any]], at: int) -> list[Applied]:
-    """Apply updates, or deletes, to one collection. Their records are read together."""
-    if len(effects) == 1:
-        return [apply_effect(c, effects[0], at)]
-    records = c.get_all([effect["rid"] for effect in effects])
-    c.warm(records)
-    if effects[0]["op"] != "d" or c.building or c.is_timeseries or len(records) < len(effects):
-        return [apply_effect(c, effect, at) for effect in effects]
-    return [one for part in pieces_of(records) for one in delete_batch(c, part, peek_all(part), at)]
-
-
-def apply_inserts(c: Collection, effects: list[dict[str, Any]], at: int) -> list[Applied]:
-    """Apply inserts to one collection, as a batch if none needs individual handling."""
-    rids = [effect["rid"] for effect in effects]
-    is_batch = len(rids) > 1 and rids == list(range(c.next_rid, c.next_rid + len(rids)))
-    found = (
-        read_all_plain([effect["o"] for effect in effects])
-        if is_batch and supports_batch_insert(c)
-        else None
-    )
-    if found is None:
-        return [_insert(c, effect, at) for effect in effects]
-    docs, lines = found
-    raws = encode_plain(docs)
-    return insert_batch(c, raws, docs, lines, at) or [
-        _put(c, Record(rid, raw, at), doc) for rid, raw, doc in zip(rids, raws, docs, strict=True)
-    ]
+Effects: TypeAlias = list[dict[str, Any]]
+"""Log effects as parsed JSON."""
+_OP_AND_UUID: Final = itemgetter("op", "ui")
 
 
 @pausable
-def plan_effects(
-    catalog: Catalog, effects: list[dict[str, Any]], check: Callable[[], None]
+def changes_of(
+    catalog: Catalog, effects: Effects, check: Callable[[], None] | None = None
 ) -> ChangeSet:
-    """Compute the changes of an entry's effects, with pause points. Raises like `ChangeSet.add`."""
-    changes = ChangeSet()
-    written: dict[tuple[str, int], Record] = {}
+    """Compute the changes that an entry's effects make to records.
+
+    With `check`, the set is large. The function is called after each pause, and may raise.
+    """
+    return ChangeSet(is_large=check is not None).compute(_rows(catalog, effects, check))
+
+
+@pausable
+def _rows(catalog: Catalog, effects: Effects, check: Callable[[], None] | None) -> Iterator[Rows]:
     created: dict[str, Collection] = {}
-    for effect in effects:
-        check()
-        if effect["op"] == "c":
-            _create_private(created, effect)
-            continue
-        c = created.get(effect["ui"]) or catalog.by_uuid[bytes.fromhex(effect["ui"])]
-        rid = effect["rid"]
-        old = None if effect["op"] == "i" else written.get((effect["ui"], rid)) or c.records[rid]
-        before, new = None if old is None else old.peek(), None
-        if "diff" in effect:
-            assert old is not None
-            assert before is not None
-            doc = differences.apply(before, from_json(effect["diff"]))
-            new = Version(encode(doc), doc, old.is_plain and EXACT not in effect["diff"])
-        elif "o" in effect:
-            new = Version(*read_document(effect["o"]))
-        if new is not None:
-            cached = None if new.is_plain else NOT_PLAIN
-            written[effect["ui"], rid] = Record(rid, new.raw, 0, doc=cached)
-        changes.add(c, rid, before, new)
-    changes.finish()
-    return changes
+    # The changes are not published yet, so an effect may need the result of an earlier one.
+    written: dict[tuple[Collection, int], Record] = {}
+    are_batched = check is None and len({each.get("rid") for each in effects}) == len(effects)
+    for (op, uuid), group in groupby(effects, _OP_AND_UUID):
+        for some in [list(group)] if are_batched else ([effect] for effect in group):
+            if check is not None:
+                check()
+            if op == "c":
+                for effect in some:
+                    _create_private(created, effect)
+                continue
+            c = created.get(uuid) or catalog.by_uuid[bytes.fromhex(uuid)]
+            rids = [effect["rid"] for effect in some]
+            if op == "i":
+                parts: Iterable[Rows] = [_inserts(c, some, rids)]
+            else:
+                known = written.get((c, rids[0]))
+                parts = _changed(c, some, _stored(c, rids) if known is None else [known])
+            for rows in parts:
+                if rows.raws and not are_batched:
+                    (written[c, rids[0]],) = rows.records(0)
+                yield rows
 
 
 def _create_private(created: dict[str, Collection], effect: dict[str, Any]) -> None:
@@ -95,61 +69,49 @@ def _create_private(created: dict[str, Collection], effect: dict[str, Any]) -> N
     if "create" in change:
         db, _, name = effect["ns"].partition(".")
         created[uuid] = make_collection(db, name, bytes.fromhex(uuid), change["options"])
-    elif "createIndexes" in change and uuid in created:
+    else:
         attach_index(created[uuid], make_index(created[uuid], change["spec"], 0))
-    else:
-        raise NotPlannableError
 
 
-def _insert(c: Collection, effect: dict[str, Any], at: int) -> Applied:
-    raw, doc, plain = read_document(effect["o"])
-    return _put(c, Record(effect["rid"], raw, at, doc=None if plain else NOT_PLAIN), doc)
+def _stored(c: Collection, rids: list[int]) -> list[Record]:
+    """Return the latest versions of some records, which are read together. Raises KeyError."""
+    if len(rids) == 1 or len(records := c.get_all(rids)) < len(rids):
+        return [c.records[rid] for rid in rids]
+    c.warm(records)
+    return records
 
 
-def _put(c: Collection, record: Record, doc: Document) -> Applied:
-    c.put(record, c.key_of(doc, record.rid), record)
-    for index in c.secondary:
-        keys, paths = _new_keys(index, doc, record.rid)
-        index.note_paths(paths)
-        index.add(keys, record.rid)
-    return c, record, None
+@pausable
+def _inserts(c: Collection, effects: Effects, rids: list[int]) -> Rows:
+    values = [effect["o"] for effect in effects]
+    if len(values) > 1 and (found := read_all_plain(values)) is not None:
+        rows = inserts(c, encode_plain(found[0]), *found)
+        rows.rids = rids
+        return rows
+    raws, docs, plain = map(list, zip(*map(read_document, values), strict=True))
+    return Rows(c, "insert", rids, [], raws, plain, [b""] * len(rids), docs, [])
 
 
-def _update(c: Collection, effect: dict[str, Any], at: int) -> Applied:
-    old = c.records[effect["rid"]]
-    if "diff" in effect:
-        plain = old.is_plain and EXACT not in effect["diff"]
-        raw = encode(differences.apply(old.document(), from_json(effect["diff"])))
-    else:
-        raw, _, plain = read_document(effect["o"])
-    new = Record(old.rid, raw, at, old, doc=None if plain else NOT_PLAIN)
-    if c.secondary:
-        _update_indexes(c, old.rid, old.document(), new.document())
-    c.replace(new, old)
-    return c, new, old
-
-
-def _update_indexes(c: Collection, rid: int, old: Document, new: Document) -> None:
-    for index in c.secondary:
-        if index.ready and index.has_same_keys(old, new):
+@pausable
+def _changed(c: Collection, effects: Effects, records: list[Record]) -> Iterator[Rows]:
+    """Yield the rows of updates or of deletes, in pieces whose decoded documents are small."""
+    rest = iter(effects)
+    for olds in pieces_of(records) if len(records) > 1 else (records,):
+        if effects[0]["op"] == "d":
+            yield deletes(c, olds)
             continue
-        keys, paths = _new_keys(index, new, rid)
-        index.discard(keys_or_none(index, old), rid)
-        index.note_paths(paths)
-        index.add(keys, rid)
+        old_docs = [old.peek() for old in olds]
+        raws, docs, plain = map(list, zip(*map(_updated, olds, old_docs, rest), strict=True))
+        rids = [old.rid for old in olds]
+        yield Rows(c, "diff", rids, olds, raws, plain, [b""] * len(olds), docs, old_docs)
 
 
-def _delete(c: Collection, effect: dict[str, Any], at: int) -> Applied:
-    old = c.records[effect["rid"]]
-    doc = old.peek()
-    for index in c.secondary:
-        index.discard(keys_or_none(index, doc), old.rid)
-    c.mark_deleted(old, c.key_of(doc, old.rid), at)
-    return c, None, old
-
-
-def _new_keys(index: Index, doc: Document, rid: int) -> tuple[list[bytes], MultikeyPaths | None]:
-    return index.keys_and_paths(doc) if index.ready else keys_during_build(index, doc, rid)
-
-
-_APPLY: Final = {"d": _delete, "i": _insert, "u": _update}
+@pausable
+def _updated(
+    old: Record, old_doc: Document, effect: dict[str, Any]
+) -> tuple[bytes, Document, bool]:
+    """Return what `read_document` does for the result of an update."""
+    if "diff" not in effect:
+        return read_document(effect["o"])
+    doc = differences.apply(old_doc, from_json(effect["diff"]))
+    return encode(doc), doc, old.is_plain and EXACT not in effect["diff"]

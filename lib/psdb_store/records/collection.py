@@ -2,7 +2,7 @@
 
 Natural order is record id order. Ids increase with each insert and are never reused.
 
-The methods that modify records are for write units, undo and recovery. They keep the records, the
+The methods that modify records are for `Changes`, undo and recovery. They keep the records, the
 `_id` table, the natural order, the counters and the dirty set consistent. Secondary indexes are
 maintained separately, because recovery fills them at the end.
 
@@ -519,6 +519,12 @@ class Collection:
         if self.is_timeseries:
             return rid.to_bytes(8, "big")
         return order.key(doc.get("_id", MISSING), self.collation)
+
+    def keys_of(self, docs: list[Document], rids: list[int]) -> list[bytes]:
+        """Return the `key_of` each of some documents."""
+        if len(docs) == 1 or self.is_timeseries:
+            return list(map(self.key_of, docs, rids))
+        return order.keys([doc.get("_id", MISSING) for doc in docs], self.collation)
 
     def load(self, records: dict[int, Record], ids: Iterable[tuple[bytes, int]]) -> None:
         """Install all records of a data file, and their `_id` keys."""

@@ -40,8 +40,8 @@ _VERSION_OVERHEAD_BYTES: Final = 350
 """Memory per retained version in addition to its document: record, tombstone and queue slot."""
 
 
-class PlannedEffects(list[Applied]):
-    """The effects of a change set, which can be undone without computing any key again.
+class ReversibleEffects(list[Applied]):
+    """The effects of a large change set, which can be undone without computing any key again.
 
     Attributes:
         id_keys: The `_id` key of each insert and delete, and b"" for each update.
@@ -324,7 +324,7 @@ def purge_superseded(applied: list[Applied]) -> None:
 
 def undo_effects(applied: list[Applied]) -> None:
     """Undo effects on records and indexes, in reverse order."""
-    if type(applied) is PlannedEffects and applied.try_undo():
+    if type(applied) is ReversibleEffects and applied.try_undo():
         return
     for c, new, old in reversed(applied):
         _undo_record(c, new, old)

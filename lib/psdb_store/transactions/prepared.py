@@ -17,22 +17,23 @@ manifest stores it for restarts. Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import filterfalse, repeat, takewhile
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
-from psdb_base.documents import diff as differences
 from psdb_base.documents.values import Document
-from psdb_base.encoding.extjson import from_json
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.extjson import document_line, from_json
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
 from psdb_store.latch import Latch
-from psdb_store.log.record_effects import apply_effect
+from psdb_store.log.record_effects import Effects, changes_of
 from psdb_store.records.mvcc import Applied, TailEntry, purge_superseded
 from psdb_store.records.sessions import Run, pack_statements
 from psdb_store.transactions.write_intents import WriteIntents
@@ -52,15 +53,12 @@ KINDS: Final = frozenset({"abort", "commit", "prepare"})
 """The kinds of log entries that belong to prepared transactions."""
 _DECISION_SECONDS: Final = 30.0
 
-Effects: TypeAlias = list[dict[str, Any]]
-"""Log effects as parsed JSON."""
-
 
 class Writes(Struct):
     """The writes of a prepared transaction.
 
     Attributes:
-        changes: The effects as changes that are ready to publish; only for a large transaction.
+        changes: The effects as changes that are ready to publish, once they have been computed.
         lines: The encoded effects, if this member has encoded them.
     """
 
@@ -70,6 +68,37 @@ class Writes(Struct):
 
     def encoded(self) -> list[bytes]:
         return self.lines or list(map(orjson.dumps, self.effects))
+
+    @property
+    def is_large(self) -> bool:
+        return self.changes is not None and self.changes.is_large
+
+    def current_changes(self, catalog: Catalog) -> ChangeSet:
+        if self.changes is None or not self.changes.is_current:
+            self.changes = changes_of(catalog, self.effects)
+        return self.changes
+
+
+@pausable
+def writes_of(created: Iterable[Collection], changes: ChangeSet, times: list[int]) -> Writes:
+    """Return the writes to log for a transaction, given the time at which each was staged."""
+    lines = [
+        b"%b%b}" % (c.log_catalog, document_line(encode(change), change))
+        for c in created
+        for change in _creation(c)
+    ]
+    parsed = list(map(orjson.loads, lines))
+    for effect, at in zip(changes.effects, times, strict=True):
+        lines.append(b'%b,"operation":%d}' % (effect[:-1], at))
+        parsed.append(orjson.loads(lines[-1]))
+        pace(2 + len(effect) // BYTES_PER_STEP)
+    return Writes(parsed, changes, lines)
+
+
+def _creation(c: Collection) -> list[Document]:
+    """Return the catalog changes that create a collection and its indexes."""
+    create: Document = {"create": c.name, "options": c.options, "idIndex": c.indexes["_id_"].spec}
+    return [create, *({"createIndexes": c.name, "spec": index.spec} for index in c.secondary)]
 
 
 class PreparedTransaction:
@@ -115,31 +144,9 @@ class PreparedTransaction:
 
     def acquire_intents(self, catalog: Catalog) -> None:
         """Acquire write intents on the records and unique keys that the effects touch."""
-        changes = self.writes.changes
-        if changes is not None and changes.is_current:
-            for part in changes:
-                if bytes(part.collection.uuid) in catalog.by_uuid:
-                    self._acquire(part.collection, part.rids, part.unique_keys())
-            return
-        latest: dict[tuple[str, int], Document | None] = {}
-        for effect in self.effects:
-            c = catalog.by_uuid.get(bytes.fromhex(effect["ui"]))
-            if c is None:
-                continue  # the transaction creates this collection, so it is private
-            rid = effect["rid"]
-            record_key = effect["ui"], rid
-            document = None
-            if effect["op"] != "d":
-                if "diff" in effect:
-                    before = (
-                        latest[record_key] if record_key in latest else c.records[rid].document()
-                    )
-                    assert before is not None, "an update follows a delete of the record"
-                    document = differences.apply(before, from_json(effect["diff"]))
-                else:
-                    document = from_json(effect["o"])
-            latest[record_key] = document
-            self._acquire(c, [rid], [] if document is None else _unique_keys(c, document, rid))
+        for changes in self.writes.current_changes(catalog):
+            if bytes(changes.collection.uuid) in catalog.by_uuid:  # or else it is still private
+                self._acquire(changes.collection, changes.rids(), changes.unique_keys())
 
     def _acquire(self, c: Collection, rids: list[int], keys: list[tuple[str, bytes]]) -> None:
         c.next_rid = max(c.next_rid, max(rids) + 1)
@@ -162,14 +169,6 @@ class PreparedTransaction:
                 intents.keys.pop(key, None)
             if not intents.records and not intents.keys:
                 c.intents = None
-
-
-def _unique_keys(c: Collection, document: Document, rid: int) -> list[tuple[str, bytes]]:
-    keys = [("_id_", c.key_of(document, rid))]
-    for index in c.secondary:
-        if index.ready and index.rejects_duplicates:
-            keys += [(index.name, key) for key in index.keys_of(document)]
-    return keys
 
 
 class PreparedTransactions:
@@ -196,12 +195,12 @@ class PreparedTransactions:
 
     # -- log entries -----------------------------------------------------------------------------
 
-    def has_planned(self, body: dict[str, Any]) -> bool:
-        """Return whether an entry commits a transaction whose changes are ready to publish."""
+    def has_computed(self, body: dict[str, Any]) -> bool:
+        """Return whether an entry commits a transaction whose changes were computed in slices."""
         if body["kind"] != "commit":
             return False
         prepared = self.get(SessionId.from_json(body["lsid"]), int(body["txnNumber"]))
-        return prepared is not None and prepared.writes.changes is not None
+        return prepared is not None and prepared.writes.is_large
 
     def note(self, entry: TailEntry, body: dict[str, Any], changes: ChangeSet | None) -> None:
         """Apply a `prepare`, `commit` or `abort` entry, and set its undo and commit callbacks."""
@@ -278,18 +277,12 @@ class PreparedTransactions:
         return applied
 
     def _apply(self, writes: Writes, at: int, wall_ms: int) -> list[Applied]:
-        catalog, changes = self._catalog, writes.changes
-        creations = list(takewhile(lambda effect: effect["op"] == "c", writes.effects))
-        for effect in creations:
+        catalog, changes = self._catalog, writes.current_changes(self._catalog)
+        for effect in takewhile(lambda effect: effect["op"] == "c", writes.effects):
             uuid = bytes.fromhex(effect["ui"])
             catalog.apply(effect["ns"], uuid, from_json(effect["o"]), wall_ms, at)
-        if changes is not None and changes.is_current:
-            changes.adopt(catalog.by_uuid)
-            return changes.publish(at)
-        return [
-            apply_effect(catalog.by_uuid[bytes.fromhex(effect["ui"])], effect, at)
-            for effect in writes.effects[len(creations) :]
-        ]
+        changes.adopt(catalog.by_uuid)
+        return changes.publish(at)
 
     # -- checkpoints -----------------------------------------------------------------------------
 
@@ -352,7 +345,7 @@ class PreparedTransactions:
         with suppress(TimeoutError):
             async with asyncio.timeout(_DECISION_SECONDS):
                 for prepared in self:
-                    if prepared.writes.changes is not None:
+                    if prepared.writes.is_large:
                         await prepared.ended
 
 

@@ -25,6 +25,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import keyed_part
 from psdb_store.records.read_view import entry_of, up_to
 from psdb_store.records.record import Record
+from psdb_store.records.rows import Rows
 from psdb_store.transactions.snapshot import Snapshot
 from psdb_store.transactions.write_intents import WriteIntents, write_conflict
 from psdb_world.collector import release_later
@@ -171,53 +172,29 @@ class StagedCollection(Snapshot):
 
     # -- staging ---------------------------------------------------------------------------------
 
-    def insert(self, new: Record, doc: Document) -> None:
-        """Claim and stage an insert. Like the next two methods, it raises like `claim`."""
-        id_key = self.collection.key_of(doc, new.rid)
-        self.claim(new.rid, None, doc, id_key)
-        self.stage(new.rid, new, doc, id_key)
-
-    def patch(self, old: Record, new: Record, doc: Document, old_doc: Document) -> None:
-        """Claim and stage an update, given the fields of the indexes that it affects."""
-        self.claim(old.rid, old, doc, old_doc=old_doc)
-        self.stage(old.rid, new)
-
-    def delete(self, old: Record) -> None:
-        self.claim(old.rid, old, None)
-        self.stage(old.rid, None)
-
     @pausable
-    def claim(
-        self,
-        rid: int,
-        old: Record | None,
-        doc: Document | None,
-        id_key: bytes = b"",
-        old_doc: Document | None = None,
-    ) -> None:
-        """Check a write against the indexes and acquire its intents.
+    def claim(self, rows: Rows, at: int) -> bytes:
+        """Check one of some rows against the indexes, and acquire its intents.
 
-        `doc` is None for a delete. For an insert, `old` is None and `id_key` is given.
-        Raises DuplicateKey (11000), or WriteConflict (112) if the conflicting write is not visible
-        to this transaction. Each key is claimed as it is checked, so pauses do no harm.
+        Return the `_id` key of an insert, or else b"". Raises DuplicateKey (11000), or
+        WriteConflict (112) if the conflicting write is not visible to this transaction. Each key is
+        claimed as it is checked, so pauses do no harm.
         """
-        c = self.collection
-        if old is not None:
+        c, rid, id_key = self.collection, rows.rids[at], b""
+        if rows.olds:
             self._acquire_record_intent(rid)
-        else:
-            assert doc is not None
-            # As in MongoDB, a conflict on `_id` takes precedence over a duplicate in another index.
-            self._claim_id(id_key, doc)
-        if doc is None or not c.secondary:
-            return
-        if old is not None and old_doc is None:
-            old_doc = old.document()
-        for index in c.secondary:
-            if index.ready and (old_doc is None or not index.has_same_keys(old_doc, doc)):
-                keys, paths = checked_keys(index, doc, old_doc)
+        else:  # as in MongoDB, a conflict on `_id` precedes a duplicate in another index
+            self._claim_id(id_key := c.key_of(rows.docs[at], rid), rows.docs[at])
+        for index in c.secondary if rows.raws else ():
+            doc, old = rows.docs[at], rows.old_docs[at] if rows.olds else None
+            if not (index.ready and index.depends_on(rows.names)):
+                continue
+            if old is None or not index.has_same_keys(old, doc):
+                keys, paths = checked_keys(index, doc, old)
                 index.note_paths(paths)
                 if index.rejects_duplicates:
-                    self._claim_keys(index, keys, rid, old_doc, doc)
+                    self._claim_keys(index, keys, rid, old, doc)
+        return id_key
 
     def _claim_id(self, id_key: bytes, doc: Document) -> None:
         c = self.collection

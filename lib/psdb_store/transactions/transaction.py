@@ -4,47 +4,73 @@ A transaction reads from a read view and stages its writes; other operations see
 intents. The commit applies the staged writes in order, in one event loop iteration and one write
 unit, so they form a single log entry that can be undone like any other. Conflicts are detected when
 a write is staged and the intents prevent later ones, so the commit itself cannot conflict. A
-large commit first computes its log effects and index entries in slices (`plan_commit`).
+large commit first computes its `ChangeSet` in slices (`compute_commit`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
-from itertools import count, repeat
+from itertools import repeat
 from typing import Any, Final, Self
 
-from psdb_base.documents.diff import WrittenPathsGetter
+from msgspec import Struct
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable
+from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable, uninterrupted
 from psdb_store.latch import Latch
-from psdb_store.log.effects import updated_version, whole_version
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import WITH_PREPARED
-from psdb_store.records.change_set import NotPlannableError, Version
+from psdb_store.records.change_set import ATTEMPTS_MAX, ChangeSet
+from psdb_store.records.changes import key_fields
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
+from psdb_store.records.rows import Rows, RowWriter
 from psdb_store.state_machine import StateMachine
-from psdb_store.transactions.apply import Step, apply_steps, effects_of, plan_steps, writes_of
 from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
-from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
+from psdb_store.transactions.prepared import (
+    COMMITTED,
+    OUTCOME,
+    PreparedTransaction,
+    Writes,
+    writes_of,
+)
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
-from psdb_store.transactions.staging_plan import StagingPlan
-from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan, key_fields
-from psdb_store.write_unit import WriteUnit
+from psdb_store.write_unit import WriteUnit, check_writable
 from psdb_world.collector import release_later
 
 _SMALL_STEPS: Final = 500
 _DECODED_BYTES_MAX: Final = 64 * 1024
 """The BSON whose decoded documents are kept for the commit. They take much more memory."""
+_BATCH_SPEEDUP: Final = 4
+"""A batch is committed about this much faster than as many single writes."""
 
 
-class Transaction:
+class Claim(Struct):
+    """A large write that has been checked and holds its intents, but is not staged yet.
+
+    Attributes:
+        id_key, entries: The arguments of `StagedCollection.stage`.
+        version: The `Transaction.version_of` its collection at the start.
+    """
+
+    transaction: Transaction
+    rows: Rows
+    id_key: bytes
+    entries: dict[str, Any]
+    version: object
+
+    @property
+    def is_current(self) -> bool:
+        return self.version == self.transaction.version_of(self.rows.collection)
+
+
+class Transaction(RowWriter):
     """A transaction's snapshot and staged writes. Created by `OpenTransactions.begin`.
 
     Attributes:
@@ -58,7 +84,6 @@ class Transaction:
         on_end: Called when it ends for any reason.
         steps: The staged writes, in order.
         has_large_steps: Whether it has staged a large document.
-        next_rid: The temporary record id of its next insert.
         made: The collections that it created, by namespace.
         time: Always None: unlike a snapshot read, it adds no `atClusterTime` to replies.
     """
@@ -84,16 +109,17 @@ class Transaction:
         self.is_committed = False
         self.prepared: PreparedTransaction | None = None
         self.on_end: Callable[[], None] = _noop
-        self.steps: list[Step] = []
+        self.steps: list[Rows] = []
+        self._times: list[int] = []  # when each row was staged
         self.made: dict[str, Collection] = {}
         self._in_catalog: dict[Collection, Collection] = {}
         self._states: dict[Collection, StagedCollection] = {}
-        self.next_rid = FIRST_TEMPORARY_RID
+        self._next_rid = FIRST_TEMPORARY_RID
         self.has_large_steps = False
         self._decoded_bytes = 0
         # The cost of the commit, as that of so many single writes with so many bytes.
         self._commit_writes, self._commit_bytes = 0.0, 0
-        self._planned: tuple[WritePlan, Writes] | None = None
+        self._computed: Writes | None = None
 
     def check(self) -> None:
         """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
@@ -131,93 +157,71 @@ class Transaction:
         """Add an index to a collection that this transaction created and that is still empty."""
         self._creator.add_index(c, spec)
 
-    # -- the `WriteUnit` interface ---------------------------------------------------------------
+    # -- staging ---------------------------------------------------------------------------------
 
-    def insert(
-        self,
-        c: Collection,
-        raw: bytes,
-        doc: Document | None = None,
-        *,
-        upsert: bool = False,
-        line: bytes | None = None,
-    ) -> Record:
-        """Stage an insert; see `WriteUnit.insert`."""
-        state, doc = self.writable(c), decode(raw) if doc is None else doc
-        step = self.insertion(c, raw, doc, line, upsert=upsert)
-        (record,) = step.news
-        state.insert(record, doc)
-        self._add(step, [doc])
-        return record
+    def write(self, rows: Rows) -> list[Record]:
+        """Stage rows; see `RowWriter.write`."""
+        state, news = self._begin(rows)
+        docs = rows.docs if rows.fields is None else ()
+        for at, rid in enumerate(rows.rids):
+            try:
+                id_key = state.claim(rows, at)
+            except MongoError:
+                self._undo(rows, at)
+                raise
+            state.stage(rid, news[at] if news else None, docs[at] if docs else None, id_key)
+        self._add(rows)
+        return news
 
-    def insert_all(
-        self, c: Collection, raws: list[bytes], docs: list[Document], lines: list[bytes]
-    ) -> bool:
-        """Stage inserts; see `WriteUnit.insert_all`."""
-        news = list(map(Record, count(self.next_rid), raws, repeat(self.view.at)))
-        step = Step(c, "insert", news, [], lines)
-        return self._add_all(step, docs, StagedCollection.insert, news, docs)
+    @pausable
+    def claim(self, rows: Rows) -> Claim:
+        """Do the work of `write` for one large row, with pause points. `apply` then stages it."""
+        version = self.version_of(rows.collection)
+        state, news = self._begin(rows)
+        id_key = state.claim(rows, 0)
+        doc = rows.docs[0] if news and rows.fields is None else None
+        entries = state.entries_after(rows.rids[0], news[0] if news else None, doc)
+        return Claim(self, rows, id_key, entries, version)
 
-    def update(
-        self,
-        c: Collection,
-        record: Record,
-        raw: bytes,
-        doc: Document | None = None,
-        old_doc: Document | None = None,
-        *,
-        kind: str = "replacement",
-        along: WrittenPathsGetter | None = None,
-    ) -> Record:
-        """Stage an update; see `WriteUnit.update`."""
-        state, doc = self.writable(c), decode(raw) if doc is None else doc
-        old = Version.of(record, record.document() if old_doc is None else old_doc)
-        step = Step.of_update(c, record, updated_version(raw, doc, old, kind, along), self.view.at)
-        state.claim(record.rid, record, doc, old_doc=old.document)
-        state.stage(record.rid, step.news[0], doc)
-        self._add(step, [doc], [old.document])
-        return step.news[0]
+    def version_of(self, c: Collection) -> object:
+        """Return a value that changes with the staged writes and a collection's definition."""
+        return len(self.steps), c.secondary, c.options
 
-    def key_fields(self, c: Collection, changed: frozenset[str] | None = None) -> list[str] | None:
-        """Return the collection's `key_fields`."""
-        return key_fields(self._writer, c, self._writer.shard_key(c), changed)
-
-    def update_all(
-        self,
-        c: Collection,
-        records: list[Record],
-        raws: list[bytes],
-        docs: list[Document],
-        old_docs: list[Document],
-        names: frozenset[str],
-        diffs: list[bytes],
-    ) -> bool:
-        """Stage updates; see `WriteUnit.update_all`."""
-        news = list(map(Record, [record.rid for record in records], raws, repeat(self.view.at)))
-        step = Step(c, "diff", news, records, diffs, names)
-        return self._add_all(step, None, StagedCollection.patch, records, news, docs, old_docs)
-
-    def delete(self, c: Collection, record: Record, by: str = "") -> None:
-        """Stage a delete; see `WriteUnit.delete`."""
-        del by
-        self.writable(c).delete(record)
-        self._add(Step(c, "delete", [], [record], []))
-
-    def delete_all(self, c: Collection, records: list[Record]) -> bool:
-        """Stage deletes; see `WriteUnit.delete_all`."""
-        step = Step(c, "delete", [], records, [])
-        return self._add_all(step, None, StagedCollection.delete, records)
-
-    def apply(self, plan: StagingPlan) -> bool:
-        """Stage a planned write. Return False, changing nothing, if the plan is stale."""
-        if plan.write is None or not plan.is_current:
-            return False
-        step, id_key, entries = plan.write
-        new = next(iter(step.news), None)
-        self.writable(step.collection).stage(step.records[0].rid, new, None, id_key, entries)
-        self._add(step)
+    def apply(self, claim: Claim) -> None:
+        """Stage a large write, whose claim must be current."""
+        rows, state = claim.rows, self.writable(claim.rows.collection)
+        new = next(iter(rows.records(self.view.at)), None)
+        state.stage(rows.rids[0], new, None, claim.id_key, claim.entries)
+        self._add(rows)
         self.has_large_steps = True
-        return True
+
+    @pausable
+    def _begin(self, rows: Rows) -> tuple[StagedCollection, list[Record]]:
+        """Return the state to which rows are written, and their new records."""
+        state = self.writable(rows.collection)
+        if not rows.olds:
+            rows.rids = list(range(self._next_rid, self._next_rid + len(rows.raws)))
+        if rows.raws and rows.fields is not None:
+            rows.decode(key_fields(rows.collection.secondary, rows))
+        return state, rows.records(self.view.at)
+
+    def _add(self, rows: Rows) -> None:
+        """Append a step whose writes have been staged."""
+        # The timestamp orders staged writes within and across shards.
+        self._writer.clock.advance(at := self._writer.clock.next())
+        count = len(rows.rids)
+        size = sum(map(len, rows.raws or [old.raw for old in rows.olds]))
+        speedup = _BATCH_SPEEDUP if count > 1 or rows.fields is not None else 1
+        self._commit_writes += count / speedup
+        self._commit_bytes += size if size >= LARGE_BYTES else size // speedup
+        if self._decoded_bytes + size < _DECODED_BYTES_MAX:
+            self._decoded_bytes += size
+        else:
+            rows.forget_documents()
+        if not rows.olds:
+            self._next_rid += count
+        self.steps.append(rows)
+        self._times += repeat(at, count)
 
     def savepoint(self) -> int:
         """Return a savepoint for `rollback_to`."""
@@ -226,58 +230,19 @@ class Transaction:
     def rollback_to(self, mark: int) -> None:
         """Undo the writes that were staged since a savepoint."""
         while len(self.steps) > mark:
-            step = self.steps.pop()
-            self._undo(step, len(step.records))
+            rows = self.steps.pop()
+            del self._times[-len(rows.rids) :]
+            self._undo(rows, len(rows.rids))
 
-    # -- staging ---------------------------------------------------------------------------------
-
-    @pausable
-    def insertion(
-        self, c: Collection, raw: bytes, doc: Document, line: bytes | None, *, upsert: bool
-    ) -> Step:
-        """Return the step of the next insert, without staging it."""
-        new = whole_version(raw, doc, line)
-        assert new.line is not None
-        record = new.record(self.next_rid, self.view.at)
-        return Step(c, "upsert" if upsert else "insert", [record], [], [new.line])
-
-    def _add_all(
-        self, step: Step, docs: list[Document] | None, write: Callable[..., None], *columns: Any
-    ) -> bool:
-        """Stage a batch, calling `write` for each row. If one fails, undo all and return False."""
-        done = 0
-        try:
-            state = self.writable(step.collection)
-            for row in zip(*columns, strict=True):
-                write(state, *row)
-                done += 1
-        except MongoError:
-            self._undo(step, done)
-            return False
-        self._add(step, docs)
-        return True
-
-    def _add(
-        self, step: Step, docs: list[Document] | None = None, old_docs: list[Document] | None = None
-    ) -> None:
-        """Append a step whose writes have been staged."""
-        # The timestamp orders staged writes within and across shards.
-        self._writer.clock.advance(at := self._writer.clock.next())
-        step.at, records, speedup = at, step.records, step.speedup
-        size = sum([len(record.raw) for record in records])
-        self._commit_writes += len(records) / speedup
-        self._commit_bytes += size // speedup
-        if docs is not None and (kept := self._decoded_bytes + size) < _DECODED_BYTES_MAX:
-            step.docs, step.old_docs, self._decoded_bytes = docs, old_docs, kept
-        if not step.olds:
-            self.next_rid += len(records)
-        self.steps.append(step)
-
-    def _undo(self, step: Step, done: int) -> None:
+    def _undo(self, rows: Rows, done: int) -> None:
         """Undo the first writes of the latest step."""
-        undo = StagedCollection.restore if step.olds else StagedCollection.withdraw
-        for record in reversed((step.olds or step.news)[:done]):
-            undo(self._states[step.collection], record)
+        undo = StagedCollection.restore if rows.olds else StagedCollection.withdraw
+        for record in reversed((rows.olds or rows.records(0))[:done]):
+            undo(self._states[rows.collection], record)
+
+    def has_written(self, _record: Record) -> bool:
+        """Return False: unlike a write unit, it may write a record any number of times."""
+        return False
 
     def writable(self, c: Collection) -> StagedCollection:
         """Return a collection's state for a write. Raises like `check_writable`."""
@@ -319,13 +284,13 @@ class Transaction:
         if self._writer.entry_format < WITH_PREPARED:
             await self._add_collections_to_catalog()
             return self.commit(by, lsid, txn_number)
-        await self._plan_writes()
+        await self._compute_writes()
         async with self._creator.catalog_lock:
             self.check()
             try:
                 self._check_names()
                 session = SessionPart(lsid, txn_number, COMMITTED, self._writer.clock.tick())
-                index = self._writer.append_decision(session, self._writes(by), by)
+                index = self._writer.append_decision(session, self._writes(), by)
                 self.is_committed = True
                 return index
             finally:
@@ -345,25 +310,41 @@ class Transaction:
 
     @property
     def is_large(self) -> bool:
-        """Whether `commit` would block other requests noticeably unless it is given a plan."""
+        """Whether `commit` would block other requests noticeably without `compute_commit`."""
         return self._commit_writes > _SMALL_STEPS or self._commit_bytes >= LARGE_BYTES
 
     @pausable
-    async def plan_commit(self) -> WritePlan | None:
-        """Do most of the work of `commit` in slices. Return None if the writes prevent that."""
-        for _ in range(PLAN_ATTEMPTS_MAX):
-            plan = WritePlan(self._writer)
-            try:
-                plan_steps(plan, self.steps, self.check)
-            except NotPlannableError:
-                break
-            if plan.is_current:
-                return plan
-            release_later([plan])
+    async def compute_commit(self) -> ChangeSet | None:
+        """Do most of the work of `commit` in slices. Return None if the catalog keeps changing."""
+        for _ in range(ATTEMPTS_MAX):
+            changes = ChangeSet(self._writer, is_large=True).compute(self._final_rows())
+            if changes.is_current:
+                return changes
+            release_later([changes])
         return None
 
+    @pausable
+    def _final_rows(self) -> Iterator[Rows]:
+        """Yield copies of the steps, with the record ids that `Changes` gives to the inserts."""
+        final: dict[int, int] = {}
+        for step in self.steps:
+            self.check()
+            c = self._in_catalog.get(step.collection, step.collection)
+            rids = list(map(final.get, step.rids, step.rids)) if final else step.rids
+            yield (rows := replace(step, collection=c, rids=rids))
+            if not step.olds:
+                final.update(zip(step.rids, rows.rids, strict=True))
+
+    def _changes(self, computed: ChangeSet | None) -> ChangeSet:
+        """Return the changes of the commit, which are computed now unless those are current."""
+        self._release()
+        if computed is not None and computed.is_current:
+            if len(computed.effects) == len(self._times):  # no write was staged during a pause
+                return computed
+        return uninterrupted(lambda: ChangeSet(self._writer).compute(self._final_rows()))
+
     def commit(
-        self, by: str, lsid: SessionId, txn_number: int, plan: WritePlan | None = None
+        self, by: str, lsid: SessionId, txn_number: int, computed: ChangeSet | None = None
     ) -> int:
         """Apply the staged writes as one log entry; return the log index to wait for.
 
@@ -373,22 +354,20 @@ class Transaction:
         try:
             index = self._writer.end
             if self.steps:
-                self._release()
                 with WriteUnit(self._writer, by) as unit:
-                    if plan is None or not unit.apply(plan, holds_intents=True):
-                        apply_steps(unit, self.steps, self._in_catalog)
+                    unit.apply(self._changes(computed))
                     unit.statement(OUTCOME, {"committed": True})
                     index = unit.commit(lsid=lsid, txn_number=txn_number)
             self.is_committed = True
             return index
         finally:
-            if plan is not None:
-                release_later([plan])
+            if computed is not None:
+                release_later([computed])
             self.end()
 
     async def prepare(self, by: str, lsid: SessionId, txn_number: int) -> PreparedTransaction:
         """Prepare the transaction, taking the catalog lock first if it created collections."""
-        await self._plan_writes()
+        await self._compute_writes()
         async with self._creator.catalog_lock if self.made else nullcontext():
             return self.prepare_now(by, lsid, txn_number)
 
@@ -411,7 +390,7 @@ class Transaction:
             )
         try:
             self._check_names()
-            writes = self._writes(by)
+            writes = self._writes()
             session = SessionPart(lsid, txn_number, [])
             self.prepared = self._writer.append_prepare(session, writes, by)
             return self.prepared
@@ -426,29 +405,29 @@ class Transaction:
             if known or state.prepared.undecided(c.ns) is not None:
                 raise namespace_conflict(c)
 
-    async def _plan_writes(self) -> None:
+    async def _compute_writes(self) -> None:
         """Do most of the work of `_writes` in slices, if the transaction is large."""
 
         @pausable
-        async def plan_writes() -> None:
-            plan = await self.plan_commit()
-            if plan is not None:
+        async def compute() -> None:
+            if (changes := await self.compute_commit()) is not None:
                 self.check()
-                writes = writes_of(self.made.values(), self.steps, plan.effects)
+                times = self._times[: len(changes.effects)]
+                self._computed = writes_of(self.made.values(), changes, times)
                 self.check()
-                writes.changes, self._planned = plan.changes, (plan, writes)
 
         if self.is_large:
-            await hosted(plan_writes())
+            await hosted(compute())
 
-    def _writes(self, by: str) -> Writes:
-        self._release()
-        if self._planned is not None:
-            plan, writes = self._planned
-            is_complete = len(plan.effects) == sum(len(step.records) for step in self.steps)
-            if is_complete and plan.is_current and all(c.busy is None for c in plan.collections):
-                return writes
-        return writes_of(self.made.values(), self.steps, effects_of(self._writer, by, self.steps))
+    def _writes(self) -> Writes:
+        """Return the writes to log, leaving the records unchanged."""
+        known = self._computed
+        changes = self._changes(None if known is None else known.changes)
+        for part in changes:
+            check_writable(part.collection)
+        if known is not None and changes is known.changes:
+            return known
+        return writes_of(self.made.values(), changes, self._times)
 
     def _release(self) -> None:
         for state in self._states.values():
@@ -462,9 +441,9 @@ class Transaction:
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
         if self._commit_writes > _SMALL_STEPS or self.has_large_steps:
-            release_later([self._states, self.steps, self._planned])
+            release_later([self._states, self.steps, self._computed])
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
-        self._planned = None
+        self._times, self._computed = [], None
         self.view.close()
         self._on_end(self)
         self.ended.open()

@@ -8,13 +8,11 @@ where they block other writers.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_store.latch import Latch
-
-if TYPE_CHECKING:
-    from psdb_store.indexes.index import Index
 
 CONFLICT: Final = (
     "Caused by :: Write conflict during plan execution and yielding is disabled. :: Please retry "
@@ -70,23 +68,21 @@ class WriteIntents:
         self.records: dict[int, IntentHolder] = {}
         self.keys: dict[tuple[str, bytes], IntentHolder] = {}
 
-    def check_record(self, rid: int, by: str) -> None:
-        """Raise IntentConflictError if a non-transactional write must wait for this record.
+    def check_records(self, rids: Iterable[int], by: str) -> None:
+        """Raise IntentConflictError if a non-transactional write must wait for one of the records.
 
         Internal writes, identified by their origin `by`, do not wait. They abort the holder, whose
         client then retries, unless the holder is prepared.
         """
-        holder = self.records.get(rid)
-        if holder is not None:
-            _resolve_conflict(holder, by)
+        for rid in rids:
+            if (holder := self.records.get(rid)) is not None:
+                _resolve_conflict(holder, by)
 
-    def check_keys(self, index: Index, keys: Iterable[bytes], by: str) -> None:
-        """Like `check_record`, for the unique keys that a write would add."""
-        if not index.rejects_duplicates:
-            return
-        for key in keys:
-            holder = self.keys.get((index.name, key))
-            if holder is not None:
+    @pausable
+    def check_keys(self, index_name: str, keys: list[bytes], by: str) -> None:
+        """Like `check_records`, for the unique keys that a write would add."""
+        for key in paced(keys):
+            if (holder := self.keys.get((index_name, key))) is not None:
                 _resolve_conflict(holder, by)
 
 

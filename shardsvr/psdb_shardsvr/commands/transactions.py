@@ -32,11 +32,11 @@ async def commit(request: Request[Member]) -> Reply:
         if work.made:
             await request.node.catalog.change(work.commit_with_collections(name, *session))
         else:
-            plan = None
-            if work.is_large and request.op.optimizations.allows("writePlans"):
-                request.op.optimizations.count("writePlans")
-                plan = await hosted(work.plan_commit())
-            work.commit(name, *session, plan)
+            changes = None
+            if work.is_large and request.op.optimizations.allows("slicedWrites"):
+                request.op.optimizations.count("slicedWrites")
+                changes = await hosted(work.compute_commit())
+            work.commit(name, *session, changes)
     return {}
 
 

@@ -1,8 +1,8 @@
 """Fast path: the conditions for taking it, and the accounting and reply around its commands.
 
 See `psdb_server.dispatch.templates`. A request takes the fast path when no admission or middleware
-has work to do. It is then decoded and passed to the same prepared statement that its command
-handler would try, in the loop iteration in which it arrived, and its reply waits for the same
+has work to do. It is then decoded and passed to the statement code that its command
+handler would call, in the loop iteration in which it arrived, and its reply waits for the same
 commit. The reply is sent as early as possible; the counters are updated afterward in the same
 iteration, before any other request is read.
 
@@ -40,8 +40,7 @@ from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.sessions import Transactions
-from psdb_shardsvr.writes.new_documents import DocumentPreparer
-from psdb_shardsvr.writes.statement_runs import NotSimpleError
+from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.validation import Validators
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
@@ -69,7 +68,7 @@ class FastPathContext(Struct, frozen=True):
     sharding: ShardingState
     transactions: Transactions
     fsync_lock: FsyncLock
-    preparer: DocumentPreparer
+    new_documents: NewDocuments
     validators: Validators
     contexts: QueryContexts
     versions: ShardVersionCheck
@@ -101,7 +100,6 @@ class FastPathCommand:
 
     Attributes:
         returns: The number of documents in the latest cursor reply.
-        validators: None with `bypassDocumentValidation`.
         op: Collects the work of the latest request.
         statements: The number of statements in the latest request.
         is_unsharded: The log identifies the collection's documents by `_id` alone.
@@ -143,9 +141,6 @@ class FastPathCommand:
         )
         is_majority = template.generic.read_concern.get("level") == "majority"
         self.op.committed = is_majority and not self.in_transaction
-        self.validators = (
-            None if template.body.get("bypassDocumentValidation") else context.validators
-        )
 
     def execute(
         self, state: State, template: RequestTemplate, transaction: Transaction | None
@@ -225,7 +220,7 @@ class FastPathCommand:
                 if work.reads_at_time or not (starts or collection in work.touched):
                     context.versions.check_snapshot_time(collection, work.view.at)
                 elements = self.execute(work.state(collection), template, work)
-        except (MongoError, NotSimpleError) as error:
+        except MongoError as error:
             without_traceback(error)
         if elements is None:
             if starts:
@@ -255,8 +250,6 @@ class FastPathCommand:
         journal.hold(connection.id)
         try:
             elements = self.execute(collection, template, None)
-        except NotSimpleError:
-            return None
         except MongoError as error:
             without_traceback(error)
             return self._failure(template, error) if journal.failure else None

@@ -7,37 +7,41 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import TooLongError, within_slice
 from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata
-from psdb_query.updates import Update
+from psdb_server.arguments.fields import FieldSet
+from psdb_server.arguments.shared_commands import SHARED_COMMANDS
+from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import close_body, document_elements
-from psdb_server.dispatch.templates import FastPath, RequestTemplate
+from psdb_server.dispatch.templates import MODIFY_FIELDS, FastPath, RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
 from psdb_shardsvr.fast_path.reads import Aggregate, Find
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare
+from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.documents import Target
-from psdb_shardsvr.writes.statement_runs import (
-    DELETED,
-    FIND_AND_MODIFY_FIELDS,
-    MODIFIED,
-    StatementRun,
-    count_result,
-)
-from psdb_shardsvr.writes.storing import store_now
+from psdb_shardsvr.writes.results import count_result, find_and_modify_reply, write_reply
+from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
+from psdb_shardsvr.writes.statements import MODIFIED, ONE, Statement
+from psdb_shardsvr.writes.storing import store_in
 from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
 from psdb_shardsvr.writes.writer import Unit
 from psdb_store.log.entry import SessionPart
-from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.write_unit import WriteUnit
 from psdb_wire.frames import parse
 
-_ONE: Final = DELETED
-_ENCODED: Final = {id(result): bson_codec.encode(result) for result in (_ONE, MODIFIED)}
-"""The BSON of the most common results, which are constants."""
-_N_IS_ONE: Final = document_elements(_ONE)
+_ENCODED: Final = {id(result): bson_codec.encode(result) for result in (ONE, MODIFIED)}
+"""The BSON of the most common results."""
+_N_IS_ONE: Final = document_elements(ONE)
 _ONE_MODIFIED: Final = document_elements(MODIFIED)
+_FIND_AND_MODIFY: Final = FieldSet(
+    "findAndModify",
+    tuple(row for row in SHARED_COMMANDS["findAndModify"].fields if row.name in MODIFY_FIELDS),
+)
+_USER_ROLES: Final = b"$$USER_ROLES"
+"""The operation of a template has no roles."""
 _SIZE_BYTES: Final = 4
 _QUERY: Final = b"\x03q\0"
 _QUERY_AT: Final = _SIZE_BYTES + len(_QUERY)
@@ -46,37 +50,57 @@ _QUERY_AT: Final = _SIZE_BYTES + len(_QUERY)
 class _Write(FastPathCommand):
     """A command that writes in one unit, or in its transaction.
 
+    A request that fails, or that has to wait or pause, is undone. The middleware of the general
+    path registers it for `killOp` and time limits, and labels its error.
+
     Attributes:
         result: What a retry of each statement of the latest request returns.
     """
 
     is_statement = True
-    result: Document = _ONE
+    result: Document = ONE
 
-    def write(
-        self, unit: Unit, target: Target, state: State, template: RequestTemplate
-    ) -> bytes | None:
-        """Write, set `result`, and return the reply's elements; see `execute`."""
+    def __init__(
+        self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
+    ) -> None:
+        super().__init__(context, template, routed)
+        self.is_retryable = template.txn_number is not None and not self.in_transaction
+        self.scope = Scope(context.sharding, context.versions, template.ns, None, None)
+        self.compiler = StatementCompiler(
+            self.op,
+            template.target,
+            template.body,
+            context.contexts,
+            context.validators,
+            context.new_documents,
+            api_strict=template.generic.api_strict,
+        )
+
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+        """Write, set `result`, and return the reply's elements, or None to undo the request."""
         raise NotImplementedError
 
     def execute(
         self, state: State, template: RequestTemplate, transaction: Transaction | None
     ) -> bytes | None:
-        c = state if type(state) is Collection else state.collection
+        c, reply = state.collection, None
         if c.busy is not None:
             return None
-        target = Target(c, self.validators, None, self.ownership)
+        self.op.moment = None
         if transaction is not None:
             transaction.check_writable(c)
-            return self.write(transaction, target, state, template)
-        writer, lsid, number = (
-            self.context.storage.engine.writer,
-            template.lsid,
-            template.txn_number,
-        )
+            mark = transaction.savepoint()
+            try:
+                reply = self.write(transaction, state, template)
+            finally:
+                if reply is None:
+                    transaction.rollback_to(mark)
+            return reply
+        lsid, number = template.lsid, template.txn_number
+        writer = self.context.storage.engine.writer
         unit = WriteUnit(writer, template.name, c if self.is_unsharded else None)
         try:
-            reply = self.write(unit, target, c, template)
+            reply = self.write(unit, c, template)
             if reply is None:
                 unit.abort()
             elif len(unit.effects) == 1:
@@ -95,26 +119,23 @@ class _Write(FastPathCommand):
             raise
         return reply
 
-    def run_in(
-        self, unit: Unit, target: Target, state: State, template: RequestTemplate
-    ) -> StatementRun:
-        context = self.context
-        self.op.moment = None  # a request that was declined may have set it
-        return StatementRun(
-            self.op,
-            unit,
-            target,
-            state,
-            context.preparer,
-            context.contexts,
-            is_retryable=template.txn_number is not None and not self.in_transaction,
-        )
+    def run(self, unit: Unit, state: State, compile_: Any, source: Document) -> Statement | None:
+        """Compile and execute a parsed statement. Return None if it has to wait or pause."""
+        if self.is_retryable:
+            check_retryable(source)
+        try:
+            statement: Statement = within_slice(compile_, state.collection, self.scope, source)
+        except TooLongError:
+            return None
+        statement.keeps_images |= self.is_retryable and not self.is_statement
+        if not statement.run_now(unit, state):
+            return None
+        statement.charge()
+        self.result = statement.result
+        return statement
 
     def count_result(self, counters: Counters) -> None:
-        if self.result is MODIFIED:
-            counters.updated(1, upserted=False)
-        else:
-            count_result(counters, self.result)
+        count_result(counters, self.result)
 
 
 class Insert(_Write):
@@ -123,13 +144,7 @@ class Insert(_Write):
     def count_result(self, counters: Counters) -> None:
         counters.inserted(self.statements)
 
-    def write(
-        self,
-        unit: Unit,
-        target: Target,
-        state: State,  # noqa: ARG002
-        template: RequestTemplate,
-    ) -> bytes | None:
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         if template.is_batch:
             ((_, raws),) = parse(template.raw).sequences
             if len(raws) > fitting(list(map(len, raws[:DOCUMENTS_MAX]))) or not self.is_unsharded:
@@ -139,95 +154,69 @@ class Insert(_Write):
             raws, reply = [raw], _N_IS_ONE
         else:
             return None
-        self.statements = len(raws)
-        batch = self.context.preparer.inserts(target, raws)
-        return reply if store_now(unit, target, batch, self.op.optimizations) else None
+        count = self.statements = len(raws)
+        target = Target(state.collection, self.compiler.validators, None, self.ownership)
+        batches = iter((self.context.new_documents.inserts(target, raws),))
+        outcome = store_in(unit, target, batches, count, self.op.optimizations)
+        return reply if outcome.done == count and not outcome.errors else None
 
 
-class UpdateOne(_Write):
+class Update(_Write):
     """`update` with one statement."""
 
     _rest = b""
-    _bound: tuple[Update, bool, bool] | None = None
-    _collation: Any = None
+    _source: Document
 
-    def prepare(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
-        if collection.collation is not self._collation:
-            self._rest, self._collation = b"", collection.collation
-
-    def write(
-        self, unit: Unit, target: Target, state: State, template: RequestTemplate
-    ) -> bytes | None:
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
         if raw is None or not raw.startswith(_QUERY, _SIZE_BYTES):
             return None
-        # Successive statements often differ only in their filter, so the rest is decoded once.
+        # Successive statements often differ only in their filter, so the rest is parsed once.
         end = _QUERY_AT + int.from_bytes(raw[_QUERY_AT : _QUERY_AT + _SIZE_BYTES], "little")
-        query, rest = bson_codec.decode(raw[_QUERY_AT:end]), raw[end:]
-        run = self.run_in(unit, target, state, template)
-        if not rest.endswith(b"\0"):
+        if (rest := raw[end:]) and rest == self._rest:
+            self._source["q"] = bson_codec.decode(raw[_QUERY_AT:end])
+        else:
+            source = UPDATE_STATEMENT.parse(bson_codec.decode(raw))
+            if _USER_ROLES in raw or (source.get("upsert") and not template.may("insert")):
+                return None
+            self._rest, self._source = rest, source
+        if self.run(unit, state, self.compiler.update, self._source) is None:
             return None
-        if rest != self._rest:
-            self._rest = b""  # binding may fail
-            self._bound = _bound(run, bson_codec.decode(close_body(rest[:-1])), template)
-            is_operators = self._bound is not None and self._bound[0].kind == "operators"
-            if is_operators and b"$currentDate" not in rest:
-                self._rest = rest
-        if self._bound is None:
-            return None
-        update, multi, upsert = self._bound
-        result = self.result = run.update(query, update, multi=multi, upsert=upsert)
-        if result is MODIFIED:
+        if self.result is MODIFIED:
             return _ONE_MODIFIED
-        if "upserted" in result:
-            result = {**result, "upserted": [{"index": 0, "_id": result["upserted"]}]}
-        return document_elements(result)
-
-
-def _bound(
-    run: StatementRun, options: Document, template: RequestTemplate
-) -> tuple[Update, bool, bool] | None:
-    """Return the update, `multi` and `upsert` of a statement without its filter."""
-    multi, upsert = options.pop("multi", False), options.pop("upsert", False)
-    if options.keys() - {"arrayFilters"} != {"u"} or not (type(multi) is type(upsert) is bool):
-        return None
-    if upsert and not template.may("insert"):
-        return None
-    return run.bind(options.pop("u"), *options.values()), multi, upsert
+        return document_elements(write_reply([self.result], is_update=True))
 
 
 class FindAndModify(_Write):
     is_statement = False
 
-    def write(
-        self, unit: Unit, target: Target, state: State, template: RequestTemplate
-    ) -> bytes | None:
-        fields = bson_codec.decode(close_body(template.elements))
-        if not FIND_AND_MODIFY_FIELDS.issuperset(fields):
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
+        args = _FIND_AND_MODIFY.parse(bson_codec.decode(close_body(template.elements)))
+        if not template.may("remove" if args.get("remove") else "update"):
             return None
-        if not template.may("remove" if fields.get("remove") else "update"):
+        if _USER_ROLES in template.elements or (args.get("upsert") and not template.may("insert")):
             return None
-        if fields.get("upsert") and not template.may("insert"):
+        if (statement := self.run(unit, state, self.compiler.find_and_modify, args)) is None:
             return None
-        self.result, reply = self.run_in(unit, target, state, template).find_and_modify(fields)
-        if fields.get("new") and self.result["n"]:  # the oplog shows which image was returned
-            self.result = {**self.result, "new": True}
-        return reply
+        result, wants_new = self.result, args.get("new", False)
+        if wants_new and result["n"]:  # the oplog shows which image was returned
+            self.result = {**result, "new": True}
+        return find_and_modify_reply(statement, result, wants_new=wants_new)
 
 
 class Delete(_Write):
     """`delete` with one statement."""
 
-    def write(
-        self, unit: Unit, target: Target, state: State, template: RequestTemplate
-    ) -> bytes | None:
+    def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         raw = template.statement or template.only_element()
         if raw is None:
             return None
-        self.result = self.run_in(unit, target, state, template).delete_statement(
-            bson_codec.decode(raw)
-        )
-        return _N_IS_ONE if self.result is _ONE else document_elements(self.result)
+        source = DELETE_STATEMENT.parse(bson_codec.decode(raw))
+        if self.run(unit, state, self.compiler.delete, source) is None:
+            return None
+        if self.result is ONE:
+            return _N_IS_ONE
+        return document_elements(write_reply([self.result], is_update=False))
 
 
 _STATEMENTS: Final[dict[str, type[FastPathCommand]]] = {
@@ -236,7 +225,7 @@ _STATEMENTS: Final[dict[str, type[FastPathCommand]]] = {
     "find": Find,
     "findAndModify": FindAndModify,
     "insert": Insert,
-    "update": UpdateOne,
+    "update": Update,
 }
 _ENDINGS: Final[dict[str, type[FastPathCommand]]] = {
     "_shardsvrDecideTransaction": Decide,

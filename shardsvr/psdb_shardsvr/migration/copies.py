@@ -15,11 +15,12 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
-from psdb_shardsvr.migration.large_copies import PlannedCopy, decoded, plan_copy
+from psdb_shardsvr.migration.large_copies import LargeCopy, compute_copy, decoded
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.new_documents import try_plain_documents
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.records.rows import inserts
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -29,7 +30,13 @@ if TYPE_CHECKING:
 def insert_copies(unit: WriteUnit, collection: Collection, raws: list[bytes]) -> bool:
     """Bulk-insert under consecutive record ids. Return False if per-document checks are needed."""
     found = try_plain_documents(raws) if collection.is_ordinary else None
-    return found is not None and unit.insert_all(collection, raws, *found)
+    if found is None:
+        return False
+    try:
+        unit.write(inserts(collection, raws, *found))
+    except MongoError:
+        return False
+    return True
 
 
 class Copies:
@@ -54,7 +61,7 @@ class Copies:
         sizes = [len(raw or b"") + self._old_size(origin) for origin, raw in rows]
         for span in units.spans(sizes):
             origin, raw = rows[span.start]
-            large = await self._plan(origin, raw) if sizes[span.start] >= LARGE_BYTES else None
+            large = await self._compute(origin, raw) if sizes[span.start] >= LARGE_BYTES else None
             await self._engine.throttle()
             await self._collection.until_free()
             check()
@@ -76,12 +83,12 @@ class Copies:
         old = self._old(origin) if origin in self._local_rids else None
         return 0 if old is None else len(old.raw)
 
-    async def _plan(self, origin: int, raw: bytes | None) -> PlannedCopy | None:
+    async def _compute(self, origin: int, raw: bytes | None) -> LargeCopy | None:
         new = None if raw is None else (raw, await decoded(raw))
         old = self._old(origin)
         if old is None and new is None:
             return None
-        return await plan_copy(self._engine, self._collection, old, new)
+        return await compute_copy(self._engine, self._collection, old, new, "migration")
 
     def _put_all(self, unit: WriteUnit, updates: dict[int, bytes | None]) -> None:
         raws, first = list(filter(None, updates.values())), self._collection.next_rid

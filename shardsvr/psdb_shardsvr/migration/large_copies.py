@@ -1,41 +1,44 @@
-"""Planning of a migration's writes of large documents, which would stall the server in a unit."""
+"""A migration's writes of large documents, which are computed in slices before their unit."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import hosted_for_all, pausable
-from psdb_store.log.effects import whole_version
-from psdb_store.records.change_set import NotPlannableError, Version
+from psdb_store.records.change_set import ATTEMPTS_MAX, ChangeSet
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.write_plan import PLAN_ATTEMPTS_MAX, WritePlan
+from psdb_store.records.rows import deletes, inserts, updates
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
     from psdb_store.write_unit import WriteUnit
 
 
-class PlannedCopy(NamedTuple):
+class LargeCopy(NamedTuple):
     """The insert, replacement or deletion of one large document.
 
     Attributes:
         old: The version that it replaces or deletes, if any.
         old_document: That version's document.
-        plan: None if the write needs the ordinary path, which also reports any error.
+        changes: None if they have failed, so that the unit must write it and report the error.
     """
 
     old: Record | None
     old_document: Document
     rid: int = 0
-    plan: WritePlan | None = None
+    changes: ChangeSet | None = None
 
     def apply(self, unit: WriteUnit, latest: Record | None) -> bool:
-        """Write it, or return False if it needs the ordinary path. `latest` is its target now."""
-        return self.plan is not None and latest is self.old and unit.apply(self.plan)
+        """Write it, or return False if it is out of date. `latest` is its target now."""
+        if self.changes is None or latest is not self.old or not self.changes.is_current:
+            return False
+        unit.apply(self.changes)
+        return True
 
 
 async def decoded(raw: bytes) -> Document:
@@ -48,34 +51,26 @@ async def decoded(raw: bytes) -> Document:
     return await hosted_for_all(decode())
 
 
-async def plan_copy(
-    engine: Engine, c: Collection, old: Record | None, new: tuple[bytes, Document] | None
-) -> PlannedCopy:
-    """Plan to replace a record with a document. Either may be None, for an insert or a delete."""
-    for _ in range(PLAN_ATTEMPTS_MAX):
-        copy = await hosted_for_all(_plan(WritePlan(engine.writer), c, old, new))
-        if copy.plan is None or copy.plan.is_current or c.dropped:
-            break
-    return copy
+async def compute_copy(
+    engine: Engine, c: Collection, old: Record | None, new: tuple[bytes, Document] | None, by: str
+) -> LargeCopy:
+    """Compute the replacement of a record with a document. Without `old` it is an insert."""
 
-
-@pausable
-async def _plan(
-    plan: WritePlan, c: Collection, old: Record | None, new: tuple[bytes, Document] | None
-) -> PlannedCopy:
-    before = None if old is None else Version.of(old, old.peek())
-    copy = PlannedCopy(
-        old, {} if before is None else before.document, 0 if old is None else old.rid
-    )
-    try:
-        if before is None:
-            assert new is not None
-            copy = copy._replace(rid=plan.insert(c, *new))
-        elif new is None:
-            plan.delete(c, copy.rid, before)
+    @pausable
+    async def compute() -> LargeCopy:
+        before = {} if old is None else old.peek()
+        if new is None:
+            assert old is not None
+            rows = deletes(c, [old])
+        elif old is None:
+            rows = inserts(c, [new[0]], [new[1]])
         else:
-            plan.replace(c, copy.rid, whole_version(*new), before)
-        plan.finish(copy.old_document if new is None else new[1])
-    except (MongoError, NotPlannableError):
-        return copy
-    return copy._replace(plan=plan)
+            rows = updates(c, [old], [new[0]], [new[1]], [before], "replacement")
+        with suppress(MongoError):
+            for _ in range(ATTEMPTS_MAX):
+                changes = ChangeSet(engine.writer, by, is_large=True).compute([rows])
+                if changes.is_current:
+                    return LargeCopy(old, before, rows.rids[0], changes)
+        return LargeCopy(old, before)
+
+    return await hosted_for_all(compute())

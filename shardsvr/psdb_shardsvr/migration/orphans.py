@@ -11,7 +11,7 @@ from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_shardsvr.migration.cloning import size_of
 from psdb_shardsvr.migration.context import Migrations
-from psdb_shardsvr.migration.large_copies import plan_copy
+from psdb_shardsvr.migration.large_copies import compute_copy
 from psdb_shardsvr.sharding.documents import DELETIONS
 from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection
@@ -39,7 +39,7 @@ async def delete_orphans(
     for span in units.spans([len(record.raw) for record in records]):
         first, large = records[span.start], None
         if len(first.raw) >= LARGE_BYTES:
-            large = await plan_copy(engine, collection, first, None)
+            large = await compute_copy(engine, collection, first, None, by)
         await collection.until_free()
         check()
         if collection.dropped:
@@ -47,12 +47,10 @@ async def delete_orphans(
         own = sharding.ownership(collection.ns)
         with engine.unit(by) as unit:
             for latest in filter(None, [collection.get(record.rid) for record in records[span]]):
-                planned = large if large is not None and large.old is latest else None
-                if own is not None and own.owns(
-                    planned.old_document if planned else latest.document()
-                ):
+                copy = large if large is not None and large.old is latest else None
+                if own is not None and own.owns(copy.old_document if copy else latest.document()):
                     continue
-                if planned is None or not planned.apply(unit, latest):
+                if copy is None or not copy.apply(unit, latest):
                     unit.delete(collection, latest)
             unit.commit()
         await yield_point()

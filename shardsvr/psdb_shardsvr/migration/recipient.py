@@ -26,7 +26,7 @@ from psdb_shardsvr.migration import outcomes
 from psdb_shardsvr.migration.context import IncomingMigration, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
 from psdb_shardsvr.migration.definitions import make_collection
-from psdb_shardsvr.migration.large_copies import decoded, plan_copy
+from psdb_shardsvr.migration.large_copies import compute_copy, decoded
 from psdb_shardsvr.migration.orphans import delete_now, delete_orphans
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.state import ShardingState
@@ -214,7 +214,8 @@ async def _put_large(
     id_key = collection.id_key(document["_id"])
     old = collection.by_id(id_key)
     is_new = old is None or old.raw != raw
-    copy = await plan_copy(storage.engine, collection, old, (raw, document)) if is_new else None
+    new = raw, document
+    copy = await compute_copy(storage.engine, collection, old, new, "migration") if is_new else None
     await collection.until_free()
     check()
     own, latest = sharding.ownership(collection.ns), collection.by_id(id_key)

@@ -36,9 +36,9 @@ from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
-from psdb_shardsvr.writes.new_documents import DocumentPreparer
+from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.storing import Outcome, store
-from psdb_shardsvr.writes.update_outcomes import Outcomes
+from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.records.collection import Collection
@@ -59,7 +59,7 @@ class MergeExecutor(Struct):
     collections: CollectionAccess
     contexts: QueryContexts
     validators: Validators
-    preparer: DocumentPreparer
+    new_documents: NewDocuments
 
     def merge_key(self, op: Operation, target: MergeTarget, *, through_router: bool) -> MergeKey:
         """Return the key that `$merge` matches on, which a unique index must cover."""
@@ -161,26 +161,26 @@ class _Merge:
         """Write the leading statements in one unit. Raises if the first cannot be computed."""
         first, pauses, self._cache = statements[0], Pause.count, cache_of(c)
         record = self._match(c, first)
-        outcomes = None if record is None else await self._outcomes(first, record)
+        evaluator = None if record is None else await self._evaluator(first, record)
 
         async def resume() -> bool:
             latest = await self._executor.merged_into(self._op, self._target, first)
             return latest is c and self._match(c, first) is record
 
-        if outcomes is not None and (outcomes.is_scripted or Pause.count != pauses):
+        if evaluator is not None and (evaluator.is_scripted or Pause.count != pauses):
             if not await resume():
                 return Outcome(Batch("upsert"))
         target = Target(c, self._validators, self._env)
-        batches = self._batches(target, statements, record, outcomes)
+        batches = self._batches(target, statements, record, evaluator)
         return await store(self._writer, target, batches, resume, ordered=False)
 
     @pausable
-    async def _outcomes(self, statement: MergeStatement, record: Record) -> Outcomes:
+    async def _evaluator(self, statement: MergeStatement, record: Record) -> UpdateEvaluator:
         """Compile a statement's update, and run it on the script thread if it has to."""
-        outcomes = Outcomes(self._update(statement), self._context, self._env)
-        if outcomes.is_scripted:
-            await outcomes.prepare(self._op, [record])
-        return outcomes
+        evaluator = UpdateEvaluator(self._update(statement), self._context, self._env)
+        if evaluator.is_scripted:
+            await evaluator.precompute(self._op, [record])
+        return evaluator
 
     @pausable
     def _batches(
@@ -188,21 +188,21 @@ class _Merge:
         target: Target,
         statements: list[MergeStatement],
         record: Record | None,
-        outcomes: Outcomes | None,
+        evaluator: UpdateEvaluator | None,
     ) -> Iterator[Batch]:
         """Yield a batch for each statement, given the match and the update of the first."""
         c, written = target.collection, set[int]()
         first_new = c.next_rid
         for at, statement in enumerate(statements):
             if at and (record := self._match(c, statement)) is not None:
-                outcomes = Outcomes(self._update(statement), self._context, self._env)
+                evaluator = UpdateEvaluator(self._update(statement), self._context, self._env)
                 # A unit writes each record only once, since all its versions have one timestamp.
-                if outcomes.is_scripted or record.rid in written or record.rid >= first_new:
+                if evaluator.is_scripted or record.rid in written or record.rid >= first_new:
                     return
-            if record is None or outcomes is None:
+            if record is None or evaluator is None:
                 yield self._new(target, statement)
                 continue
-            batch = Batch(outcomes.kind).add(record, *outcomes.take(record))
+            batch = Batch(evaluator.kind).add(record, *evaluator.take(record))
             if batch.raws[0] == record.raw:
                 batch.raws[0] = b""
             written.add(record.rid)
@@ -213,14 +213,14 @@ class _Merge:
     @pausable
     def _new(self, target: Target, statement: MergeStatement) -> Batch:
         """Return the batch for a statement that has no match."""
-        preparer = self._executor.preparer
+        new_documents = self._executor.new_documents
         if statement.must_match or not (statement.kind == "insert" or statement.upsert):
             errors = {0: _no_match()} if statement.must_match else {}
             return Batch("upsert", [b""], [{}], errors=errors)
         if statement.kind == "insert" or statement.has_operators:
-            batch = preparer.inserts(target, [bson_codec.encode(statement.document)])
+            batch = new_documents.inserts(target, [bson_codec.encode(statement.document)])
             return batch if statement.kind == "insert" else replace(batch, kind="upsert")
-        made = self._update(statement).upsert(statement.filter, self._env, preparer.new_id)
+        made = self._update(statement).upsert(statement.filter, self._env, new_documents.new_id)
         return Batch("upsert").add(None, None, made)
 
     @pausable
@@ -235,7 +235,7 @@ class _Merge:
         spec = update_with_current_time(
             {"u": statement.update, "c": statement.constants, "upsertSupplied": statement.supplied},
             {},
-            self._executor.preparer.clock,
+            self._executor.new_documents.clock,
         )
         names = tuple(spec["c"] or ())
         if (known := self._pipelines.get(names)) is not None:

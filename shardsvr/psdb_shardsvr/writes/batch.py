@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import repeat
+from itertools import compress, repeat
 from operator import is_
 from types import NoneType
 from typing import Any, Final, Literal, TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base.documents import diff
 from psdb_base.documents.diff import WrittenPathsGetter
@@ -18,6 +19,8 @@ from psdb_base.encoding.patches import PATCHED_BYTES_MIN, patched
 from psdb_base.encoding.wide_documents import fields_of
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import LARGE_BYTES, declare_pure, paced
+from psdb_store.records import rows
+from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 declare_pure(__name__)
@@ -36,7 +39,7 @@ class Batch(Struct):
         lines: Their JSON, if a codec has produced it. It has then also checked their depth.
         records, olds: The versions that are updated or deleted.
         along: The paths that the update's operators write, for the log.
-        names: The top-level fields that the update may change, if all documents are plain.
+        names: The top-level fields that the update may change, if they are known.
         fields: The top-level fields that are decoded whole, if a codec has omitted others.
         is_patched: Its only document was made from the old BSON, which has checked its depth.
         errors: The errors of the rejected documents, by position.
@@ -94,6 +97,37 @@ class Batch(Struct):
                     return raw
         self.is_patched = False
         return bson_codec.encode(new)
+
+    def only(self, at: int) -> Batch:
+        """Return the batch of one of its documents."""
+        one = slice(at, at + 1)
+        return replace(
+            self,
+            raws=self.raws[one],
+            documents=self.documents[one],
+            lines=self.lines and self.lines[one],
+            records=self.records[one],
+            olds=self.olds[one],
+            errors={0: self.errors[at]} if at in self.errors else {},
+        )
+
+    def rows_for(self, c: Collection) -> rows.Rows | None:
+        """Return what the store writes for a batch without errors, or None if that is nothing."""
+        records, raws, docs, olds = self.records, self.raws, self.documents, self.olds
+        if self.kind == "delete" or self.leaves:
+            return rows.deletes(c, records) if records else None
+        if not all(raws):
+            records, docs, olds = (list(compress(each, raws)) for each in (records, docs, olds))  # type: ignore[assignment]
+            if not (raws := list(filter(None, raws))):
+                return None
+        if records:
+            found = rows.updates(
+                c, records, raws, docs, olds, self.kind, self.along, self.lines, is_source=True
+            )
+        else:
+            found = rows.inserts(c, raws, docs, self.lines, upsert=self.kind == "upsert")
+        found.fields, found.names = self.fields, self.names
+        return found
 
     def reject(self, at: int, error: MongoError) -> None:
         """Record a document's error, or raise it if it ends the operation."""

@@ -22,7 +22,7 @@ from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
-from psdb_shardsvr.writes.new_documents import DocumentPreparer
+from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.storing import Outcome, store
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
@@ -45,7 +45,7 @@ class InsertExecutor(Struct):
     collections: CollectionAccess
     versions: ShardVersionCheck
     validators: Validators
-    preparer: DocumentPreparer
+    new_documents: NewDocuments
 
     async def fill(
         self,
@@ -87,7 +87,7 @@ class InsertExecutor(Struct):
         sizes = units.next_sizes(raws, start, is_cheap=is_cheap)[: end - start]
         for piece in cache_sized(raws[start : start + len(sizes)], sum(sizes)):
             documents = decoded[start : start + len(piece)] if decoded else None
-            yield self.preparer.inserts(target, piece, documents, fills=fills)
+            yield self.new_documents.inserts(target, piece, documents, fills=fills)
             start += len(piece)
 
 

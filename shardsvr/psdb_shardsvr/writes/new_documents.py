@@ -52,7 +52,7 @@ def _with_id(raw: bytes, identifier: ObjectId) -> bytes:
     return bson_codec.with_size(_ID_ELEMENT + identifier.binary + raw[4:])
 
 
-class DocumentPreparer(Struct):
+class NewDocuments(Struct):
     """Turns new documents into batches."""
 
     clock: HybridClock

@@ -1,37 +1,38 @@
-"""The write path: every client write is checked, planned and applied here.
+"""Storing: every batch of a client is checked by `Target.check` and written to a unit here.
 
-`store` is for callers that can wait, and `store_now` for the shortcuts that cannot. A small write
-is planned inside its write unit. A large one is planned beforehand, with pause points.
+`store_in` adds batches to an open unit until one would need a wait or a pause. `store` first does
+the waiting and pausing for one batch, including the `Changes` of a large document, and then opens
+a unit and continues in the same way.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import nullcontext
-from itertools import compress
-from typing import TypeAlias
+from math import inf
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from psdb_base.errors import MongoError, without_traceback
+from psdb_base.errors import MongoError, is_interruption, without_traceback
 from psdb_base.scheduling.pausing import Pause, TooLongError, hosted, pausable, within_slice
-from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
-from psdb_shardsvr.writes.writer import Plan, Unit, Writer
-from psdb_store.log.effects import plain_diffs, updated_version, whole_version
-from psdb_store.records.change_set import NotPlannableError, Version
+from psdb_shardsvr.writes.writer import Computed, Unit, Writer
+from psdb_store.records.change_set import ATTEMPTS_MAX
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_store.write_plan import PLAN_ATTEMPTS_MAX
 from psdb_store.write_unit import WriteUnit
 
 Resume: TypeAlias = Callable[[], Awaitable[bool]]
 """Repeats a caller's own checks after a pause, and returns whether they still hold."""
+
+
+_NO_BATCH: Final = Batch("insert")
 
 
 class Outcome(Struct):
@@ -41,6 +42,7 @@ class Outcome(Struct):
         first: Its first batch.
         done: The number of documents that it has handled, including those with errors.
         modified: The number of documents that it has changed.
+        size: The bytes of their new versions, or of the deleted ones.
         errors: The errors, with the positions of their documents.
         conflict: The write intent that has ended it.
     """
@@ -48,19 +50,13 @@ class Outcome(Struct):
     first: Batch
     done: int = 0
     modified: int = 0
-    errors: list[tuple[int, MongoError]] = []
+    size: int = 0
+    errors: tuple[tuple[int, MongoError], ...] = ()
     conflict: IntentConflictError | None = None
 
     def raise_error(self) -> None:
         if self.errors:
             raise self.errors[0][1].copy()
-
-
-class _Planned(Struct):
-    """The plan of a large write, and the error that planning has found."""
-
-    plan: Plan
-    refusal: MongoError | None = None
 
 
 async def store(
@@ -83,28 +79,34 @@ async def store(
     """
     c, options, pauses = target.collection, target.collection.options, Pause.count
     outcome = Outcome(batch := await hosted(_first_checked(target, batches)))
-    planned: _Planned | None = None
-    attempts = PLAN_ATTEMPTS_MAX if batch.is_large and _needs_plan(writer, c, batch) else 0
+    optimizations, computed = writer.op.optimizations, None
+    is_sliced = batch.is_large and not batch.errors and optimizations.allows("slicedWrites")
+    attempts = ATTEMPTS_MAX if is_sliced else 0
     while True:
+        # An error too is only valid for the version and the options that it was found for.
         if Pause.count != pauses and not (await resume() and c.options is options):
             return outcome
         if not _is_current(writer, c, batch):
             return outcome
-        if not attempts or (planned is not None and planned.plan.is_current):
+        if computed is not None and not computed.is_current:
+            computed = None
+        if computed is not None or not attempts:
             break
-        pauses, planned = Pause.count, await hosted(_plan(writer, c, batch))
-        attempts = 0 if planned is None else attempts - 1
+        pauses, attempts = Pause.count, attempts - 1
+        try:
+            computed = await hosted(_compute(writer, c, batch))
+        except IntentConflictError as conflict:
+            await ended(writer.op, without_traceback(conflict))
+            return outcome
+        except MongoError as error:
+            writer.op.check()
+            batch.errors[0] = error.copy()
+        attempts = 0 if computed is None else attempts
     with writer.unit() as unit:
-        size, optimizations = 0, writer.op.optimizations
-        while _apply(unit, c, batch, outcome, optimizations, planned, ordered=ordered):
-            size += sum(map(len, batch.raws))
-            if batch.is_large or size >= units.BYTES_MAX or Pause.is_overdue:
-                break
-            del batch  # the next one reuses its memory, which is still in the CPU cache
-            following = _quickly_checked(target, batches)
-            if following is None or following.is_large or not _is_current(writer, c, following):
-                break
-            batch, following = following, None
+        if computed is not None:
+            _publish(unit, c, batch, computed, outcome)
+        elif _write(unit, c, batch, outcome, optimizations, ordered) and not batch.is_large:
+            _fill(unit, target, batches, inf, outcome, optimizations, ordered, writer)
         if note is not None and outcome.done:
             note(unit, outcome)
         writer.commit(unit)
@@ -113,17 +115,47 @@ async def store(
     return outcome
 
 
-def store_now(unit: Unit, target: Target, batch: Batch, optimizations: Optimizations) -> bool:
-    """Store a whole batch in an open unit. If this returns False or raises, it had no effect."""
-    try:
-        if batch.is_large or within_slice(target.check, batch).errors or batch.leaves:
-            return False
-    except TooLongError:
-        return False
-    if len(batch.records or batch.raws) > 1:
-        return _apply_together(unit, target.collection, batch, optimizations)
-    _apply_one(unit, target.collection, batch, 0)
-    return True
+def store_in(
+    unit: Unit, target: Target, batches: Iterator[Batch], count: int, optimizations: Optimizations
+) -> Outcome:
+    """Store up to `count` documents in an open unit, until one fails or needs a wait or a pause."""
+    outcome = Outcome(_NO_BATCH)
+    _fill(unit, target, batches, count, outcome, optimizations, True)
+    return outcome
+
+
+def _fill(
+    unit: Unit,
+    target: Target,
+    batches: Iterator[Batch],
+    count: float,
+    outcome: Outcome,
+    optimizations: Optimizations,
+    ordered: bool,
+    has_waited: Writer | None = None,
+) -> None:
+    """Add batches to a unit. After a wait, the writer tells whether their records are current."""
+    c = target.collection
+    while not outcome.done or (
+        outcome.done < count and outcome.size < units.BYTES_MAX and not Pause.is_overdue
+    ):
+        try:
+            batch = within_slice(_next_checked, target, batches)
+        except TooLongError:
+            return
+        except MongoError:
+            if outcome.done:  # the unit keeps its work, and the next one begins with the error
+                return
+            raise
+        if batch is None or batch.is_large:
+            return
+        if has_waited is not None and not _is_current(has_waited, c, batch):
+            return
+        if not outcome.done:
+            outcome.first = batch
+        if not _write(unit, c, batch, outcome, optimizations, ordered):
+            return
+        del batch  # the next one reuses its memory, which is still in the CPU cache
 
 
 @pausable
@@ -137,14 +169,6 @@ async def _first_checked(target: Target, batches: Iterator[Batch]) -> Batch:
     return target.check(next(batches))
 
 
-def _quickly_checked(target: Target, batches: Iterator[Batch]) -> Batch | None:
-    """Return the next batch, or None if there is none, or if it needs a pause or has failed."""
-    try:
-        return within_slice(_next_checked, target, batches)
-    except (TooLongError, MongoError):
-        return None
-
-
 def _is_current(writer: Writer, c: Collection, batch: Batch) -> bool:
     """Return whether a batch was computed from the latest versions of its documents."""
     if not batch.records:
@@ -153,144 +177,73 @@ def _is_current(writer: Writer, c: Collection, batch: Batch) -> bool:
     return [get(record.rid) for record in batch.records] == batch.records
 
 
-def _needs_plan(writer: Writer, c: Collection, batch: Batch) -> bool:
-    has_work = (c.secondary or c.keeps_pre_images) if batch.kind == "delete" else batch.raws[0]
-    return bool(has_work) and not batch.leaves and writer.op.optimizations.allows("writePlans")
-
-
 @pausable
-async def _plan(writer: Writer, c: Collection, batch: Batch) -> _Planned | None:
-    """Plan the write of a large document. Return None if only a write unit can do that."""
-    writer.op.optimizations.count("writePlans")
-    plan = writer.plan()
-    # Any other write to a capped collection would void the plan.
+async def _compute(writer: Writer, c: Collection, batch: Batch) -> Computed | None:
+    """Compute the write of a large document. Return None if there is nothing to write."""
+    # Any other write to a capped collection would change what this one evicts.
     with c.blocking_writes() if c.is_capped and c.busy is None else nullcontext():
-        try:
-            _add_to_plan(plan, c, batch)
-        except NotPlannableError:
-            writer.op.check()
+        if (rows := batch.rows_for(c)) is None:
             return None
-        except MongoError as error:
-            writer.op.check()
-            return _Planned(plan, error.copy())
-    return _Planned(plan)
+        writer.op.optimizations.count("slicedWrites")
+        return writer.compute(rows)
 
 
-@pausable
-def _add_to_plan(plan: Plan, c: Collection, batch: Batch) -> None:
-    batch.decode(plan.key_fields(c))
-    line = batch.lines[0] if batch.lines else None
-    if not batch.records:
-        plan.insert(c, batch.raws[0], batch.documents[0], upsert=batch.kind == "upsert", line=line)
-        plan.finish(batch.documents[0])
-        return
-    (record,) = batch.records
-    old = Version.of(record, batch.olds[0] if batch.olds else record.peek())
-    if batch.kind == "delete":
-        plan.delete(c, record.rid, old)
-    elif line is not None:
-        plan.replace(c, record.rid, whole_version(batch.raws[0], batch.documents[0], line), old)
-    else:
-        raw, document = batch.raws[0], batch.documents[0]
-        new = updated_version(raw, document, old, batch.kind, batch.along, is_source=True)
-        plan.replace(c, record.rid, new, old)
-    plan.finish(batch.documents[0] if batch.documents else old.document)
+def _publish(unit: Unit, c: Collection, batch: Batch, computed: Computed, outcome: Outcome) -> None:
+    unit.apply(computed)  # type: ignore[arg-type]  # the same writer has made both
+    outcome.done = outcome.modified = 1
+    if type(unit) is WriteUnit and batch.records and batch.raws and batch.fields is None:
+        (old,) = batch.records
+        DOCUMENT_CACHE.supersede(old, c.records[old.rid], batch.documents[0])
 
 
-def _apply(
+def _write(
     unit: Unit,
     c: Collection,
     batch: Batch,
     outcome: Outcome,
     optimizations: Optimizations,
-    planned: _Planned | None,
-    *,
     ordered: bool,
 ) -> bool:
-    """Apply a checked batch and count its effects. Return whether the unit may continue."""
+    """Write a checked batch and count its effects. Return whether the unit may continue."""
     count = batch.count
-    if count > 1 and not batch.errors and _apply_together(unit, c, batch, optimizations):
-        outcome.done += count
-        outcome.modified += count - batch.raws.count(b"")
-        return True
-    for at in range(count):
+    if count == 1 or _is_written_together(c, batch, optimizations):
         try:
-            if planned is None or not _apply_plan(unit, c, batch, planned):
-                _apply_one(unit, c, batch, at)
-            outcome.modified += batch.kind == "delete" or bool(batch.raws[at])
-        except IntentConflictError as conflict:
-            outcome.conflict = without_traceback(conflict)
-            return False
+            if batch.errors:
+                raise batch.errors[0].copy()
+            if (rows := batch.rows_for(c)) is not None:
+                news = unit.write(rows)
+                outcome.modified += len(rows.rids)
+                outcome.size += sum(map(len, rows.raws or [old.raw for old in rows.olds]))
+                if batch.is_patched and news and batch.fields is None and type(unit) is WriteUnit:
+                    DOCUMENT_CACHE.adopt(news[0], batch.documents[0])
         except MongoError as error:
-            if error.code in INTERRUPTION_CODES:
+            if is_interruption(error):
                 raise
-            outcome.errors.append((outcome.done, error.copy()))
-        outcome.done += 1
-        if ordered and outcome.errors:
-            return False
-    return True
-
-
-def _apply_one(unit: Unit, c: Collection, batch: Batch, at: int) -> None:
-    if at in batch.errors:
-        raise batch.errors[at].copy()
-    if batch.kind == "delete" or batch.leaves:
-        if batch.records:
-            unit.delete(c, batch.records[at])
-    elif raw := batch.raws[at]:
-        if batch.is_patched and _update_all(unit, c, batch):
-            return
-        if batch.fields is not None:
-            batch.decode()
-        document, kind = batch.documents[at], batch.kind
-        if batch.records:
-            record, old = batch.records[at], batch.olds[at]
-            new = unit.update(c, record, raw, document, old, kind=kind, along=batch.along)
-            if batch.is_patched and type(unit) is WriteUnit:
-                DOCUMENT_CACHE.adopt(new, document)
+            if count == 1:
+                return _note_error(outcome, error) and not ordered
         else:
-            line = batch.lines[at] if batch.lines else None
-            unit.insert(c, raw, document, upsert=kind == "upsert", line=line)
+            outcome.done += count
+            if count > 1:
+                optimizations.count("updateBatches" if batch.records else "bulkInsert")
+            return True
+    # Only one document at a time shows which of them fails, if any does.
+    singles = map(batch.only, range(count))
+    return all(_write(unit, c, single, outcome, optimizations, ordered) for single in singles)
 
 
-def _apply_plan(unit: Unit, c: Collection, batch: Batch, planned: _Planned) -> bool:
-    """Apply a plan or raise its refusal. Return False if it is out of date."""
-    if planned.refusal is not None and planned.plan.is_current:
-        raise planned.refusal.copy()
-    if planned.refusal is not None or not unit.apply(planned.plan):  # type: ignore[arg-type]
+def _is_written_together(c: Collection, batch: Batch, optimizations: Optimizations) -> bool:
+    if batch.errors:
         return False
-    if type(unit) is WriteUnit and batch.records and batch.raws and batch.fields is None:
-        (old,) = batch.records
-        DOCUMENT_CACHE.supersede(old, c.records[old.rid], batch.documents[0])
+    if batch.records:
+        return optimizations.allows("updateBatches")
+    return not c.is_capped and optimizations.allows("bulkInsert")
+
+
+def _note_error(outcome: Outcome, error: MongoError) -> bool:
+    """Record the error of the next document. Return False if it must wait for a transaction."""
+    if isinstance(error, IntentConflictError):
+        outcome.conflict = without_traceback(error)
+        return False
+    outcome.errors += ((outcome.done, error.copy()),)
+    outcome.done += 1
     return True
-
-
-def _apply_together(unit: Unit, c: Collection, batch: Batch, optimizations: Optimizations) -> bool:
-    """Apply a batch with one pass over each index. Return False, changing nothing, on any doubt."""
-    if not batch.records:
-        if batch.lines is None or not unit.insert_all(c, batch.raws, batch.documents, batch.lines):
-            return False
-        optimizations.count("bulkInsert")
-        return True
-    if not optimizations.allows("updateBatches") or not (
-        unit.delete_all(c, batch.records) if batch.kind == "delete" else _update_all(unit, c, batch)
-    ):
-        return False
-    optimizations.count("updateBatches")
-    return True
-
-
-def _update_all(unit: Unit, c: Collection, batch: Batch) -> bool:
-    names = batch.names
-    if names is None or (needed := unit.key_fields(c, names)) is None:
-        return False
-    if batch.fields is not None and not batch.fields.issuperset(needed):
-        return False
-    records, raws, documents, olds = batch.records, batch.raws, batch.documents, batch.olds
-    if not all(raws):
-        records, documents = list(compress(records, raws)), list(compress(documents, raws))
-        olds, raws = list(compress(olds, raws)), list(filter(None, raws))
-    if not records:
-        return True
-    diffs = plain_diffs(olds, documents, batch.along)
-    return diffs is not None and unit.update_all(c, records, raws, documents, olds, names, diffs)

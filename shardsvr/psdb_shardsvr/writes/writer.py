@@ -18,19 +18,20 @@ from typing import TypeAlias
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine, WriteUnit
+from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.collection import Collection, Record
-from psdb_store.transactions.staging_plan import StagingPlan
-from psdb_store.transactions.transaction import Transaction
-from psdb_store.write_plan import WritePlan
+from psdb_store.records.rows import Rows
+from psdb_store.transactions.transaction import Claim, Transaction
 
 Unit: TypeAlias = WriteUnit | Transaction
 """The destination of a statement's effects."""
-Plan: TypeAlias = WritePlan | StagingPlan
+Computed: TypeAlias = ChangeSet | Claim
 """A large write that is computed before its unit opens."""
 
 
@@ -64,9 +65,10 @@ class Writer:
         self.op.check_complete()
         return self._engine.unit(self._by)
 
-    def plan(self) -> Plan:
-        """Begin the plan for writing a large document."""
-        return WritePlan(self._engine.writer)
+    @pausable
+    def compute(self, rows: Rows) -> Computed:
+        """Do the work of a large write for `Unit.apply`, with pauses. Raises like `Unit.write`."""
+        return ChangeSet(self._engine.writer, self._by, is_large=True).compute([rows])
 
     def result(self, index: int) -> Document | None:  # noqa: ARG002 -- see `RetryableWriter`
         """Return the stored result of the statement at `index`, if it was already executed."""
@@ -197,8 +199,9 @@ class TransactionWriter(Writer):
     def latest_records(self, c: Collection) -> Callable[[int], Record | None]:
         return self._transaction.state(c).get
 
-    def plan(self) -> Plan:
-        return StagingPlan(self._transaction)
+    @pausable
+    def compute(self, rows: Rows) -> Computed:
+        return self._transaction.claim(rows)
 
     def commit(self, unit: Unit) -> None:
         """Do nothing: the transaction's commit applies the staged effects."""

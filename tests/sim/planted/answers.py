@@ -40,17 +40,17 @@ FAULTS = (
         "an index build records one duplicate key of a document",
         (
             "psdb_store.indexes.maintenance",
-            "index.conflicts_of(keys, rid)",
-            "sorted(index.conflicts_of(keys, rid))[:1]",
+            "index.conflicts_of(added)",
+            "sorted(index.conflicts_of(added))[:1]",
         ),
     ),
     _interleaved(
         "a write ends without an error after a drop or a rename",
         (
             "psdb_shardsvr.writes.selections",
-            "await self.resume(request, collection, selection)\n                if not",
+            "await self.resume(request, collection, statement)\n                if not",
             (
-                "if await self.writable(request, selection) is not collection:\n"
+                "if await self.writable(request, statement) is not collection:\n"
                 "                    return\n"
                 "                if not"
             ),

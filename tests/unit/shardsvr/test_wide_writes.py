@@ -8,7 +8,7 @@ from bson import Int64, Timestamp
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling import pausing
 from psdb_base.scheduling.pausing import LARGE_BYTES
-from psdb_shardsvr.writes.new_documents import DocumentPreparer
+from psdb_shardsvr.writes.new_documents import NewDocuments
 from support.stall_kit import IN_TRANSACTION, on_deployment
 
 FIELDS = {f"field{n}": "v" * 60 for n in range(LARGE_BYTES // 70)}
@@ -163,7 +163,7 @@ def test_the_ordinary_path_agrees(monkeypatch, name):
 
     shards = 2 if name == "sharded" else 1
     found = on_deployment(scenario, shards)
-    monkeypatch.setattr(DocumentPreparer, "is_complete", lambda *_: False)
+    monkeypatch.setattr(NewDocuments, "is_complete", lambda *_: False)
     assert found == on_deployment(scenario, shards)
 
 

@@ -17,6 +17,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine, StoreOptions
 from psdb_store.log.segment_reader import SegmentReader
+from psdb_store.records.rows import inserts
 from psdb_store.records.sessions import unpack_runs
 from psdb_world.ports import World
 from support.simdisk import SimDisk
@@ -88,16 +89,15 @@ def test_a_unit_left_by_an_exception_is_undone() -> None:
     scenario(body)
 
 
-def test_savepoints_undo_one_statement() -> None:
+def test_rows_that_fail_leave_their_unit_unchanged() -> None:
     async def body(engine: Engine, c: Any) -> None:
         with engine.unit() as unit:
             unit.insert(c, encode({"_id": 1}))
             unit.statement(0, {"n": 1})
-            mark = unit.savepoint()
-            unit.insert(c, encode({"_id": 2}))
-            unit.update(c, c.records[1], encode({"_id": 1, "a": 1}))
-            unit.statement(1, {"n": 2})
-            unit.rollback_to(mark)
+            for ids in ([2, 1], [2, 2]):
+                docs = [{"_id": n} for n in ids]
+                with pytest.raises(MongoError, match="duplicate key"):
+                    unit.write(inserts(c, list(map(encode, docs)), docs))
             unit.insert(c, encode({"_id": 3}))
             index = unit.commit(SessionId(b"s" * 16), 7)
         await engine.committed(index)

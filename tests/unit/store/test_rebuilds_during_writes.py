@@ -2,7 +2,6 @@
 
 import random
 
-import orjson
 import pytest
 
 from psdb_base.documents.order import key
@@ -11,6 +10,7 @@ from psdb_store.indexes import builds
 from psdb_store.indexes.btree import BTree
 from psdb_store.pages.page_files import PageFile
 from psdb_store.records.record import Record
+from psdb_store.records.rows import deletes, inserts
 from support.simdisk import SimDisk
 from support.store_kit import check_consistent, open_engine, put, run
 from support.thresholds import draw_page_thresholds, shrunk
@@ -21,7 +21,7 @@ WRITES = {
     "update": lambda unit, c: unit.put(c, {"_id": 1, "a": [30, 58]}),
     "delete": lambda unit, c: unit.remove(c, 30),
     "batch insert": lambda unit, c: insert_all(unit, c, range(100, 140)),
-    "batch delete": lambda unit, c: unit.delete_all(c, c.get_all([1, *range(20, 60)])),
+    "batch delete": lambda unit, c: unit.write(deletes(c, c.get_all([1, *range(20, 60)]))),
 }
 
 
@@ -33,7 +33,7 @@ def _tiny_pages():
 
 def insert_all(unit, c, ids):
     docs = [{"_id": n, "a": 5 if n % 20 == 0 else 50} for n in ids]
-    unit.insert_all(c, list(map(encode, docs)), docs, list(map(orjson.dumps, docs)))
+    unit.write(inserts(c, list(map(encode, docs)), docs))
 
 
 async def indexed(world, **options):

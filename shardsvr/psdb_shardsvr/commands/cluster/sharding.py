@@ -400,21 +400,17 @@ async def find_for_write(request: Request[Member]) -> Reply:
         request.node.versions.attempts.begin(routed.attempt)
     if request.node.writers.for_request(request).result(0) is not None:
         return {"executed": True}
-    selection = request.node.selector.compile(
-        request,
-        name,
-        args["filter"],
-        collation=args.get("collation"),
-        hint=args.get("hint"),
-        sort=args.get("sort"),
-        let=args.get("let"),
-    )
+    executor = request.node.statements
+    collection, scope = executor.open(request, name)
+    source = {**args, "q": args["filter"]}
+    statement = executor.compiler(request, name).selection(collection, scope, source)
+    statement.check_filter()
     collection = request.node.collections.get(request.op, request.db, name)
     if collection is None:
         return {}
     if collection.is_view:
         raise not_on_view(collection)
-    record = await request.node.selector.first_match(request, collection, selection)
+    record = await executor.selector.first_match(request, collection, statement)
     if record is None:
         return {}
     execution = request.op.execution  # the router needs its scores to compare the shards' matches

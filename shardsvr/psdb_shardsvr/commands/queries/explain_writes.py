@@ -11,17 +11,15 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_query.updates import Update
-from psdb_server.arguments.writes import UPDATE_STATEMENT
+from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.commands.diagnostics.stats import as_number
-from psdb_shardsvr.commands.writes.delete import STATEMENT as DELETE_STATEMENT
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.planning import Execution, Plan, Query, next_records, plan_query
-from psdb_shardsvr.writes import updates
-from psdb_shardsvr.writes.selections import Selection
-from psdb_shardsvr.writes.update_outcomes import Outcomes
+from psdb_shardsvr.planning import Execution, Plan, next_records
+from psdb_shardsvr.writes.selections import plan_for
+from psdb_shardsvr.writes.statements import Statement
+from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
@@ -32,23 +30,18 @@ _EXPRESS: Final = {
 }
 
 
-class WritePlan:
+class ExplainedWrite:
     """A query plan combined with the write that would be applied to its results.
 
     Args:
         stage: `UPDATE`, `DELETE` or `BATCHED_DELETE`.
-        update: The compiled update, or None for a delete.
-        upsert: The update inserts a document if nothing matches.
     """
 
-    def __init__(
-        self, plan: Plan, stage: str, selection: Selection, update: Update | None, *, upsert: bool
-    ) -> None:
+    def __init__(self, plan: Plan, stage: str, statement: Statement) -> None:
         self._plan = plan
         self._stage = stage
-        self._selection = selection
-        self._update = update
-        self._upsert = upsert
+        self._statement = statement
+        self._update = statement.update
         self._found = 0
         self._changed = 0
 
@@ -61,12 +54,13 @@ class WritePlan:
         self._found += len(records)
         if self._update is None:
             return
-        selection = self._selection
-        outcomes = Outcomes(self._update, selection.context, selection.env)
-        if outcomes.lacks(records):
-            await outcomes.prepare(op, records)
+        statement = self._statement
+        evaluator = UpdateEvaluator(self._update, statement.context, statement.env)
+        if evaluator.lacks(records):
+            await evaluator.precompute(op, records)
         for record in records:
-            old, new = outcomes.take(record, updates.position_in(record, selection, self._update))
+            position = statement.position_in(record) if self._update.needs_position else None
+            old, new = evaluator.take(record, position)
             if new is not old and bson_codec.encode(new) != record.raw:
                 self._changed += 1
 
@@ -99,7 +93,7 @@ class WritePlan:
             counts = {
                 "nMatched": as_number(self._found),
                 "nWouldModify": as_number(self._changed),
-                "nWouldUpsert": int(self._upsert and not self._found),
+                "nWouldUpsert": int(self._statement.upsert and not self._found),
             }
         if stages["stage"].startswith("EXPRESS_"):
             return {**stages, "stage": _EXPRESS[self._stage], **counts}
@@ -124,7 +118,7 @@ def _unlimited(plan: Document) -> Document:
 class DryRun:
     """An execution whose documents are counted instead of written."""
 
-    def __init__(self, execution: Execution, plan: WritePlan) -> None:
+    def __init__(self, execution: Execution, plan: ExplainedWrite) -> None:
         self.execution = execution
         self._plan = plan
 
@@ -140,32 +134,15 @@ class DryRun:
 
 
 def _plan(
-    request: Request[Member], collection: Collection, statement: Document, stage: str, limit: int
-) -> WritePlan:
-    selection = request.node.selector.compile(
-        request,
-        collection.name,
-        statement["q"],
-        collation=statement.get("collation"),
-        hint=statement.get("hint"),
-        sort=statement.get("sort"),
-        let=request.args.get("let"),
-    )
-    plan = plan_query(
-        Query(
-            collection,
-            selection.filter,
-            selection.env,
-            sort=selection.sorter,
-            hint=selection.hint,
-            limit=limit or None,
-            collation=selection.context.collation,
-        )
-    )
-    update = None
-    if stage == "UPDATE":
-        update = updates.compile_update_statement(statement, selection)
-    return WritePlan(plan, stage, selection, update, upsert=bool(statement.get("upsert")))
+    request: Request[Member], collection: Collection, source: Document, stage: str, limit: int
+) -> ExplainedWrite:
+    executor, name = request.node.statements, collection.name
+    compiler = executor.compiler(request, name)
+    compile_ = compiler.update if stage == "UPDATE" else compiler.selection
+    statement = compile_(*executor.open(request, name), source)
+    statement.multi = not limit
+    statement.check_filter()
+    return ExplainedWrite(plan_for(collection, statement), stage, statement)
 
 
 def _single(request: Request[Member], name: str) -> Document:
@@ -175,13 +152,13 @@ def _single(request: Request[Member], name: str) -> Document:
     return statements[0]
 
 
-def plan_update(request: Request[Member], collection: Collection) -> WritePlan:
+def plan_update(request: Request[Member], collection: Collection) -> ExplainedWrite:
     """Plan an update command of one statement."""
     statement = UPDATE_STATEMENT.parse(_single(request, "updates"))
     return _plan(request, collection, statement, "UPDATE", 0 if statement.get("multi") else 1)
 
 
-def plan_delete(request: Request[Member], collection: Collection) -> WritePlan:
+def plan_delete(request: Request[Member], collection: Collection) -> ExplainedWrite:
     """Plan a delete command of one statement."""
     statement = DELETE_STATEMENT.parse(_single(request, "deletes"))
     is_batched = not (statement["limit"] or collection.is_capped)
@@ -189,7 +166,7 @@ def plan_delete(request: Request[Member], collection: Collection) -> WritePlan:
     return _plan(request, collection, statement, stage, statement["limit"])
 
 
-def plan_find_and_modify(request: Request[Member], collection: Collection) -> WritePlan:
+def plan_find_and_modify(request: Request[Member], collection: Collection) -> ExplainedWrite:
     """Plan a findAndModify command."""
     args = request.args
     statement = {

@@ -10,20 +10,16 @@ from typing import Any, Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_server.arguments.writes import BulkNamespace, bulk_write_of, check_batch_size
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
-from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
 from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
-from psdb_shardsvr.commands.writes import delete as delete_command
-from psdb_shardsvr.commands.writes import update as update_command
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.inserts import InsertRun
-from psdb_shardsvr.writes.statement_batches import RunAhead
 from psdb_shardsvr.writes.writer import Writer
 
 _STEP_OPERATIONS_MAX: Final = 1024
@@ -94,26 +90,24 @@ async def _run(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     """Run updates or deletes on one collection, and record their results."""
     kind, space = next(iter(operations[0].items()))
     request, name = bulk.on(space)
-    as_statement, execute = _RUNNERS[kind]
-    statements = list(map(as_statement, operations))
-    ahead = request.node.statement_batches.begin(request, name, statements, bulk.writer, first)
-    for index, statement in enumerate(statements, first):
-        if index > first:
-            await request.op.yield_point(1)
-        request.op.moment = request.generic.moment  # each operation has its own `$$NOW`
-        request.node.operations.counters.attempted(kind)
-        try:
-            outcome = await execute(bulk, request, name, statement, ahead, index)
-        except MongoError as error:
-            if error.code in INTERRUPTION_CODES:
-                raise
-            bulk.writer.failed(error)
-            bulk.rows.append(_failed(bulk, index, error, updates=kind == "update"))
-            if bulk.has_stopped:
-                return
+    statements = list(map(_update_statement if kind == "update" else _delete_statement, operations))
+    results = await request.node.statements.run(request, name, statements, bulk.writer, first)
+    counts, shows_all = bulk.counts, not request.args.get("errorsOnly", False)
+    for index, result in enumerate(results, first):
+        if isinstance(result, MongoError):
+            bulk.rows.append(_failed(bulk, index, result, updates=kind == "update"))
+            continue
+        row: Document = {"ok": 1.0, "idx": index, "n": result["n"]}
+        if kind == "delete":
+            counts["nDeleted"] += result["n"]
         else:
-            if not request.args.get("errorsOnly", False):
-                bulk.rows.append({"ok": 1.0, "idx": index, **outcome})
+            row["nModified"] = result.get("nModified", 0)
+            counts["nModified"] += row["nModified"]
+            counts["nUpserted" if "upserted" in result else "nMatched"] += result["n"]
+            if "upserted" in result:
+                row["upserted"] = {"_id": result["upserted"]}
+        if shows_all:
+            bulk.rows.append(row)
 
 
 def _failed(bulk: _Bulk, index: int, error: MongoError, *, updates: bool = False) -> Document:
@@ -165,49 +159,6 @@ def _delete_statement(operation: Document) -> Document:
     return statement | {
         name: operation[name] for name in ("hint", "collation") if name in operation
     }
-
-
-async def _update(
-    bulk: _Bulk,
-    request: Request[Member],
-    name: str,
-    statement: Document,
-    ahead: RunAhead,
-    index: int,
-) -> Document:
-    result = update_command.result_ahead(request, ahead, index)
-    if result is None:
-        result = await update_command.run_statement(request, name, statement, bulk.writer, index)
-    counts = bulk.counts
-    counts["nMatched"] += result.matched
-    counts["nModified"] += result.modified
-    outcome: Document = {"n": result.matched, "nModified": result.modified}
-    if result.upserted_id is not MISSING:
-        counts["nUpserted"] += 1
-        outcome["n"] = 1
-        outcome["upserted"] = {"_id": result.upserted_id}
-    return outcome
-
-
-async def _delete(
-    bulk: _Bulk,
-    request: Request[Member],
-    name: str,
-    statement: Document,
-    ahead: RunAhead,
-    index: int,
-) -> Document:
-    deleted = delete_command.count_ahead(request, ahead, index)
-    if deleted is None:
-        deleted = await delete_command.run_statement(request, name, statement, bulk.writer, index)
-    bulk.counts["nDeleted"] += deleted
-    return {"n": deleted}
-
-
-_RUNNERS: Final[dict[str, Any]] = {
-    "delete": (_delete_statement, _delete),
-    "update": (_update_statement, _update),
-}
 
 
 @pausable

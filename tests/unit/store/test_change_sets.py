@@ -1,4 +1,4 @@
-"""Planned writes have exactly the effects of ordinary ones, on a leader and on a follower."""
+"""Writes computed in slices have exactly the effects of others, on a leader and on a follower."""
 
 from __future__ import annotations
 
@@ -20,12 +20,13 @@ from psdb_base.scheduling.pausing import hosted
 from psdb_store.engine import Engine
 from psdb_store.indexes import index
 from psdb_store.log.entry import SessionPart
+from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.collection import Collection
+from psdb_store.records.rows import inserts
 from psdb_store.transactions import transaction as transactions
 from psdb_store.transactions.prepared import Writes
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.transactions.write_intents import IntentConflictError
-from psdb_store.write_plan import WritePlan
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.slices import sample
@@ -83,36 +84,36 @@ async def log_of(engine: Engine) -> list[bytes]:
 
 
 @pytest.mark.parametrize("seed", sample(range(20), 2))
-def test_a_planned_commit_equals_an_ordinary_one(seed: int) -> None:
-    async def main(world: World, *, is_planned: bool) -> Any:
+def test_a_sliced_commit_equals_an_ordinary_one(seed: int) -> None:
+    async def main(world: World, *, is_sliced: bool) -> Any:
         options = {"changeStreamPreAndPostImages": {"enabled": True}} if seed % 2 else {}
         engine, c = await indexed(world, **options)
         transaction, before = stage(engine, c, random.Random(seed), 60), state_of(engine)
-        plan = None
-        if is_planned:
-            planning = asyncio.create_task(hosted(transaction.plan_commit()))
+        changes = None
+        if is_sliced:
+            computing = asyncio.create_task(hosted(transaction.compute_commit()))
             pauses = 0
-            while not planning.done():
+            while not computing.done():
                 assert state_of(engine) == before
                 pauses += 1
                 await asyncio.sleep(0)
-            plan = planning.result()
+            changes = computing.result()
             assert pauses > 5
-            assert plan is not None
-            assert plan.is_current
-        transaction.commit("commitTransaction", SESSION, 1, plan)
+            assert changes is not None
+            assert changes.is_current
+        transaction.commit("commitTransaction", SESSION, 1, changes)
         lines = await log_of(engine)
         check_consistent(engine)
         plain = {rid: record.is_plain for rid, record in c.records.items()}
         await check_follower(world, engine, lines)
         return state_of(engine)["d.c"], plain, orjson.loads(lines[-1])["effects"]
 
-    planned = run(lambda world: main(world, is_planned=True), SimDisk())
-    assert planned == run(lambda world: main(world, is_planned=False), SimDisk())
+    sliced = run(lambda world: main(world, is_sliced=True), SimDisk())
+    assert sliced == run(lambda world: main(world, is_sliced=False), SimDisk())
 
 
 async def check_follower(world: World, leader: Engine, lines: list[bytes]) -> None:
-    """A follower plans the last entry in slices, and shows none of it until it is applied."""
+    """A follower computes the last entry in slices, and shows none of it until it is applied."""
     follower = await open_engine(msgspec.structs.replace(world, disk=SimDisk()), alone=False)
     follower.raft_log.receive(lines)
     follower.raft_log.advance_commit(leader.log_end - 1)
@@ -129,7 +130,7 @@ async def check_follower(world: World, leader: Engine, lines: list[bytes]) -> No
 
 @pytest.mark.parametrize("seed", sample(range(10), 1))
 @pytest.mark.parametrize("kind", ["prepared", "prepared, creating", "creating"])
-def test_a_planned_two_phase_commit_equals_an_ordinary_one(
+def test_a_sliced_two_phase_commit_equals_an_ordinary_one(
     kind: str, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def commit(engine: Engine, transaction: Transaction) -> None:
@@ -169,12 +170,12 @@ def test_a_planned_two_phase_commit_equals_an_ordinary_one(
 
     ordinary, whole = run(main, SimDisk())
     monkeypatch.setattr(transactions, "_SMALL_STEPS", 10)
-    planned, sliced = run(main, SimDisk())
-    assert planned == ordinary
+    result, sliced = run(main, SimDisk())
+    assert result == ordinary
     assert sliced.longest < whole.longest / 4
 
 
-def test_a_planned_prepare_holds_its_records_and_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_sliced_prepare_holds_its_records_and_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transactions, "_SMALL_STEPS", 0)
 
     async def main(world: World) -> None:
@@ -183,7 +184,7 @@ def test_a_planned_prepare_holds_its_records_and_keys(monkeypatch: pytest.Monkey
         transaction.insert(c, encode({"_id": 50, "u": 50}))
         transaction.delete(c, c.by_id(key(1)))
         prepared = await transaction.prepare("commitTransaction", SESSION, 1)
-        assert prepared.writes.changes is not None
+        assert prepared.writes.is_large
         for doc in ({"_id": 50, "u": 51}, {"_id": 51, "u": 50}, {"_id": 1, "u": 1, "z": 1}):
             with engine.unit("update") as unit, pytest.raises(IntentConflictError):
                 unit.put(c, doc)
@@ -201,7 +202,7 @@ def test_a_planned_prepare_holds_its_records_and_keys(monkeypatch: pytest.Monkey
     run(main, SimDisk())
 
 
-def test_a_follower_plans_a_short_entry_that_changes_much(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_follower_slices_a_short_entry_that_changes_much(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing.LargeDocuments, "seen", True)
 
     async def main(world: World) -> None:
@@ -220,7 +221,7 @@ def test_a_follower_plans_a_short_entry_that_changes_much(monkeypatch: pytest.Mo
     run(main, SimDisk())
 
 
-def test_a_follower_that_is_elected_abandons_its_plan() -> None:
+def test_a_follower_that_is_elected_abandons_its_changes() -> None:
     async def main(world: World) -> None:
         leader, c = await indexed(world)
         stage(leader, c, random.Random(1), 60).commit("commitTransaction", SESSION, 1)
@@ -228,11 +229,11 @@ def test_a_follower_that_is_elected_abandons_its_plan() -> None:
         await follower.member.advance(5)
         follower.raft_log.receive(await log_of(leader))
         follower.raft_log.advance_commit(leader.log_end - 1)
-        planning = asyncio.create_task(follower.state.applier.prepare(3))
+        computing = asyncio.create_task(follower.state.applier.prepare(3))
         await asyncio.sleep(0)
-        assert not planning.done()
+        assert not computing.done()
         follower.raft_log.advance_commit(follower.raft_log.begin_term(5))
-        await planning
+        await computing
         assert state_of(follower) == state_of(leader)
         check_consistent(follower)
 
@@ -240,11 +241,11 @@ def test_a_follower_that_is_elected_abandons_its_plan() -> None:
 
 
 @pytest.mark.parametrize("seed", sample(range(6), 1))
-def test_a_planned_commit_is_undone_without_computing_keys(seed: int) -> None:
+def test_a_sliced_commit_is_undone_without_computing_keys(seed: int) -> None:
     async def main(world: World) -> None:
         engine, c = await indexed(world)
         before, transaction = state_of(engine), stage(engine, c, random.Random(seed), 60)
-        transaction.commit("commitTransaction", SESSION, 1, await transaction.plan_commit())
+        transaction.commit("commitTransaction", SESSION, 1, await transaction.compute_commit())
         if seed % 2:  # a later write changes the entries that are still being merged
             with engine.unit() as unit:
                 unit.delete(c, c.scan(None, 1)[0])
@@ -270,9 +271,9 @@ def test_publishing_makes_no_call_per_insert_or_delete(is_ordered: bool) -> None
             transaction.delete(c, record)
         for n in range(-50, 100):
             transaction.insert(c, encode({"_id": n, "u": n}))
-        plan = await transaction.plan_commit()
+        changes = await transaction.compute_commit()
         with LoopWork() as work:
-            transaction.commit("commitTransaction", SESSION, 1, plan)
+            transaction.commit("commitTransaction", SESSION, 1, changes)
         assert work.total < 600
         found = [entry for entry, _ in c.indexes["_id_"].scan(b"", b"", limit=1000)]
         assert found == [key(n) for n in (*range(-50, 100), *range(150, 200))]
@@ -304,15 +305,15 @@ def test_a_checkpoint_waits_briefly_for_a_large_prepared_transaction(
     run(main, SimDisk())
 
 
-def test_an_abort_during_planning_changes_nothing() -> None:
+def test_an_abort_during_computing_changes_nothing() -> None:
     async def main(world: World) -> None:
         engine, c = await indexed(world)
         transaction, before = stage(engine, c, random.Random(1), 60), state_of(engine)
-        planning = asyncio.create_task(hosted(transaction.plan_commit()))
+        computing = asyncio.create_task(hosted(transaction.compute_commit()))
         await asyncio.sleep(0)
         transaction.end()
         with pytest.raises(MongoError) as aborted:
-            await planning
+            await computing
         assert aborted.value.code == 251
         assert state_of(engine) == before
 
@@ -320,13 +321,12 @@ def test_an_abort_during_planning_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("change", ["nothing", "_id", "unique key", "intent", "index", "options"])
-def test_a_plan_is_rejected_after_a_conflicting_change(change: str) -> None:
+def test_a_change_set_is_stale_after_a_conflicting_change(change: str) -> None:
     async def main(world: World) -> None:
         engine, c = await indexed(world)
         doc = {"_id": 50, "u": 50}
-        plan = WritePlan(engine.writer)
-        plan.insert(c, encode(doc), doc)
-        plan.changes.finish()
+        rows = inserts(c, [encode(doc)], [doc])
+        changes = ChangeSet(engine.writer, "insert", is_large=True).compute([rows])
         await put(engine, c, {"_id": 50 if change == "_id" else 60})
         if change == "unique key":
             await put(engine, c, {"_id": 51, "u": 50})
@@ -337,7 +337,9 @@ def test_a_plan_is_rejected_after_a_conflicting_change(change: str) -> None:
         elif change == "options":
             await engine.set_options(c, {"validator": {"z": 1}})
         with engine.unit() as unit:
-            assert unit.apply(plan) == (change == "nothing")
+            assert changes.is_current == (change == "nothing")
+            if changes.is_current:
+                unit.apply(changes)
             unit.commit()
         await engine.committed(engine.log_end)
         check_consistent(engine)

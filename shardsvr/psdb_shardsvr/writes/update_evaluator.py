@@ -21,7 +21,7 @@ from psdb_server.execution.scripting import Scripts
 from psdb_store.records.record import Record
 
 
-class Outcomes:
+class UpdateEvaluator:
     """Applies one compiled update to records, caching precomputed results.
 
     Attributes:
@@ -43,12 +43,12 @@ class Outcomes:
         return self._scripts is not None
 
     def lacks(self, records: list[Record]) -> bool:
-        """Return whether records must be passed to `prepare` before they can be written."""
+        """Return whether records must be passed to `precompute` before they can be written."""
         if self._scripts is None:
             return False
         return any(self._made.get(record.rid, (None,))[0] is not record for record in records)
 
-    async def prepare(self, op: Operation, records: list[Record]) -> None:
+    async def precompute(self, op: Operation, records: list[Record]) -> None:
         """Precompute the results for records, stopping at the first that fails."""
         assert self._scripts is not None
         documents = [record.document() for record in records]

@@ -19,8 +19,8 @@ from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.documents import Target
 from psdb_store.indexes.index import indexed_fields
-from psdb_store.log.effects import is_shorter
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
+from psdb_store.records.rows import is_shorter
 
 
 @pausable
@@ -31,7 +31,7 @@ def updated(target: Target, record: Record, update: Update, position: str | None
             return batch
     old = record.peek() if len(record.raw) < LARGE_BYTES else record.document()
     new = update.apply(old, target.update_env, position=position)
-    return Batch(update.kind, along=update.along).add(record, old, new)
+    return Batch(update.kind, along=update.along, names=update.names).add(record, old, new)
 
 
 @pausable

@@ -1,0 +1,347 @@
+"""The executor of a command's update or delete statements.
+
+Consecutive statements share a write unit, and so a log entry, for as long as none has to wait or
+pause (`Statement.run_now`). The first that does ends the unit, and continues from where it has
+stopped: it waits for its collection, asks the planner for its matches, and yields between units.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from msgspec import Struct
+
+from psdb_base.documents.values import Document
+from psdb_base.encoding.wide_documents import WideDocument
+from psdb_base.errors import MongoError, without_traceback
+from psdb_base.scheduling.pausing import LARGE_BYTES, Pause, TooLongError, pausable, within_slice
+from psdb_server.arguments.replacements import PLACEHOLDER
+from psdb_server.auth.grants import Access
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_shardsvr.catalog import timeseries
+from psdb_shardsvr.catalog.access import CollectionAccess
+from psdb_shardsvr.catalog.collections import check_writable_name
+from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_shardsvr.maintenance import profiler
+from psdb_shardsvr.planning.lookup_plans import has_lookups
+from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.versions import ShardVersionCheck
+from psdb_shardsvr.writes import units
+from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.new_documents import NewDocuments
+from psdb_shardsvr.writes.results import Result, count_result
+from psdb_shardsvr.writes.selections import DocumentSelector
+from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
+from psdb_shardsvr.writes.statements import Statement
+from psdb_shardsvr.writes.storing import Outcome, store
+from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
+from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
+from psdb_shardsvr.writes.validation import Validators
+from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_store.latch import Latch
+from psdb_store.records.collection import Collection, Record
+
+_EXAMINED_MAX: Final = 1024
+"""A shared unit does not yield, so it ends once its lookups have examined this many documents."""
+_UPDATING: Final[dict[Record, Latch]] = {}
+"""The large versions that are being updated. Only one update of a version can succeed."""
+
+
+class StatementExecutor(Struct):
+    """Executes updates and deletes; those of one command are a `StatementRun`."""
+
+    collections: CollectionAccess
+    selector: DocumentSelector
+    contexts: QueryContexts
+    versions: ShardVersionCheck
+    validators: Validators
+    new_documents: NewDocuments
+
+    def compiler(self, request: Request, name: str) -> StatementCompiler:
+        return StatementCompiler(
+            request.op,
+            name,
+            request.args,
+            self.contexts,
+            self.validators,
+            self.new_documents,
+            api_strict=request.generic.api_strict,
+        )
+
+    def open(self, request: Request, name: str) -> tuple[Collection | None, Scope]:
+        """Return what a statement is compiled for. Raises if the request's versions are stale."""
+        c, scope = (
+            self.collections.get(request.op, request.db, name),
+            self.versions.scope(request, name),
+        )
+        scope.check()
+        return c, scope
+
+    async def run(
+        self, request: Request, name: str, sources: list[Document], writer: Writer, first: int = 0
+    ) -> list[Result]:
+        """Execute parsed statements; see `StatementRun`."""
+        return await StatementRun(self, request, self.compiler(request, name), writer, first).run(
+            sources
+        )
+
+
+class StatementRun:
+    """The parsed statements of one command on one collection, all updates or all deletes.
+
+    Args:
+        first: The index of the first one among the command's statements.
+
+    Attributes:
+        results: The result or the error of each statement that has ended.
+    """
+
+    def __init__(
+        self,
+        executor: StatementExecutor,
+        request: Request,
+        compiler: StatementCompiler,
+        writer: Writer,
+        first: int = 0,
+    ) -> None:
+        self._collections, self._selector = executor.collections, executor.selector
+        self._executor, self._request, self._op = executor, request, request.op
+        self._compiler, self._writer, self._first = compiler, writer, first
+        self._is_bulk_write = request.command.name == "bulkWrite"
+        self._sources: list[Document] = []
+        self.results: list[Result] = []
+
+    @pausable
+    async def run(self, sources: list[Document]) -> list[Result]:
+        """Compile and execute statements in order, until an error ends the command."""
+        op, results, self._sources = self._op, self.results, sources
+        counters = self._request.node.operations.counters
+        kind = "update" if "u" in sources[0] else "delete"
+        while True:
+            at, has_stopped = len(results), False
+            begun = None if self._is_bulk_write else profiler.mark(op)
+            try:
+                statement = self._compile(at)
+                if isinstance(statement, Statement):
+                    await self.execute(statement)
+                else:
+                    results.append(statement)
+            except MongoError as error:
+                results.append(error.copy())
+                if error.code in INTERRUPTION_CODES:
+                    raise
+                has_stopped = self._writer.failed(error) or self._request.args.get("ordered", True)
+            finally:
+                counters.attempted(kind, len(results) - at)
+                if begun is not None and len(results) > at:
+                    _profile(self._request, begun, sources[at], results[at])
+            if has_stopped or len(results) == len(sources):
+                return results
+            await op.yield_point(len(results) - at)
+
+    @pausable
+    def _compile(self, at: int, previous: Statement | None = None) -> Statement | Document:
+        """Return a statement, or its result if an earlier attempt has executed it.
+
+        `previous` is a statement of the same write unit, whose checks therefore still hold.
+        """
+        request, source, compiler = self._request, self._sources[at], self._compiler
+        if self._writer.retryable:
+            check_retryable(source)
+            if (earlier := self._writer.result(self._first + at)) is not None:
+                return earlier
+        if self._is_bulk_write:
+            self._op.moment = request.generic.moment  # each operation has its own `$$NOW`
+        if previous is None:
+            uuid = request.args.get("collectionUUID")
+            self._collections.check_uuid(self._op, request.db, compiler.name, uuid)
+            c, scope = self._executor.open(request, compiler.name)
+        else:
+            c, scope = previous.collection, previous.scope
+        return (compiler.update if "u" in source else compiler.delete)(c, scope, source)
+
+    async def execute(self, statement: Statement) -> None:
+        """Execute the next statement, and perhaps others. An error belongs to the next result."""
+        self._op.write_time = None  # the statement reads what is newer than the earlier ones
+        unfinished: Statement | None = statement
+        if (c := self._ready(statement)) is not None:
+            unfinished = self._share_unit(statement, c)
+        if unfinished is not None:
+            self._op.write_time = None
+            await self._complete(unfinished)
+            self._finish(unfinished.result)
+
+    def _finish(self, result: Document) -> None:
+        count_result(self._request.node.operations.counters, result)
+        self.results.append(result)
+
+    def _record(self, unit: Unit, at: int, result: Document) -> None:
+        if result["n"]:
+            self._writer.record(unit, (self._first + at,), result)
+
+    # -- without yields --------------------------------------------------------------------------
+
+    def _ready(self, statement: Statement) -> Collection | None:
+        """Return the collection if statements can share a unit on it now."""
+        request, op, c = self._request, self._op, statement.collection
+        # The profiler and fail points observe each statement. After a pause, `c` may be outdated.
+        if op.profiled or Pause.count != statement.pauses or request.node.fail_points.active:
+            return None
+        if len(request.message.raw) >= LARGE_BYTES * max(1, len(self._sources)):
+            return None
+        if c is None or c.busy is not None or not op.optimizations.allows("statementBatches"):
+            return None
+        check_writable_name(request.db, c.name)
+        self._collections.check_granted(op, request.db, c.name, Access.WRITE)
+        return c if has_lookups(c) else None
+
+    def _share_unit(self, first: Statement, c: Collection) -> Statement | None:
+        """Execute statements in one unit. Return the one that has to wait, or raise its error."""
+        writer, state = self._writer, self._collections.state_of(self._op, c)
+        at, size, examined = len(self.results), 0, 0
+        end = min(len(self._sources), at + units.DOCUMENTS_MAX)
+        statement: Statement | Document | None = first
+        results, failure = [], None
+        with writer.unit() as unit:
+            try:
+                while isinstance(statement, Statement) and statement.run_now(unit, state, writer):
+                    statement.charge()
+                    results.append(result := statement.result)
+                    if writer.retryable:
+                        self._record(unit, at, result)
+                    at, size, examined = (
+                        at + 1,
+                        size + statement.size,
+                        examined + statement.examined,
+                    )
+                    statement = None
+                    is_full = size >= units.BYTES_MAX or examined >= _EXAMINED_MAX
+                    if at < end and not (is_full or Pause.is_overdue):
+                        statement = within_slice(self._compile, at, first)
+            except TooLongError:  # `run` compiles that statement with pauses
+                pass
+            except MongoError as error:
+                failure = without_traceback(error)
+            writer.commit(unit)
+        for result in results:
+            self._finish(result)
+        if results:
+            self._op.optimizations.count("statementBatches")
+        if failure is None:
+            return statement if isinstance(statement, Statement) else None
+        if isinstance(statement, Statement):
+            statement.charge()
+        raise failure.copy()
+
+    # -- with yields -----------------------------------------------------------------------------
+
+    @pausable
+    async def _complete(self, statement: Statement) -> None:
+        if not statement.pending:
+            statement.check_filter()
+        attempts = ATTEMPTS_MAX if statement.upsert and not statement.multi else 1
+        while True:
+            attempts -= 1
+            try:
+                await self._write_matches(statement)
+                if statement.upsert and not statement.matched:
+                    await self._upsert(statement)
+            except MongoError as error:
+                collation = statement.context.collation
+                if not attempts or not should_retry(statement.filter.tree, collation, error):
+                    raise
+            else:
+                return
+            await self._op.yield_point()
+
+    async def _write_matches(self, statement: Statement) -> None:
+        request, update = self._request, statement.update
+        while True:
+            c: Collection | None
+            if statement.upsert:
+                c = await self._collections.for_write(self._op, request.db, self._compiler.name)
+            elif (c := await self._selector.writable(request, statement)) is None:
+                return
+            if update is not None and c.is_timeseries:
+                timeseries.check_update(
+                    c, statement.spec, update, multi=statement.multi, upsert=statement.upsert
+                )
+            target = statement.target(c, self._writer, is_new=False)
+            if update is not None:
+                statement.evaluator = UpdateEvaluator(update, statement.context, target.update_env)
+            change = partial(self._write, statement, target)
+            if await self._selector.write(request, c, statement, change):
+                return
+
+    async def _write(self, statement: Statement, target: Target, records: list[Record]) -> int:
+        """Write the leading records in one unit, and return their number."""
+        first, evaluator = records[0], statement.evaluator
+        resume = partial(self._selector.may_continue, self._request, target.collection, statement)
+        if evaluator is not None and evaluator.lacks(records):
+            await evaluator.precompute(self._op, records)
+            await resume()
+        is_large = evaluator is not None and len(first.raw) >= LARGE_BYTES
+        if is_large := is_large and not self._writer.all_or_nothing:
+            if first in _UPDATING:
+                await self._op.wait(_opening_of(_UPDATING[first]))
+                return 0
+            _UPDATING[first] = Latch()
+        try:
+            batches, note = statement.batches(target, records), partial(self._note, statement)
+            outcome = await store(self._writer, target, batches, resume, note)
+        finally:
+            if is_large:
+                _UPDATING.pop(first).open()
+        outcome.raise_error()
+        return outcome.done
+
+    async def _upsert(self, statement: Statement) -> None:
+        """Insert the document of an upsert that has matched nothing."""
+        op, db, name, scope = self._op, self._request.db, self._compiler.name, statement.scope
+        if scope.supplied is None:
+            assert statement.update is not None
+            evaluator = UpdateEvaluator(statement.update, statement.context, statement.env)
+            new_id = self._compiler.new_documents.new_id
+            statement.upserted = await evaluator.upsert(op, statement.spec, new_id)
+
+        async def resume(c: Collection) -> bool:
+            latest = await self._collections.ready(op, db, name)
+            scope.check()
+            return latest is c
+
+        while not statement.matched:  # only the insert is repeated, so it may become a duplicate
+            c = await self._collections.for_write(op, db, name)
+            scope.check()
+            target = statement.target(c, self._writer, is_new=True)
+            batches, note = statement.batches(target, []), partial(self._note, statement)
+            (await store(self._writer, target, batches, partial(resume, c), note)).raise_error()
+
+    def _note(self, statement: Statement, unit: Unit, outcome: Outcome) -> None:
+        statement.note(outcome)
+        if self._writer.retryable:
+            self._record(unit, len(self.results), statement.result)
+
+
+async def _opening_of(latch: Latch) -> None:
+    await latch
+
+
+def _profile(
+    request: Request, begun: tuple[float, int, int], source: Document, result: Result
+) -> None:
+    if type(source.get("u")) is WideDocument:  # the profiler truncates a large statement
+        source = {**source, "u": PLACEHOLDER}
+    if isinstance(result, MongoError):
+        profiler.note(request.op, begun, source, {}, result)
+    elif "u" not in source:
+        profiler.note(request.op, begun, source, {"ndeleted": result["n"]})
+    else:
+        upserted = "upserted" in result
+        counts = {
+            "nMatched": result["n"] - upserted,
+            "nModified": result.get("nModified", 0),
+            "nUpserted": int(upserted),
+        }
+        profiler.note(request.op, begun, source, counts | {"upsert": True} if upserted else counts)

@@ -1,0 +1,233 @@
+"""Compilation of parsed update and delete statements, with MongoDB's errors in MongoDB's order.
+
+The filter is compiled last, and only when it is needed: a lookup proves that it is valid.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+from psdb_base.documents.values import SCALAR_TYPES, Document
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.wide_documents import WideDocument
+from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.large_requests import retain
+from psdb_base.scheduling.pausing import Pause, pausable
+from psdb_query.context import CompileContext, Env
+from psdb_query.filters.shapes import parameterize_simple
+from psdb_query.updates import Update
+from psdb_server.arguments.empty_timestamps import update_with_current_time
+from psdb_server.arguments.natural_order import split_natural
+from psdb_server.dispatch.operations import Operation
+from psdb_server.prepared.compiler import has_only_fields
+from psdb_shardsvr.core.query_contexts import QueryContexts, runs_quickly
+from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.writes.new_documents import NewDocuments
+from psdb_shardsvr.writes.statements import Statement
+from psdb_shardsvr.writes.validation import Validators
+from psdb_store.records.collection import Collection
+
+_ARRAY_FILTERS_MAX: Final = 8
+
+
+class _Compiled(NamedTuple):
+    """An operator-style update that the next statement is likely to repeat."""
+
+    spec: Document
+    source: bytes
+    context: CompileContext
+    update: Update
+
+
+class StatementCompiler:
+    """Compiles the statements of one command, or of one request template, on the collection `name`.
+
+    It holds no reference to the collection, which an idle template would keep in memory.
+
+    Attributes:
+        validators: None with `bypassDocumentValidation`.
+    """
+
+    def __init__(
+        self,
+        op: Operation,
+        name: str,
+        args: Document,
+        contexts: QueryContexts,
+        validators: Validators,
+        new_documents: NewDocuments,
+        *,
+        api_strict: bool,
+    ) -> None:
+        self.op, self.name, self.new_documents = op, name, new_documents
+        self.validators = None if args.get("bypassDocumentValidation") else validators
+        self._args, self._let = args, args.get("let")
+        self._contexts, self._api_strict = contexts, api_strict
+        self._context: CompileContext | None = None
+        self._collation: Document | None = None
+        self._latest: _Compiled | None = None
+
+    @pausable
+    def new_env(self) -> Env:
+        return self._contexts.env(self._let, self.op)
+
+    @pausable
+    def selection(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
+        """Compile the fields `q`, `collation`, `hint`, `sort` and `c` of a statement."""
+        collation = source.get("collation") or (None if c is None else c.options.get("collation"))
+        context = self._context
+        # The script engine of a context remembers whether any statement has needed it.
+        if context is None or collation is not self._collation or not runs_quickly(context):
+            context = self._context = self._contexts.context(
+                collation, self._let, api_strict=self._api_strict, scripts=True
+            )
+            self._collation = collation
+        statement = Statement(self, c, scope, source["q"], context, Pause.count, source.get("hint"))
+        if constants := source.get("c"):
+            statement.context, statement.constants = context.binding(*constants), constants
+        if self._let:
+            _ = statement.env
+        if sort := source.get("sort"):
+            sort, statement.hint = split_natural(sort, statement.hint)
+            statement.sorter = statement.compiler.sort(sort) if sort else None
+        return statement
+
+    @pausable
+    def delete(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
+        statement = self.selection(c, scope, source)
+        statement.multi = not source["limit"]
+        return statement
+
+    @pausable
+    def update(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
+        multi = source.get("multi", False)
+        if multi and source.get("sort"):
+            raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify sort with multi=true")
+        statement = self.selection(c, scope, source)
+        statement.multi, statement.upsert = multi, source.get("upsert", False)
+        if (update := self._repeated(source, statement.context)) is None:
+            update = self._compile_update(statement, source)
+        statement.update = update
+        if multi and update.kind == "replacement":
+            statement.check_filter()
+            raise MongoError(
+                Code.FAILED_TO_PARSE, "multi update is not supported for replacement-style update"
+            )
+        return statement
+
+    def _repeated(self, source: Document, context: CompileContext) -> Update | None:
+        """Return the update of an earlier statement if this one has the same."""
+        latest, spec = self._latest, source["u"]
+        if latest is None or latest.context is not context or _has_options(source):
+            return None
+        if spec is not latest.spec:
+            if spec != latest.spec:
+                return None
+            if not latest.source:
+                latest = self._latest = latest._replace(source=bson_codec.encode(latest.spec))
+            if bson_codec.encode(spec) != latest.source:  # 1 equals 1.0, so the BSON decides
+                return None
+        return latest.update
+
+    @pausable
+    def _compile_update(self, statement: Statement, source: Document) -> Update:
+        """Compile the fields `u`, `arrayFilters`, `c` and `upsertSupplied`."""
+        if type(wide := source["u"]) is WideDocument:
+            if "arrayFilters" in source or not self.new_documents.is_complete(wide):
+                source = {**source, "u": retain(wide.decode())}
+            else:  # replacing `_id` alone yields the same `_id`, and the same errors
+                source, statement.wide = {**source, "u": wide.id_field}, wide
+        source = update_with_current_time(source, self._args, self.new_documents.clock)
+        spec, constants, filters = source["u"], source.get("c"), source.get("arrayFilters")
+        if type(spec) not in (dict, list):
+            raise MongoError(
+                Code.FAILED_TO_PARSE, "Update argument must be either an object or an array"
+            )
+        if constants is not None and type(spec) is not list:
+            raise MongoError(51198, "Constant values may only be specified for pipeline updates")
+        supplied = bool(source.get("upsertSupplied"))
+        if supplied and not statement.upsert:
+            raise MongoError(
+                Code.FAILED_TO_PARSE,
+                "cannot specify 'upsertSupplied: true' for a non-upsert operation",
+            )
+        update = statement.compiler.update(spec, filters, constants, supplied=supplied)
+        if update.kind == "pipeline":
+            statement.needs_env, statement.may_be_slow = True, not runs_quickly(statement.context)
+        elif update.kind == "operators":
+            statement.may_be_slow = not _has_cheap_conditions(spec, filters)
+            statement.needs_env = statement.may_be_slow or "$currentDate" in spec
+            if not (statement.needs_env or _has_options(source)):
+                self._latest = _Compiled(spec, b"", statement.context, update)
+        else:
+            statement.may_be_slow = statement.wide is not None
+        return update
+
+    @pausable
+    def find_and_modify(self, c: Collection | None, scope: Scope, args: Document) -> Statement:
+        _check_options(args)
+        source = {**args, "q": args.get("query", {})}
+        if args.get("remove"):
+            statement = self.selection(c, scope, source)
+        else:
+            statement = self.update(c, scope, source | {"u": args["update"]})
+        if spec := args.get("fields"):
+            try:
+                chosen = None if has_only_fields(spec) else statement.filter
+                statement.projection = projection = statement.compiler.projection(spec, chosen)
+            except MongoError:
+                statement.check_filter()  # its errors come first
+                raise
+            if projection.needs_position and args.get("new"):
+                raise MongoError(
+                    Code.BAD_VALUE, "cannot use a positional projection and return the new document"
+                )
+            statement.keeps_images = True
+            statement.may_be_slow = statement.may_be_slow or chosen is not None
+        return statement
+
+
+def check_retryable(source: Document) -> None:
+    """Raise InvalidOptions (72) if a statement of a retryable write can change many documents."""
+    if source.get("multi") or source.get("limit") == 0:
+        option = "multi=true" if "u" in source else "limit=0"
+        raise MongoError(
+            Code.INVALID_OPTIONS, f"Cannot use (or request) retryable writes with {option}"
+        )
+
+
+def _has_options(source: Document) -> bool:
+    return "arrayFilters" in source or "c" in source or "upsertSupplied" in source
+
+
+def _has_cheap_conditions(spec: Document, filters: list[Any] | None) -> bool:
+    """Return whether no array filter or `$pull` operand can take long, as a pattern can."""
+    if filters and (
+        len(filters) > _ARRAY_FILTERS_MAX or not all(map(parameterize_simple, filters))
+    ):
+        return False
+    for operand in spec["$pull"].values() if "$pull" in spec else ():
+        if type(operand) not in SCALAR_TYPES:
+            is_filter = type(operand) is dict and not next(iter(operand), "").startswith("$")
+            if parameterize_simple(operand if is_filter else {"element": operand}) is None:
+                return False
+    return True
+
+
+def _check_options(args: Document) -> None:
+    """Reject the combinations of `findAndModify` options that MongoDB rejects."""
+    remove, update = args.get("remove", False), "update" in args
+    if remove and update:
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify both an update and remove=true")
+    if not remove and not update:
+        raise MongoError(Code.FAILED_TO_PARSE, "Either an update or remove=true must be specified")
+    if remove and args.get("upsert"):
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify both upsert=true and remove=true ")
+    if remove and args.get("new"):
+        raise MongoError(
+            Code.FAILED_TO_PARSE,
+            "Cannot specify both new=true and remove=true; 'remove' always returns the deleted "
+            "document",
+        )
+    if remove and "arrayFilters" in args:
+        raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify arrayFilters and remove=true")

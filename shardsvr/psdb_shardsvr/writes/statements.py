@@ -1,0 +1,297 @@
+"""Update and delete statements, for the command handlers and for request templates.
+
+A statement selects records (`look_up`, or else the planner), computes their new versions
+(`batches`), has them stored, and counts the outcome (`note`). `run_now` takes these steps in an
+open write unit. If one of them has to wait or pause, `executor` takes the same steps with yields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
+
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.wide_documents import WideDocument, fields_of
+from psdb_base.scheduling.large_requests import is_large_request
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
+from psdb_query.context import CompileContext, Env
+from psdb_query.filters import Filter
+from psdb_query.filters.shapes import is_by_id
+from psdb_query.projection import Projection
+from psdb_query.updates import Update
+from psdb_query.updates.upserts import check_filter
+from psdb_server.prepared.compiler import Compiler
+from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
+from psdb_shardsvr.planning.lookups import Lookup, bind_lookup
+from psdb_shardsvr.planning.statement_cache import compiler_for
+from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.writes.batch import Batch
+from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.shard_key_change import LEAVING, leaves_shard
+from psdb_shardsvr.writes.storing import Outcome, store_in
+from psdb_shardsvr.writes.update_codecs import try_update_batch, updated
+from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
+from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record, pieces_of
+from psdb_store.records.states import State
+
+if TYPE_CHECKING:
+    from psdb_shardsvr.writes.statement_compiler import StatementCompiler
+
+MODIFIED: Final[Document] = {"n": 1, "nModified": 1}
+ONE: Final[Document] = {"n": 1}
+"""The most common results. They are constants, so that their encodings can be too."""
+_UPDATED_MAX: Final = 32
+"""The most documents that a statement updates in `run_now`."""
+_BATCHED_MIN: Final = 4
+"""Fewer matches are faster one at a time."""
+
+
+class Statement(Struct):
+    """A compiled update or delete, and what it has done so far.
+
+    Attributes:
+        collection: Its collection when it was compiled, if that existed.
+        spec: The filter.
+        pauses: `Pause.count` at the start of its compilation.
+        constants: The variables of a pipeline update, in addition to those of the command.
+        update: None for a delete.
+        wide: The replacement, if `update` replaces only `_id`.
+        needs_env: The update reads variables or the time.
+        may_be_slow: One document could take long without a pause point, as under a pattern.
+        projection: The `fields` of `findAndModify`.
+        keeps_images: The result has the document before and after the write.
+        evaluator: Computes the update, once the statement has had to wait.
+        upserted: The document to insert if nothing matches, once it is known.
+        pending: The matches that `run_now` has left.
+        batch: The first batch of its latest write unit.
+        size, examined: The bytes that it has written, and the documents that its lookup has read.
+    """
+
+    command: StatementCompiler
+    collection: Collection | None
+    scope: Scope
+    spec: Document
+    context: CompileContext
+    pauses: int
+    hint: Any = None
+    multi: bool = False
+    sorter: Any = None
+    constants: Document | None = None
+    update: Update | None = None
+    upsert: bool = False
+    wide: WideDocument | None = None
+    needs_env: bool = False
+    may_be_slow: bool = False
+    projection: Projection | None = None
+    keeps_images: bool = False
+    evaluator: UpdateEvaluator | None = None
+    upserted: Document | None = None
+    pending: list[Record] | None = None
+    batch: Batch | None = None
+    matched: int = 0
+    modified: int = 0
+    size: int = 0
+    examined: int = 0
+    _filter: Filter | None = None
+    _env: Env | None = None
+    _uncharged: Lookup | bool | None = None  # a lookup, or whether an `_id` was found
+
+    # -- parts that most statements never need ---------------------------------------------------
+
+    @property
+    def compiler(self) -> Compiler:
+        return compiler_for(self.command.op.optimizations, self.collection, self.context)
+
+    @property
+    @pausable
+    def filter(self) -> Filter:
+        if self._filter is None:
+            own = self.compiler.filter(self.spec)
+            self._filter = self.scope.guarded(own, writes=not self.multi)
+        return self._filter
+
+    @property
+    @pausable
+    def env(self) -> Env:
+        if self._env is None:
+            self._env = self.command.new_env()
+            self._env.update(self.constants or ())
+        return self._env
+
+    @pausable
+    def check_filter(self) -> None:
+        """Raise the errors of the filter. A filter that has a lookup has none but `$expr`."""
+        if not is_by_id(self.spec):
+            tree = self.filter.tree
+            if self.upsert:
+                check_filter(tree)
+
+    # -- selecting -------------------------------------------------------------------------------
+
+    def look_up(self, state: State) -> list[Record] | None:
+        """Return the first match or, with `multi`, all. Return None if that takes the planner."""
+        c, spec, sorter, collation = (
+            state.collection,
+            self.spec,
+            self.sorter,
+            self.context.collation,
+        )
+        if not (self.scope.shows_all and has_lookups(c)):
+            return None
+        if self.hint is None and is_by_id(spec) and collation == c.collation:
+            record = state.by_id(order.key(spec["_id"], collation))
+            self._uncharged = record is not None
+            return [] if record is None else [record]
+        if is_large_request() or (sorter is not None and sorter.needs_meta):
+            return None
+        lookup = bind_lookup(self.command.op, state, spec, sort_order(sorter), self.hint, collation)
+        if lookup is None:
+            return None
+        if self.upsert and lookup.others is not None:
+            check_filter(lookup.others.tree)
+        if (records := lookup.records(None if self.multi else 1)) is not None:
+            self._uncharged, self.examined = lookup, lookup.docs_examined
+        return records
+
+    def charge(self) -> None:
+        """Count the work of the latest lookup, once it is certain that its result is used."""
+        work, self._uncharged = self._uncharged, None
+        if isinstance(work, bool):
+            self.command.op.looked_up(found=work)
+        elif work is not None:
+            work.charge(self.command.op)
+
+    def matches(self, record: Record) -> bool:
+        return self.filter.matches(record.document(), self.env)
+
+    # -- computing -------------------------------------------------------------------------------
+
+    def target(self, c: Collection, writer: Writer | None, *, is_new: bool) -> Target:
+        """Return the rules for its matches or its upsert. Only a sharded one has a `writer`."""
+        if self.update is None:
+            return Target(c, None)
+        owned, names = self.scope.ownership, None if is_new else self.update.names
+        env = self.env if self.needs_env or c.has_validator else None
+        target = Target(c, self.command.validators, env, owned)
+        if owned is not None and (names is None or not names.isdisjoint(target.key_fields[1:])):
+            assert writer is not None
+            target.leaves_shard = partial(leaves_shard, self.scope, writer, multi=self.multi)
+        return target
+
+    @pausable
+    def batches(self, target: Target, records: list[Record]) -> Iterator[Batch]:
+        """Yield the writes to some of its matches. Without any, yield the upsert."""
+        update, evaluator = self.update, self.evaluator
+        if update is None:
+            for piece in pieces_of(records) if len(records) > 1 else (records,):
+                olds = [piece[0].peek()] if self.keeps_images else []
+                yield Batch("delete", records=piece, olds=olds)
+        elif not records:
+            yield self._upsert_batch(target, update)
+        elif self.wide is not None:
+            (record,) = records
+            old = fields_of(record.raw, ["_id"]) if record.is_plain else record.peek()
+            identifier = update.apply(old, {})["_id"]
+            yield self.command.new_documents.wide(
+                target, "replacement", self.wide, identifier, record
+            )
+        elif evaluator is not None and evaluator.is_scripted:
+            for record in records:
+                yield Batch(update.kind).add(record, *evaluator.take(record))
+        else:
+            optimizations = self.command.op.optimizations
+            in_batches = len(records) >= _BATCHED_MIN and optimizations.allows("updateBatches")
+            for piece in pieces_of(records) if in_batches else (records,):
+                if in_batches and (batch := try_update_batch(target, piece, update)) is not None:
+                    yield batch
+                    del batch  # the next one reuses its memory, which is still in the CPU cache
+                    continue
+                for record in piece:
+                    position = self.position_in(record) if update.needs_position else None
+                    yield updated(target, record, update, position)
+
+    @pausable
+    def position_in(self, record: Record) -> str | None:
+        """Return the array element for the positional operator `$`."""
+        return self.filter.match_position(record.excerpt(self.filter.fields), self.env)
+
+    @pausable
+    def _upsert_batch(self, target: Target, update: Update) -> Batch:
+        new_documents, supplied = self.command.new_documents, self.scope.supplied
+        new = supplied if self.upserted is None else self.upserted
+        if new is None:
+            new = update.upsert(self.spec, self.env if self.needs_env else {}, new_documents.new_id)
+        if self.wide is not None and supplied is None:
+            return new_documents.wide(target, "upsert", self.wide, new["_id"])
+        if update.kind == "pipeline":  # the values of expressions lack their stored types
+            return Batch("upsert").add(None, None, new)
+        return Batch("upsert", [bson_codec.encode(new)], [new])
+
+    # -- storing ---------------------------------------------------------------------------------
+
+    def run_now(self, unit: Unit, state: State, writer: Writer | None = None) -> bool:
+        """Do what needs no wait or pause in an open unit, and return whether that was all.
+
+        The collection must not be busy. A statement that raises may have written some documents.
+        """
+        # Critical sections wait for a multi-document write to a sharded collection.
+        if self.may_be_slow or (self.multi and self.scope.ownership is not None):
+            return False
+        if (records := self.look_up(state)) is None:
+            return False
+        if not (records or self.upsert):
+            return True
+        size, is_waiting = 0, self.update is not None and len(records) > _UPDATED_MAX
+        for record in records:
+            size += len(record.raw)
+            is_waiting = is_waiting or unit.has_written(record)
+        done, count = 0, len(records) or 1
+        if not is_waiting and size < LARGE_BYTES:
+            target = self.target(state.collection, writer, is_new=not records)
+            batches, optimizations = self.batches(target, records), self.command.op.optimizations
+            outcome = store_in(unit, target, batches, count, optimizations)
+            self.note(outcome)
+            outcome.raise_error()
+            done = outcome.done
+        if done < count and self.multi:
+            self.pending = records[done:]
+        return done == count
+
+    def note(self, outcome: Outcome) -> None:
+        """Count the work of a write unit."""
+        if outcome.done and not outcome.errors:
+            self.batch = outcome.first
+            self.matched += outcome.done
+            self.modified += outcome.modified
+            self.size += outcome.size
+
+    @property
+    def result(self) -> Document:
+        """The result, in the form in which it is stored for retries."""
+        batch, matched = self.batch, self.matched
+        if self.update is None:
+            result = ONE if matched == 1 else {"n": matched}
+        elif batch is not None and batch.kind == "upsert":
+            result = {"n": 1, "nModified": 0, "upserted": batch.documents[0]["_id"]}
+        elif matched == self.modified == 1:
+            result = MODIFIED
+        else:
+            result = {"n": matched, "nModified": self.modified}
+        if batch is None or not (self.keeps_images or batch.leaves):
+            return result
+        batch.decode()
+        before = batch.olds[0] if batch.olds else None
+        if batch.leaves:  # only in a transaction, which stores no results
+            result = result | {LEAVING: batch.documents[0]}
+        if not self.keeps_images:
+            return result
+        if self.update is None:
+            return result | {"before": before}
+        return result | {"before": before, "after": batch.documents[0] if batch.raws[0] else before}
