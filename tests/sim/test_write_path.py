@@ -21,6 +21,7 @@ THRESHOLDS = {
     "psdb_base.encoding.wide_documents._PIECE_BYTES": 1000,
     "psdb_base.scheduling.pausing.LARGE_BYTES": 4000,
     "psdb_server.dispatch.templates.LEARN_EVERY": 1,
+    "psdb_shardsvr.writes.statements._BATCHED_MIN": 2,
 }
 LARGE = {"padding": "x" * 5000}
 WIDE = {f"field{n}": n for n in range(500)}

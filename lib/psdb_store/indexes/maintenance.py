@@ -21,14 +21,16 @@ class IndexChange:
 
     Attributes:
         removed, added: The entries, as the keys of dictionaries, or as trees after `sort`.
+        passed: The entries that were added, and removed again by a later write.
     """
 
-    __slots__ = ("_checked", "_paths", "_skipped", "added", "index", "removed")
+    __slots__ = ("_checked", "_paths", "_skipped", "added", "index", "passed", "removed")
 
     def __init__(self, index: Index) -> None:
         self.index = index
         self.removed: Any = {}
         self.added: Any = {}
+        self.passed: list[bytes] = []
         self._paths: dict[MultikeyPaths, None] = {}
         self._skipped: tuple[int, ...] = ()
         self._checked: tuple[list[bytes], int] | None = None  # a prefix of `index.recent`
@@ -51,6 +53,8 @@ class IndexChange:
         for entry in paced(old) if old else ():
             if added.pop(entry, True):
                 removed[entry] = None
+            else:
+                self.passed.append(entry)
         for entry in paced(new) if new else ():
             if not removed or removed.pop(entry, True):
                 added[entry] = None

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.scheduling.pausing import pace, pausable
-from psdb_store.records.changes import Changes
+from psdb_store.records.changes import STEPS_PER_ROW, Changes
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, ReversibleEffects
 from psdb_store.records.rows import Rows
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 ATTEMPTS_MAX: Final = 4
 """After this many sets have become stale, a write is computed without pauses, so that it ends."""
-_STEPS_PER_ROW: Final = 10
 
 
 class ChangeSet:
@@ -51,7 +50,7 @@ class ChangeSet:
             changes = self._parts.get(rows.collection) or self._begin(rows.collection)
             self.effects += changes.compute(rows)
             rows.forget_documents()
-            pace(_STEPS_PER_ROW * len(rows.rids))
+            pace(STEPS_PER_ROW * len(rows.rids))
         for changes in self if self.is_large else ():
             changes.sort()
             if self._by is not None:

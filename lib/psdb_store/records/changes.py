@@ -19,7 +19,7 @@ from itertools import chain, groupby, repeat
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.scheduling.pausing import paced, pausable
+from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import IndexChange
@@ -31,6 +31,8 @@ from psdb_store.records.rows import Rows, deletes
 
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import LogWriter
+
+STEPS_PER_ROW: Final = 10
 
 
 class Changes:
@@ -144,6 +146,7 @@ class Changes:
             for piece in ([record] for record in evicted) if self._is_large else pieces_of(evicted):
                 logged += self.compute(rows := deletes(c, piece, "capped"))
                 rows.forget_documents()
+                pace(STEPS_PER_ROW * len(piece))
             after, limit = oldest[-1].rid, min(2 * limit, YIELD_DOCUMENTS)
         return logged
 
@@ -173,7 +176,8 @@ class Changes:
         """Return the unique keys that the changes take, in the form of write intents."""
         keys = list(zip(repeat("_id_"), self._inserted_ids()))
         for index, change in self._entries.items():
-            keys += zip(repeat(index.name), change.unique_keys())
+            if index.rejects_duplicates:  # a reader of the log sees the passing keys too
+                keys += [(index.name, entry[:-8]) for entry in chain(change.added, change.passed)]
         return keys
 
     def _inserted_ids(self) -> list[bytes]:

@@ -77,7 +77,8 @@ class StatementCompiler:
         collation = source.get("collation") or (None if c is None else c.options.get("collation"))
         context = self._context
         # The script engine of a context remembers whether any statement has needed it.
-        if context is None or collation is not self._collation or not runs_quickly(context):
+        is_used = context is None or (context.javascript is not None and context.javascript.used)
+        if context is None or is_used or collation is not self._collation:
             context = self._context = self._contexts.context(
                 collation, self._let, api_strict=self._api_strict, scripts=True
             )

@@ -200,7 +200,7 @@ def test_validate_during_writes_computes_the_keys_of_a_document_once() -> None:
 
 @pytest.mark.parametrize("name", ["insert", "update", "delete"])
 def test_a_write_unit_is_limited_in_bytes(name: str) -> None:
-    documents = [{"_id": n, "s": "x" * (units.BYTES_MAX // 5 - 100)} for n in range(12)]
+    documents = [{"_id": n, "s": "x" * (units.BYTES_MAX // 5 - 100)} for n in range(14)]
     commands = {
         "insert": insert(*documents),
         "update": {"update": "c", "updates": [{"q": {}, "u": {"$set": {"n": 1}}, "multi": True}]},
@@ -211,9 +211,9 @@ def test_a_write_unit_is_limited_in_bytes(name: str) -> None:
         await server.run({"create": "c"} if name == "insert" else commands["insert"])
         engine = server.cluster.members[-1].engine
         before = engine.log_end
-        assert (await server.run(commands[name]))["n"] == 12
+        assert (await server.run(commands[name]))["n"] == 14
         entries = await engine.log_reader.read(before, 10)
-        assert [len(entry.effects) for entry in entries] == [5, 5, 2]
+        assert [len(entry.effects) for entry in entries] == [5, 5, 4]
 
     on_deployment(scenario)
 
