@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from itertools import repeat
 from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.paced_sort import paced_sorted
-from psdb_base.scheduling.pausing import chunks, paced, pausable
+from psdb_base.scheduling.pausing import CHUNK, chunks, paced, pausable
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
@@ -43,21 +42,32 @@ class IndexChange:
 
         Raises the errors of key generation, and those of `checked_keys` if the write `is_new`.
         """
-        added = self._new_entries(rids, old_docs, docs, is_new=is_new) if docs else ()
-        self.note(self._old_entries(rids, old_docs) if old_docs else (), added)
+        new = self._new_entries(rids, old_docs, docs, is_new=is_new) if docs else []
+        if old_docs:
+            self.remove(self._old_entries(rids, old_docs))
+        if new:
+            self.add(new)
 
     @pausable
-    def note(self, old: Iterable[bytes], new: Iterable[bytes]) -> None:
-        """Note that some entries are removed, and then others added. Opposites cancel out."""
-        removed, added = self.removed, self.added
-        for entry in paced(old) if old else ():
-            if added.pop(entry, True):
-                removed[entry] = None
+    def remove(self, entries: list[bytes]) -> None:
+        """Note that entries are removed. That cancels an earlier `add`, and vice versa."""
+        if not self.added and len(entries) <= CHUNK:
+            self.removed.update(dict.fromkeys(entries))
+            return
+        for entry in paced(entries):
+            if self.added.pop(entry, True):
+                self.removed[entry] = None
             else:
                 self.passed.append(entry)
-        for entry in paced(new) if new else ():
-            if not removed or removed.pop(entry, True):
-                added[entry] = None
+
+    @pausable
+    def add(self, entries: list[bytes]) -> None:
+        if not self.removed and len(entries) <= CHUNK:
+            self.added.update(dict.fromkeys(entries))
+            return
+        for entry in paced(entries):
+            if self.removed.pop(entry, True):
+                self.added[entry] = None
 
     @pausable
     def _old_entries(self, rids: list[int], docs: list[Document]) -> list[bytes]:

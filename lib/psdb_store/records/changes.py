@@ -162,7 +162,7 @@ class Changes:
             for rows, id_keys in paced(self._parts):
                 pairs = paced(zip(id_keys, rows.rids, strict=False)) if id_keys else ()
                 entries = [key + rid.to_bytes(8, "big") for key, rid in pairs]
-                change.note(*((entries, ()) if rows.olds else ((), entries)))
+                (change.remove if rows.olds else change.add)(entries)
             change.sort()
             self._id_entries = change
 

@@ -8,8 +8,10 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.stages.meta import META
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import document_elements, write_error
+from psdb_shardsvr.reads.metadata import match_meta
 from psdb_shardsvr.writes.shard_key_change import LEAVING
 from psdb_shardsvr.writes.statements import Statement
 
@@ -77,5 +79,8 @@ def _image(statement: Statement, result: Document, *, wants_new: bool) -> bytes 
     if (document := result.get("after" if wants_new else "before")) is None:
         return None
     if projection is not None:
-        document = projection.apply(document, statement.env if statement.may_be_slow else {})
+        env = statement.env if statement.needs_env else {}
+        if projection.needs_meta and (matched := result["before"]) is not None:
+            env = {**env, META: match_meta(statement.collection, statement.filter, env, matched)}
+        document = projection.apply(document, env)
     return bson_codec.encode(document)

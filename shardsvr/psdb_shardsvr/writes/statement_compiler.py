@@ -21,6 +21,7 @@ from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import has_only_fields
 from psdb_shardsvr.core.query_contexts import QueryContexts, runs_quickly
+from psdb_shardsvr.reads.metadata import check_available
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.statements import Statement
@@ -172,20 +173,32 @@ class StatementCompiler:
             statement = self.selection(c, scope, source)
         else:
             statement = self.update(c, scope, source | {"u": args["update"]})
+        if statement.sorter is not None and statement.sorter.needs_meta:
+            check_available(statement.filter, statement.sorter, None)
         if spec := args.get("fields"):
-            try:
-                chosen = None if has_only_fields(spec) else statement.filter
-                statement.projection = projection = statement.compiler.projection(spec, chosen)
-            except MongoError:
-                statement.check_filter()  # its errors come first
-                raise
-            if projection.needs_position and args.get("new"):
-                raise MongoError(
-                    Code.BAD_VALUE, "cannot use a positional projection and return the new document"
-                )
-            statement.keeps_images = True
-            statement.may_be_slow = statement.may_be_slow or chosen is not None
+            _add_projection(statement, spec, wants_new=args.get("new", False))
         return statement
+
+
+@pausable
+def _add_projection(statement: Statement, spec: Document, *, wants_new: bool) -> None:
+    chosen = None if has_only_fields(spec) else statement.filter
+    try:
+        projection = statement.compiler.projection(spec, chosen)
+    except MongoError:
+        statement.check_filter()  # its errors come first
+        raise
+    if projection.needs_position and wants_new:
+        raise MongoError(
+            Code.BAD_VALUE, "cannot use a positional projection and return the new document"
+        )
+    if "sortKey" in projection.needs_meta:
+        raise MongoError(
+            Code.BAD_VALUE, "Cannot use a $meta sortKey projection in findAndModify commands."
+        )
+    statement.projection, statement.keeps_images = projection, True
+    if chosen is not None:  # it may have expressions
+        statement.needs_env = statement.may_be_slow = True
 
 
 def check_retryable(source: Document) -> None:
