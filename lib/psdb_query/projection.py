@@ -6,12 +6,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
-from psdb_query.context import CompileContext
+from psdb_query.context import CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.filters import Filter
@@ -19,6 +19,10 @@ from psdb_query.filters.restricted import reject_special
 from psdb_query.projections import tree
 from psdb_query.projections.execute import Apply, compile_parsed
 from psdb_query.projections.parse import add_at, parse_additions, parse_projection
+from psdb_query.sizes import check_expanded, copies
+
+_COPIES_MAX: Final = 3
+"""A projection that copies one value more often has its results checked for their size."""
 
 
 class Projection:
@@ -73,6 +77,19 @@ class Projection:
         self.paths = _dependencies(parsed.kind, leaves, filter_ if self.needs_position else None)
         locate = None if filter_ is None else filter_.match_position
         self.apply: Apply = compile_parsed(parsed, ctx, locate)
+        if len(added) > _COPIES_MAX and copies(spec) > _COPIES_MAX:
+            self.apply = _checked(self.apply)
+
+
+def _checked(apply: Apply) -> Apply:
+    """Return a projection that refuses a result whose shared values are huge when encoded."""
+
+    def apply_and_check(document: Document, env: Env) -> Document:
+        result = apply(document, env)
+        check_expanded(result, "The projection")
+        return result
+
+    return apply_and_check
 
 
 def compile_projection(

@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from bson.decimal128 import Decimal128
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.scheduling.pausing import CHUNK, pace, paced
 
 _FIXED: Final = {bool: 3, float: 10, int: 7, type(None): 3, Decimal128: 18}
 _SAMPLE: Final = 3
+_SUMMARIZING: Final = frozenset(
+    """
+    $abs $add $and $avg $ceil $cmp $dateAdd $dateDiff $dateToString $dateTrunc $dayOfMonth
+    $dayOfWeek $divide $eq $floor $gt $gte $hour $in $literal $lt $lte $minute $mod $month $multiply
+    $ne $not $or $round $size $strLenCP $subtract $sum $toDouble $toInt $toLong $type $week $year
+    """.split()  # noqa: SIM905
+)
+"""Common operators whose result is small, whatever they read."""
 
 
 def size_of(value: Any) -> int:
@@ -45,6 +56,8 @@ ARRAY_ELEMENTS_MAX: Final = 4_000_000
 """A longer array cannot fit in a 16 MiB document, since an element takes at least four bytes."""
 NODES_MAX: Final = 4_200_000
 """A value with more nodes cannot fit in a document."""
+EXPANDED_BYTES_MAX: Final = 125 * 1024 * 1024
+"""The size at which MongoDB stops building a value. Only a far smaller one could be stored."""
 GUARDED_STAGES: Final = 4
 """The number of consecutive reshaping stages after which their output is checked for size."""
 
@@ -73,7 +86,25 @@ def check_array_length(elements: int, operator: str) -> None:
 
 def repeats(spec: Any) -> bool:
     """Return whether an expression reads the same path or variable more than once."""
-    seen: set[str] = set()
+    references = list(_references(spec))
+    return len(set(references)) < len(references)
+
+
+def copies(spec: Document) -> int:
+    """Return the most fields of a projection that may hold one field or variable of its input."""
+    counts: Counter[str] = Counter()
+    pending: list[Any] = [spec]
+    for part in pending:
+        pace(1)
+        if type(part) is dict and not next(iter(part), "").startswith("$"):
+            pending += part.values()
+        elif not (type(part) is dict and _SUMMARIZING.issuperset(part)):
+            counts.update(set(_references(part)))
+    return max(counts.values(), default=0)
+
+
+def _references(spec: Any) -> Iterator[str]:
+    """Yield the paths and variables that an expression reads."""
     pending = [spec]
     while pending:
         pace(1)
@@ -83,10 +114,7 @@ def repeats(spec: Any) -> bool:
         elif type(part) is list:
             pending += part
         elif type(part) is str and part.startswith("$"):
-            if part in seen:
-                return True
-            seen.add(part)
-    return False
+            yield part
 
 
 def _is_flat(value: Any) -> bool:
@@ -94,39 +122,39 @@ def _is_flat(value: Any) -> bool:
     return {dict, list}.isdisjoint(map(type, paced(parts)))
 
 
+def _text_bytes(parts: Iterable[Any]) -> int:
+    return sum([len(part) for part in paced(parts) if isinstance(part, (bytes, str))])
+
+
 def check_expanded(value: Any, operator: str) -> int:
     """Count the nodes of an array or object as encoded, or raise ExceededMemoryLimit (146).
 
     Structural sharing can make a huge value small in memory: a loop of 40 iterations that embeds
     its value twice each time creates 40 objects that encode to 2^40. The size of each distinct node
-    is memoized, so the check's cost is proportional to the size in memory.
+    is memoized, so the check's cost is proportional to the size in memory. Raises Location13548 if
+    the strings alone, which can be shared too, would exceed `EXPANDED_BYTES_MAX`.
     """
-    if _is_flat(value):
-        return 1 + len(value)
-    sizes: dict[int, int] = {}
+    sizes: dict[int, tuple[int, int]] = {}  # nodes and bytes of text
     pending = [value]
     while pending:
         pace(1)
         part = pending[-1]
-        if id(part) in sizes or type(part) not in (dict, list):
+        if id(part) in sizes:
             pending.pop()
             continue
-        if _is_flat(part):
-            sizes[id(pending.pop())] = 1 + len(part)
-            continue
-        children = list(part.values()) if type(part) is dict else part
-        missing = [
-            child
-            for child in paced(children)
-            if type(child) in (dict, list) and id(child) not in sizes
-        ]
-        if missing:
+        children = part.values() if type(part) is dict else part
+        nested = () if _is_flat(part) else [c for c in paced(children) if type(c) in (dict, list)]
+        if missing := [child for child in paced(nested) if id(child) not in sizes]:
             pending += missing
             continue
-        pending.pop()
-        sizes[id(part)] = size = 1 + sum(sizes.get(id(child), 1) for child in paced(children))
-        if size > NODES_MAX:
+        nodes, text = 1 + len(part) - len(nested), _text_bytes(children)
+        for child in paced(nested):
+            nodes, text = nodes + sizes[id(child)][0], text + sizes[id(child)][1]
+        if nested and nodes > NODES_MAX:
             raise MongoError(
                 Code.EXCEEDED_MEMORY_LIMIT, f"{operator} would make a value too large to write"
             )
-    return sizes[id(value)]
+        if text > EXPANDED_BYTES_MAX:
+            raise MongoError(13548, f"{operator} would make a value of more than {text} bytes")
+        sizes[id(pending.pop())] = nodes, text
+    return sizes[id(value)][0]

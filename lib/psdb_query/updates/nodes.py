@@ -230,6 +230,7 @@ class ArrayNode:
                 if new is None:
                     new = old.copy()
                 new[index] = None if after is REMOVED else after
+                state.elements += 1
         return old if new is None else new
 
     def selected(self, array: list[Any]) -> Sequence[int]:

@@ -32,13 +32,15 @@ class UpdateState:
         position: The array index for the positional operator `$`.
         is_insert: Whether an upsert is creating the document.
         padded: The new lengths of the arrays that the update has padded with nulls so far, by path.
+        elements: The number of array elements that `$[]` and array filters have changed.
     """
 
-    __slots__ = ("env", "is_insert", "original", "padded", "position")
+    __slots__ = ("elements", "env", "is_insert", "original", "padded", "position")
 
     def __init__(self, original: Document, env: Env, position: str | None, is_insert: bool) -> None:
         self.original = original
         self.env = env
+        self.elements = 0
         self.position = position
         self.is_insert = is_insert
         self.padded: dict[tuple[str, ...], int] = {}

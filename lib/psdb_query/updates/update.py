@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Literal, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 from bson.objectid import ObjectId
 
@@ -24,6 +24,9 @@ from psdb_query.updates.pipeline import compile_stages
 from psdb_query.updates.state import UpdateState, element_text, immutable_id
 
 Kind: TypeAlias = Literal["operators", "pipeline", "replacement"]
+
+_COPIES_MAX: Final = 8
+"""So many copies of an operand stay below `EXPANDED_BYTES_MAX`."""
 
 
 class Update:
@@ -138,6 +141,8 @@ class OperatorUpdate(Update):
         except MongoError:
             self._check_id_first(doc, state)
             raise
+        if state.elements > _COPIES_MAX:  # they share the operands
+            check_expanded([new.get(name) for name in self._root.children], "The update")
         if new is doc or not self._has_checked_names:
             return new
         for name, node in paced(self._root.children.items(), 3):
