@@ -135,7 +135,7 @@ class Engine:
             self.catalog_lock, options.slice_documents,
         )  # fmt: skip
         self.release_lock = release_lock
-        self.record_cache.other_bytes = self._other_bytes
+        self._join_budget()
         state.on_applied = self.schedule.note_entry
         self.record_cache.on_superseded = self.schedule.note_superseded
         if self.is_witness:
@@ -153,10 +153,13 @@ class Engine:
         self.member.marks[WITNESS] = self.state.applier.skips_effects = True
         self.log_reader.witnessed_after = 0
 
-    def _other_bytes(self) -> int:
-        """Return the memory that counts toward the cache size, apart from records and pages."""
-        caches = COLUMN_BUDGET.measured_bytes + record.DOCUMENT_CACHE.memory_bytes
-        return caches + self.versions.kept_bytes + self.checkpointer.fixed_bytes
+    def _join_budget(self) -> None:
+        """Add to the budget what startup does not use: fixed memory and process-wide caches."""
+        budget = self.record_cache.budget
+        budget.fixed_bytes = lambda: self.versions.kept_bytes + self.checkpointer.fixed_bytes
+        budget.add("columns", COLUMN_BUDGET)
+        budget.add("decoded", record.DOCUMENT_CACHE)
+        COLUMN_BUDGET.on_growth = record.DOCUMENT_CACHE.on_growth = budget.update
 
     # -- lifecycle -------------------------------------------------------------------------------
 
@@ -185,8 +188,6 @@ class Engine:
         release = _lock(world, dbpath)
         try:
             with collector.paused():
-                record.DOCUMENT_CACHE.set_limit(min(record.CACHE_BYTES, options.cache_bytes // 32))
-                COLUMN_BUDGET.bytes_max = options.cache_bytes // 4
                 try:
                     recovered = await recover(world, dbpath, clock, options)
                 except StorageDamagedError as error:

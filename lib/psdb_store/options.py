@@ -36,7 +36,7 @@ class StoreOptions(Struct, frozen=True):
         queue_bytes: Unapplied entries beyond this size are kept only in the journal.
         recent_bytes: Size of the in-memory cache of the latest log lines.
         block_bytes: Block size for reading files.
-        cache_bytes: The memory budget; see `record_cache`.
+        cache_bytes: The memory budget; see `psdb_base.memory_budget`.
         eager_documents, eager_bytes: Startup loads a collection up to these sizes in full. A larger
             one is paged.
         unpaged_ratio: While the cache has room, a collection that has not been paged may exceed

@@ -76,6 +76,7 @@ async def recover(
     manifest, log = inventory.manifest, inventory.journal
     state = StateMachine(clock, options, log.base, time_of(manifest))
     record_cache = RecordCache(disk, dbpath, options.cache_bytes, Damage(dbpath, world.log))
+    state.catalog.budget = record_cache.budget
     pager = Pager(world, dbpath, options, record_cache, state.versions)
     loader = Loader(world, record_cache, pager, options, state.last_at)
     await loader.load(state.catalog, inventory)

@@ -27,6 +27,8 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
     unpaged_index_bytes = sum(c.index_size_bytes for c in collections if c.pages is None)
     tables = [c.records for c in collections]
     objects = sum(len(one.loaded if type(one) is PagedRecords else one) for one in tables)
+    budget = record_cache.budget
+    used = {name: cache.used_bytes for name, cache in budget.caches.items()}
     record_bytes = data_bytes - record_cache.evicted_bytes
     return {
         "collections": len(collections),
@@ -35,7 +37,8 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
         "storageSize": Int64(sum(storage_size(c) for c in collections)),
         "indexSize": Int64(index_bytes),
         "cache": {
-            "maxBytes": Int64(record_cache.bytes_max),
+            "maxBytes": Int64(budget.bytes_max),
+            "usedBytes": Int64(budget.used_bytes),
             "recordBytes": Int64(record_bytes),
             "unsavedRecordBytes": Int64(record_bytes - record_cache.resident_bytes),
             "recordOverheadBytes": Int64(objects * RECORD_BYTES),
@@ -43,7 +46,9 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
             "columnBytes": Int64(
                 sum(c.column_cache.size_bytes for c in collections if c.column_cache)
             ),
-            "searchBytes": Int64(record_cache.lent_bytes),
+            "searchBytes": Int64(used.get("search", 0)),
+            "decodedBytes": Int64(used.get("decoded", 0)),
+            "statementBytes": Int64(used.get("statements", 0)),
             "coldRecords": Int64(record_cache.records),
             "coldBytes": Int64(record_cache.evicted_bytes),
             "recordsReadBack": Int64(record_cache.reads),

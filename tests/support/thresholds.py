@@ -206,7 +206,7 @@ _BY_MODULE = {
     "psdb_shardsvr.planning.lookup_plans": {"KEYS_MAX": FEW},
     "psdb_shardsvr.planning.lookups": {"SORTED_BYTES_MAX": SIZES, "_ENTRIES_PER_RECORD": FEW},
     "psdb_shardsvr.planning.cheap_filters": {"_VALUES_MAX": FEW},
-    "psdb_server.prepared.parts": {"PARTS_MAX": FEW},
+    "psdb_server.prepared.parts": {"_MEMORY_BYTES_MAX": (2000, 10_000, 50_000)},
     "psdb_server.prepared.compiler": {
         "_PROJECTED_FIELDS_MAX": FEW,
         "_STAGES_MAX": FEW,
@@ -380,12 +380,12 @@ def shrunk(values: dict[str, int]) -> Iterator[None]:
     try:
         for module, name, value in places:
             setattr(module, name, value)
-        DOCUMENT_CACHE.set_limit(values.get(DOCUMENT_CACHE_BYTES, cache_bytes))
+        DOCUMENT_CACHE.bytes_max = values.get(DOCUMENT_CACHE_BYTES, cache_bytes)
         yield
     finally:
         for module, name, value in before:
             setattr(module, name, value)
-        DOCUMENT_CACHE.set_limit(cache_bytes)
+        DOCUMENT_CACHE.bytes_max = cache_bytes
 
 
 @functools.cache

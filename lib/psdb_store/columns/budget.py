@@ -1,4 +1,4 @@
-"""The process-wide memory limit of the column cache.
+"""The column caches of all collections in a process, as one cache of a `MemoryBudget`.
 
 Plain LRU would fail on scans: once the working set exceeds the limit, each column would be evicted
 just before it is needed again. A new column therefore displaces only columns that no recent scan
@@ -7,6 +7,7 @@ has used. Otherwise it is not cached, and the cached part of the working set kee
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, Protocol
 from weakref import WeakSet
 
@@ -20,45 +21,57 @@ class Tenant(Protocol):
     @property
     def size_bytes(self) -> int: ...
 
-    def evict(self, used_before: int) -> None:
-        """Drop the columns that were last used before a scan."""
+    def evict(self, used_before: int, goal_bytes: int = 0) -> None:
+        """Drop columns last used before a scan, until those of all tenants take `goal_bytes`."""
         ...
 
 
-class Budget:
+class ColumnMemory:
     """Admission control for all column caches.
 
     Attributes:
         bytes_max: The limit.
-        measured_bytes: The size when it was last measured, plus the changes reported since then.
+        used_bytes: The size when it was last measured, plus the changes reported since then.
         scans: The number of scans started, which serves as the clock for eviction.
+        on_growth: The `MemoryBudget.update` of the engine that was opened last.
     """
 
     def __init__(self) -> None:
-        self.bytes_max = self.measured_bytes = 0
+        self.bytes_max = self.used_bytes = 0
         self.scans = 0
+        self.on_growth: Callable[[], None] = lambda: None
         self._measured_in = self._evicted_in = -1
         self.tenants: WeakSet[Tenant] = WeakSet()
 
     def measure(self) -> None:
-        self.measured_bytes = sum(tenant.size_bytes for tenant in self.tenants)
+        self.used_bytes = sum(tenant.size_bytes for tenant in self.tenants)
+
+    def resize(self, bytes_max: int) -> None:
+        """Adopt a limit. Other caches need the memory, so even columns in use give way."""
+        self.bytes_max = bytes_max
+        if self.used_bytes > bytes_max:
+            self.measure()
+        for age in (_RECENT_SCANS, 1, -1):
+            for tenant in list(self.tenants) if self.used_bytes > bytes_max else ():
+                tenant.evict(self.scans - age, bytes_max)
 
     def admit(self, size_bytes: int) -> bool:
         """Account for this much more if it fits, after evicting unused columns if necessary.
 
         Measuring and evicting visit every chunk, so a scan does each only once.
         """
+        self.on_growth()
         if self._measured_in != self.scans:
             self._measured_in = self.scans
             self.measure()
-        if self.measured_bytes + size_bytes > self.bytes_max and self._evicted_in != self.scans:
+        if self.used_bytes + size_bytes > self.bytes_max and self._evicted_in != self.scans:
             self._evicted_in = self.scans
             for tenant in self.tenants:
                 tenant.evict(self.scans - _RECENT_SCANS)
             self.measure()
-        fits = self.measured_bytes + size_bytes <= self.bytes_max
-        self.measured_bytes += size_bytes if fits else 0
+        fits = self.used_bytes + size_bytes <= self.bytes_max
+        self.used_bytes += size_bytes if fits else 0
         return fits
 
 
-COLUMN_BUDGET: Final = Budget()
+COLUMN_BUDGET: Final = ColumnMemory()

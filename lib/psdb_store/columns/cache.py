@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_store.columns.budget import COLUMN_BUDGET
@@ -59,7 +59,7 @@ class Segment:
         make = Chunk.of if collection.pages is None else Chunk.of_ids
         old, self.chunk = self.chunk, self.chunk.revised(removed, make(added, self._next_stamp))
         old.is_latest, self.chunk.is_latest = False, True
-        COLUMN_BUDGET.measured_bytes += self.chunk.size_bytes - old.size_bytes
+        COLUMN_BUDGET.used_bytes += self.chunk.size_bytes - old.size_bytes
         self._next_stamp += len(added)
 
 
@@ -149,12 +149,16 @@ class ColumnCache:
     def used(self, path: Path) -> None:
         self._last_used[path] = COLUMN_BUDGET.scans
 
-    def evict(self, used_before: int) -> None:
-        """Drop the columns that were last used before a scan."""
-        for path in [path for path, scan in self._last_used.items() if scan < used_before]:
-            del self._last_used[path]
-            for segment in self._segments:
+    def evict(self, used_before: int, goal_bytes: int = 0) -> None:
+        """Drop columns last used before a scan, until those of all caches take `goal_bytes`."""
+        for path, scan in sorted(self._last_used.items(), key=itemgetter(1)):
+            if scan >= used_before:
+                return
+            for segment in reversed(self._segments):
+                if COLUMN_BUDGET.used_bytes <= goal_bytes:
+                    return
                 segment.chunk.columns.discard(path)
+            del self._last_used[path]
 
     def has_expired(self) -> bool:
         """Count a pass of the periodic cleanup; return whether no scan has come for a while."""

@@ -44,7 +44,7 @@ class CachedColumns:
             packed, stamps = self._columns.pop(path)
             size = packed.size_bytes + stamps.nbytes
             self.size_bytes -= size
-            COLUMN_BUDGET.measured_bytes -= size
+            COLUMN_BUDGET.used_bytes -= size
 
 
 class PagedRows:

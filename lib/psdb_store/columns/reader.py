@@ -191,8 +191,8 @@ class ColumnReader:
 
 
 def _is_small(collection: Collection) -> bool:
-    """Return whether all decoded documents fit in their cache, so that a scan may fill it."""
-    return collection.data_size_bytes <= DOCUMENT_CACHE.bytes_max
+    """Return whether all decoded documents fit in a quarter of their cache, for a scan to fill."""
+    return 4 * collection.data_size_bytes <= DOCUMENT_CACHE.bytes_max
 
 
 class RecordHeap(Heap):

@@ -29,7 +29,7 @@ ENTRY_OVERHEAD_BYTES: Final = 6
 """The overhead per entry: a length prefix and a share of the leaf."""
 _PACKED_BYTES_MAX: Final = 8192
 _RUNS_BYTES_MAX: Final = 8 * 1024 * 1024
-"""`SortedRuns` spills what it collects beyond this size."""
+"""`EntrySorter` spills what it collects beyond this size."""
 _SPILLED_LEAVES: Final = 16
 _encode: Final = msgpack.Encoder().encode
 _decode: Final = msgpack.Decoder(list[bytes]).decode
@@ -251,7 +251,7 @@ class BTree:
         return leaf
 
 
-class SortedRuns:
+class EntrySorter:
     """An incremental merge sort: collects entries in sorted runs, so that no step takes long.
 
     Args:

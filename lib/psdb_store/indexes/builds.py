@@ -25,7 +25,7 @@ from psdb_base.scheduling.pausing import (
     yield_point,
 )
 from psdb_query.bounds.ranges import PREFIX_END
-from psdb_store.indexes.btree import SortedRuns
+from psdb_store.indexes.btree import EntrySorter
 from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
@@ -85,7 +85,7 @@ async def build(
 
 
 async def _insert_collected(
-    index: Index, runs: SortedRuns, slice_documents: int, end_step: Callable[[], Awaitable[None]]
+    index: Index, runs: EntrySorter, slice_documents: int, end_step: Callable[[], Awaitable[None]]
 ) -> None:
     """Insert the collected entries, and leave only real duplicates in `index.conflicts`."""
     removed, conflicts = index.removed, index.conflicts
@@ -123,8 +123,8 @@ def _aborted(index: Index, reason: str) -> MongoError:
     return MongoError(Code.INDEX_BUILD_ABORTED, f"Index build aborted: '{index.name}': {reason}")
 
 
-def _new_runs(c: Collection) -> SortedRuns:
-    return SortedRuns(None if c.pages is None else c.pages.spill)
+def _new_runs(c: Collection) -> EntrySorter:
+    return EntrySorter(None if c.pages is None else c.pages.spill)
 
 
 def _pieces(c: Collection, rids: Sequence[int]) -> Iterator[list[int]]:
@@ -157,7 +157,7 @@ def _documents(
 
 @pausable
 async def _collect(
-    runs: list[SortedRuns], indexes: list[Index], c: Collection, rids: Sequence[int]
+    runs: list[EntrySorter], indexes: list[Index], c: Collection, rids: Sequence[int]
 ) -> int:
     """Add the entries of the current versions of records to the runs of each index; count them.
 
@@ -172,7 +172,7 @@ async def _collect(
 
 
 @pausable
-def _extend(runs: SortedRuns, entries: list[bytes]) -> None:
+def _extend(runs: EntrySorter, entries: list[bytes]) -> None:
     for chunk in chunks(entries):
         runs.extend(chunk)
 

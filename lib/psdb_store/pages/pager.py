@@ -38,6 +38,7 @@ from psdb_store.records.record_cache import RECORD_BYTES, RecordCache
 from psdb_world.ports import World
 
 _ID_BYTES: Final = 100
+_RESERVED_SHARE: Final = 3
 _UNPAGED_SHARE: Final = 8
 _PENDING_SHARE: Final = 8
 _TIMESTAMPS_SHARE: Final = 16
@@ -303,7 +304,9 @@ class Pager:
             for c in collections
         )
         trees = [tree for c in collections if c.pages is not None for tree in _trees(c)]
-        self._cache.pages.reserve(sum(tree.unpacked_bytes for tree in trees))
+        needed = sum(tree.unpacked_bytes for tree in trees)
+        self._cache.pages.reserve(min(needed, self._options.cache_bytes // _RESERVED_SHARE))
+        self._cache.budget.update()
 
 
 def _needs_root(c: Collection) -> bool:

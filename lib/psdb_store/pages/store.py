@@ -83,21 +83,37 @@ class PageCache:
         Pages cannot reuse the memory of evicted records, which Python's allocator keeps for small
         objects. Without the reservation, the process would grow by the size of the pages.
         """
-        self.reserved_bytes = min(size_bytes, self.bytes_max)
+        self.reserved_bytes = size_bytes
+
+    @property
+    def used_bytes(self) -> int:
+        return max(self.size_bytes, min(self.reserved_bytes, self.bytes_max))
+
+    def resize(self, bytes_max: int) -> None:
+        self.bytes_max = bytes_max
+        self._evict()
 
     def admit(self, page: Page, store: PageStore) -> None:
         """Account for a page whose content was just set. Other pages may be evicted."""
         self.size_bytes += page.charge
+        self.resident[page] = store
+        self.resident.move_to_end(page)
+        self._evict()
+        self._on_growth()
+
+    def _evict(self) -> None:
+        """Evict pages beyond the limit, except for the latest, which its caller is using."""
         resident = self.resident
-        while resident and self.size_bytes > self.bytes_max:
-            oldest, owner = resident.popitem(last=False)
+        while len(resident) > 1 and self.size_bytes > self.bytes_max:
+            oldest, owner = next(iter(resident.items()))
             if oldest.file is None and not owner.write(oldest):
-                resident[oldest] = owner
-                break
+                latest = next(reversed(resident))  # the next attempt tries another page
+                resident.move_to_end(oldest)
+                resident.move_to_end(latest)
+                return
+            del resident[oldest]
             self.size_bytes -= oldest.charge
             oldest.content, oldest.charge = None, 0
-        resident[page] = store
-        self._on_growth()
 
     def release(self, page: Page) -> None:
         """Stop accounting for a page. Its content is dropped if the file has it."""

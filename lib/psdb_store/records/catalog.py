@@ -29,6 +29,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.memory_budget import MemoryBudget
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
@@ -58,6 +59,7 @@ class Catalog:
         self.by_name: dict[str, dict[str, Collection]] = {}
         self.by_uuid: dict[bytes, Collection] = {}
         self.discarded: list[str] = []
+        self.budget: MemoryBudget | None = None
         self.history = history
         self.on_search_change: Callable[[Collection], None] = lambda _: None
 
@@ -66,6 +68,7 @@ class Catalog:
         return [c for of_db in self.by_name.values() for c in of_db.values() if not c.virtual]
 
     def add(self, c: Collection) -> None:
+        c.budget = self.budget
         self.by_name.setdefault(c.db, {})[c.name] = c
         self.by_uuid[bytes(c.uuid)] = c
 

@@ -24,6 +24,7 @@ from bson.binary import Binary
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.memory_budget import MemoryBudget
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
@@ -89,6 +90,7 @@ class Collection:
         rewrite: Forces the next checkpoint to compact the data file.
         intents: The write intents of open transactions; None if there are none.
         column_cache: The columns that scans have read, or None. Every change notifies it.
+        budget: The memory budget of its engine, once it is in the catalog.
         scans: Number of collection scans, maintained by the planner.
         usage: The server's usage statistics. Reset by a rename.
         statement_cache: The server's prepared statements. Reset when the list of indexes changes.
@@ -119,6 +121,7 @@ class Collection:
         self.count = 0
         self.data_size_bytes = 0
         self.column_cache: ColumnCache | None = None
+        self.budget: MemoryBudget | None = None
         self.rewrite = False
         self.scans = 0
         self.next_rid = 1

@@ -26,7 +26,7 @@ from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import PastEntries, version_keys
 from psdb_store.records.read_view import ReadView
-from psdb_store.records.record import Record
+from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
 from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
@@ -277,10 +277,7 @@ class MvccStore:
             self._kept_bytes -= len(old.raw) + _VERSION_OVERHEAD_BYTES
             self.past.dropped(self.discarded)
             self.discarded += 1
-            if new is None:
-                c.purge_tombstone(old.rid)
-            else:
-                new.prev = None
+            _purge(c, new, old)
             self.horizon = max(self.horizon, at)
         if not superseded:
             self.past.clear()
@@ -316,10 +313,17 @@ class MvccStore:
 def purge_superseded(applied: list[Applied]) -> None:
     """Discard the versions that these effects superseded. No reader may need them."""
     for c, new, old in applied:
-        if new is not None:
-            new.prev = None
-        elif old is not None:
-            c.purge_tombstone(old.rid)
+        if old is not None:
+            _purge(c, new, old)
+
+
+def _purge(c: Collection, new: Record | None, old: Record) -> None:
+    if new is None:
+        c.purge_tombstone(old.rid)
+    else:
+        new.prev = None
+        if type(old.doc) is dict:  # or else old versions would fill the cache
+            DOCUMENT_CACHE.discard(old)
 
 
 def undo_effects(applied: list[Applied]) -> None:

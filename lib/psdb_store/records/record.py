@@ -8,7 +8,7 @@ therefore need no check for eviction.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,9 +26,11 @@ if TYPE_CHECKING:
 NOT_PLAIN: Final[Any] = object()
 """The `doc` value of a record that only the exact codec can decode. Such records are not cached."""
 
-CACHE_BYTES: Final = 8 * 1024 * 1024
-"""Process-wide limit, in BSON bytes, on cached decoded documents, which take 5 to 10 times that."""
+CACHE_BYTES: Final = 32 * 1024 * 1024
+"""The most BSON whose documents are cached. Removing some of them takes time linear in this."""
 _DECODED_RATIO: Final = 7
+"""A decoded document takes 5 to 10 times the memory of its BSON."""
+_REPORTED_BYTES: Final = 64 * 1024
 _INHERITED_BYTES_MIN: Final = 1024
 """A smaller document is decoded again almost as fast as its changes are found."""
 _EXCERPTED_BYTES_MIN: Final = 8 * 1024
@@ -165,28 +167,42 @@ def evicted_records(rids: list[int], stamps: list[int], cached_file: CachedFile)
 
 
 class DocumentCache:
-    """A FIFO cache of decoded documents, bounded by their BSON size."""
+    """A process-wide FIFO cache of decoded documents.
 
-    __slots__ = ("_bytes", "_discarded", "_records", "bytes_max")
+    Attributes:
+        bytes_max: The limit on their BSON size.
+        on_growth: The `MemoryBudget.update` of the engine that was opened last.
+    """
 
-    def __init__(self, bytes_max: int) -> None:
-        self.bytes_max = bytes_max
-        self._bytes = self._discarded = 0
+    __slots__ = ("_bytes", "_discarded", "_records", "_unreported", "bytes_max", "on_growth")
+
+    def __init__(self) -> None:
+        self.bytes_max = CACHE_BYTES // 4  # until an engine is open
+        self.on_growth: Callable[[], None] = lambda: None
+        self._bytes = self._discarded = self._unreported = 0
         self._records: deque[Record] = deque()
 
     @property
-    def memory_bytes(self) -> int:
+    def used_bytes(self) -> int:
         return self._bytes * _DECODED_RATIO
 
-    def set_limit(self, bytes_max: int) -> None:
-        """Set the size limit. It is enforced at the next insertion."""
-        self.bytes_max = bytes_max
+    def resize(self, bytes_max: int) -> None:
+        self.bytes_max = min(bytes_max // _DECODED_RATIO, CACHE_BYTES)
+        self._evict()
 
     def add(self, record: Record) -> None:
         """Register a newly decoded record, and evict the oldest ones if the cache is full."""
         self._records.append(record)
-        self._bytes += len(record.raw)
-        while self._bytes > self.bytes_max:
+        self._bytes += (size := len(record.raw))
+        if self._bytes > self.bytes_max:
+            self._evict()
+        self._unreported += size
+        if self._unreported > _REPORTED_BYTES:
+            self._unreported = 0
+            self.on_growth()
+
+    def _evict(self) -> None:
+        while self._bytes > self.bytes_max and self._records:
             oldest = self._records.popleft()
             oldest.doc = None
             self._bytes -= len(oldest.raw)
@@ -235,7 +251,7 @@ class DocumentCache:
                     self._records.append(record)
 
     def discard(self, record: Record) -> None:
-        """Drop the document of a purged record. The queue is rebuilt once it has many of those."""
+        """Drop the document of a purged version. The queue is rebuilt once it has many of those."""
         record.doc = None
         self._discarded += 1
         if self._discarded * 4 > len(self._records):
@@ -243,4 +259,4 @@ class DocumentCache:
             self._bytes, self._discarded = sum([len(kept.raw) for kept in self._records]), 0
 
 
-DOCUMENT_CACHE: Final = DocumentCache(CACHE_BYTES)
+DOCUMENT_CACHE: Final = DocumentCache()

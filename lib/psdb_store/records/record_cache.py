@@ -5,8 +5,7 @@ checkpoint has saved it, so that the last line with its id in the data file is t
 Superseding a record first reads it back and clears `cached_file`. Old versions, undo and
 uncheckpointed changes therefore never depend on a file.
 
-The cache is the engine's one memory budget: records get what pages, columns, search indexes, old
-versions and unsaved changes leave. Eviction takes the oldest residents of the file with the most
+The `MemoryBudget` sets its limit. Eviction takes the oldest residents of the file with the most
 resident bytes, skipping records whose decoded document is cached. A scan of a large collection thus
 evicts its own records, not those of a small one. Reads are synchronous.
 """
@@ -23,6 +22,7 @@ from typing import Final
 
 from psdb_base.encoding.extjson import EXACT
 from psdb_base.errors import Code, MongoError
+from psdb_base.memory_budget import MemoryBudget
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.damage import Damage
 from psdb_store.files.data_file import parse_lines
@@ -35,29 +35,21 @@ from psdb_world.ports import Disk, DiskFile
 
 RECORD_BYTES: Final = 250
 """Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
-_PAGES_SHARE: Final = 3
-_RECORDS_SHARE_MIN: Final = 16
-"""Divisors of the cache size: the most that pages take, and the least that records get."""
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _OPEN_FILES: Final = 16
 _STALE_SLACK: Final = 1024
 _SKIPS_MAX: Final = 64
 """An eviction ends after this many decoded records. They may be all that is left in the cache."""
-_EVICTION_DIVISOR: Final = 64
-_EVICTION_BYTES_MAX: Final = 1024 * 1024
-"""An eviction frees at least the smaller of this and `bytes_max // _EVICTION_DIVISOR`."""
 
 
 class RecordCache:
-    """The memory budget for an engine's checkpointed records, and its open data files.
+    """An engine's checkpointed records that are in memory, and its open data files.
 
     Attributes:
-        bytes_max: The limit on `used_bytes`.
+        budget: The engine's memory budget.
         damage: The files that are known to be damaged.
         pages: The pages of indexes and record directories.
-        other_bytes: Returns the memory of the other parts of the engine.
         on_superseded: Receives the memory of each checkpointed record that is changed.
-        lent_bytes: The memory of search indexes.
         resident_bytes, resident_count: BSON size and number of the checkpointed records in memory.
         reads: Number of records read back.
         evictions: Number of records evicted.
@@ -67,15 +59,17 @@ class RecordCache:
         self.damage = damage
         self._disk = disk
         self._dbpath = dbpath
-        self.bytes_max = bytes_max
-        self.pages = PageCache(bytes_max // _PAGES_SHARE, self.make_room)
-        self.other_bytes: Callable[[], int] = int
+        self.budget = MemoryBudget(bytes_max)
+        self._bytes_max = bytes_max
+        self.pages = PageCache(bytes_max, self.budget.update)
         self.on_superseded: Callable[[int], object] = int
-        self.resident_bytes = self.resident_count = self.lent_bytes = 0
+        self.resident_bytes = self.resident_count = 0
         self.reads = 0
         self.evictions = 0
         self._cached_files: dict[int, CachedFile] = {}
         self._files: dict[str, DiskFile] = {}
+        self.budget.add("pages", self.pages)
+        self.budget.add("records", self)
 
     @property
     def records(self) -> int:
@@ -89,28 +83,27 @@ class RecordCache:
 
     @property
     def used_bytes(self) -> int:
-        pages_bytes = max(self.pages.size_bytes, self.pages.reserved_bytes)
-        others = pages_bytes + self.lent_bytes + self.other_bytes()
-        others = min(others, self.bytes_max - self.bytes_max // _RECORDS_SHARE_MIN)
-        return self.resident_bytes + self.resident_count * RECORD_BYTES + others
+        return self.resident_bytes + self.resident_count * RECORD_BYTES
 
     @property
     def has_room(self) -> bool:
         """Whether more records can be read in without causing evictions."""
-        return self.used_bytes * 8 < self.bytes_max * 7
+        return self.budget.used_bytes * 8 < self.budget.bytes_max * 7
+
+    def resize(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._evict(0)
 
     def make_room(self, wanted: int = 0) -> None:
         """Evict records until `wanted` more bytes fit or nothing more can be evicted."""
-        while self.resident_bytes and (over := self.used_bytes + wanted - self.bytes_max) > 0:
-            cached_file = max(self._cached_files.values(), key=_resident_bytes)
-            share = min(self.bytes_max // _EVICTION_DIVISOR, _EVICTION_BYTES_MAX)
-            if not cached_file.evict(max(over, share)):
-                return
+        self.budget.update()
+        self._evict(wanted)
 
-    def lend(self, size_bytes: int) -> None:
-        """Set `lent_bytes`, and evict records to stay within the limit."""
-        self.lent_bytes = size_bytes
-        self.make_room()
+    def _evict(self, wanted: int) -> None:
+        while self.resident_bytes and (over := self.used_bytes + wanted - self._bytes_max) > 0:
+            cached_file = max(self._cached_files.values(), key=_resident_bytes)
+            if not cached_file.evict(max(over, self.budget.step_bytes // 2)):
+                return
 
     def register(self, cached_file: CachedFile) -> None:
         """Start accounting for a file's records."""
@@ -147,6 +140,7 @@ class RecordCache:
 
     def close(self) -> None:
         """Close all files and break the reference cycles between them and their records."""
+        self.budget.close()
         for cached_file in self._cached_files.values():
             cached_file.close()
         for path in list(self._files):

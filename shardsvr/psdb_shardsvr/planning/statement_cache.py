@@ -26,7 +26,7 @@ from psdb_base.documents.values import Document
 from psdb_query.context import CompileContext
 from psdb_server.optimizations import Optimizations
 from psdb_server.prepared.compiler import Compiler
-from psdb_server.prepared.parts import PreparedParts
+from psdb_server.prepared.parts import PreparedParts, StatementMemory
 from psdb_shardsvr.planning.outlines import Outline
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query
@@ -34,6 +34,8 @@ from psdb_store.records.collection import Collection
 
 ENTRIES_MAX: Final = 512
 """The maximum number of winners per collection."""
+_ENTRY_BYTES: Final = 10_000
+"""The memory of a winner, most of which is in the statistics of its trial."""
 REPLAN_FACTOR: Final = 3
 UNFINISHED_FACTOR: Final = 10
 """MongoDB's `internalQueryCacheEvictionRatio`."""
@@ -73,7 +75,7 @@ class StatementCache(PreparedParts):
     __slots__ = ("_entries", "_indexes", "_options")
 
     def __init__(self, collection: Collection) -> None:
-        super().__init__()
+        super().__init__(_memory_of(collection))
         self._entries: OrderedDict[Shape, Entry] = OrderedDict()
         self._options = collection.options
         self._indexes = [
@@ -99,19 +101,29 @@ class StatementCache(PreparedParts):
         return entry
 
     def add(self, shape: Shape, entry: Entry) -> None:
+        self.evict(shape)
+        if len(self._entries) >= ENTRIES_MAX:
+            self.evict(next(iter(self._entries)))
         self._entries[shape] = entry
-        if len(self._entries) > ENTRIES_MAX:
-            self._entries.popitem(last=False)
+        self._account(_ENTRY_BYTES)
 
     def evict(self, shape: Shape) -> None:
-        """Evict a winner that did not perform as expected."""
-        self._entries.pop(shape, None)
+        """Evict a winner, for example because it did not perform as expected."""
+        if self._entries.pop(shape, None) is not None:
+            self._account(-_ENTRY_BYTES)
+
+    def evict_oldest(self) -> None:
+        """Evict from the table that takes more memory."""
+        if 2 * _ENTRY_BYTES * len(self._entries) > self.size_bytes:
+            self.evict(next(iter(self._entries)))
+        else:
+            super().evict_oldest()
 
     def clear(self, shape: Shape | None = None) -> None:
         """Remove the winners for one query shape, or all winners, and all prepared parts."""
         self.discard_parts()
         for key in [key for key in self._entries if shape is None or key[0] == shape]:
-            del self._entries[key]
+            self.evict(key)
 
     def items(self) -> list[tuple[Shape, Entry]]:
         """Return all winners with their keys, the least recently used first."""
@@ -119,6 +131,14 @@ class StatementCache(PreparedParts):
 
     def __len__(self) -> int:
         return len(self._entries)
+
+
+def _memory_of(collection: Collection) -> StatementMemory | None:
+    if (budget := collection.budget) is None:
+        return None
+    if not isinstance(memory := budget.caches.get("statements"), StatementMemory):
+        budget.add("statements", memory := StatementMemory(budget.update))
+    return memory
 
 
 _BYPASSED: Final[ContextVar[bool]] = ContextVar("_BYPASSED", default=False)

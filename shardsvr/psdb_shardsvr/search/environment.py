@@ -10,7 +10,7 @@ from xxhash import xxh3_128_hexdigest
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_server.dispatch.operations import Operations
-from psdb_shardsvr.search.pages import PageCache
+from psdb_shardsvr.search.pages import SearchCache
 from psdb_store.engine import Engine
 from psdb_store.files import derived
 from psdb_store.records.collection import Collection
@@ -27,7 +27,7 @@ class Environment(Struct, frozen=True):
     """
 
     engine: Engine
-    cache: PageCache
+    cache: SearchCache
     operations: Operations
     tasks: BackgroundTasks
     log: Logger

@@ -24,7 +24,7 @@ from psdb_base.version import PSDB_VERSION
 from psdb_query.search.model import UnreadableIndexError
 from psdb_query.search.segments import encoding
 from psdb_query.search.segments.segment import Segment, SegmentView
-from psdb_shardsvr.search.pages import PageCache
+from psdb_shardsvr.search.pages import SearchCache
 from psdb_store.files import derived
 from psdb_store.files.derived import DerivedFile, DerivedFileError
 from psdb_world.ports import Disk
@@ -53,7 +53,7 @@ class _SegmentFile:
         self,
         number: int,
         file: DerivedFile,
-        cache: PageCache,
+        cache: SearchCache,
         on_damage: Callable[[DerivedFileError], None],
     ) -> None:
         self.number = number
@@ -106,7 +106,7 @@ class IndexFiles:
         disk: Disk,
         directory: str,
         version: str,
-        cache: PageCache,
+        cache: SearchCache,
         on_damage: Callable[[DerivedFileError], None],
     ) -> None:
         self._disk = disk

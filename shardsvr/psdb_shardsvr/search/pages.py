@@ -10,24 +10,29 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Final
 
-from psdb_store.records.record_cache import RecordCache
+from psdb_base.memory_budget import MemoryBudget
 
 _RECENT_TICKS: Final = 32
 _ENTRY_BYTES: Final = 250
 
 
-class PageCache:
-    """Takes up to half of the cache size from the record cache.
+class SearchCache:
+    """The pages of search indexes, and their parts that cannot be evicted.
 
     Attributes:
         ticks: The number of searches and batches of changes, which is the clock for eviction.
     """
 
-    def __init__(self, records: RecordCache) -> None:
-        self._records = records
-        self._bytes_max = records.bytes_max // 2
-        self._size_bytes = self._last_file = self.ticks = 0
+    def __init__(self, budget: MemoryBudget) -> None:
+        self._budget = budget
+        self._bytes_max = self.used_bytes = self._last_file = self.ticks = 0
         self._pages: OrderedDict[tuple[int, int], tuple[bytes, int]] = OrderedDict()
+        budget.add("search", self)
+
+    def resize(self, bytes_max: int) -> None:
+        """Adopt a limit. Other caches need the memory, so even pages in use give way."""
+        self._bytes_max = bytes_max
+        self._make_room(0, self.ticks + 1)
 
     def new_file(self) -> int:
         """Return a number that distinguishes the pages of one file."""
@@ -61,7 +66,7 @@ class PageCache:
         self._make_room(0, self.ticks + 1)
 
     def _make_room(self, size_bytes: int, used_before: int) -> bool:
-        while self._size_bytes + size_bytes > self._bytes_max:
+        while self.used_bytes + size_bytes > self._bytes_max:
             oldest = next(iter(self._pages), None)
             if oldest is None or self._pages[oldest][1] >= used_before:
                 return False
@@ -69,5 +74,6 @@ class PageCache:
         return True
 
     def _add(self, size_bytes: int) -> None:
-        self._size_bytes += size_bytes
-        self._records.lend(self._size_bytes)
+        self.used_bytes += size_bytes
+        if size_bytes > 0:
+            self._budget.update()

@@ -14,7 +14,7 @@ from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.search.environment import Environment
-from psdb_shardsvr.search.pages import PageCache
+from psdb_shardsvr.search.pages import SearchCache
 from psdb_store.engine import Engine
 from psdb_store.files import derived
 from psdb_store.records.collection import Collection
@@ -74,7 +74,7 @@ class SearchIndexes:
                 index.close()
         self._environment = Environment(
             engine,
-            PageCache(engine.record_cache),
+            SearchCache(engine.record_cache.budget),
             self._operations,
             self._tasks,
             engine.world.log.bind(component="INDEX"),

@@ -12,7 +12,7 @@ from bson import DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Timestamp
 from psdb_base.encoding.bson_codec import encode
 from psdb_query.columnar.column import IN_HEAP, batch_of
 from psdb_store.columns import cache, reader
-from psdb_store.columns.budget import COLUMN_BUDGET, Budget
+from psdb_store.columns.budget import COLUMN_BUDGET, ColumnMemory
 from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
@@ -218,13 +218,13 @@ def test_a_scan_accounts_for_its_columns_without_measuring_each_time(monkeypatch
         engine = await open_engine(world)
         c = await engine.create_collection("db", "c", {})
         await put(engine, c, *({"_id": n, "a": n / 3} for n in range(20 * 192)))
-        COLUMN_BUDGET.bytes_max, calls, measure = bytes_max, [], Budget.measure
-        monkeypatch.setattr(Budget, "measure", lambda self: calls.append(measure(self)))
+        COLUMN_BUDGET.bytes_max, calls, measure = bytes_max, [], ColumnMemory.measure
+        monkeypatch.setattr(ColumnMemory, "measure", lambda self: calls.append(measure(self)))
         columns, after = ColumnReader(c), 0
         while more := columns.slice_after(after):
             more.documents.field("a")
             after = more.last
-            assert COLUMN_BUDGET.measured_bytes == cached_bytes()
+            assert COLUMN_BUDGET.used_bytes == cached_bytes()
         assert len(calls) <= 2
 
     run(scenario, SimDisk(1))

@@ -55,7 +55,7 @@ def test_the_tree_behaves_like_a_sorted_set(small, seed):
 @pytest.mark.parametrize("count", [0, 1, 7, 300])
 @pytest.mark.parametrize("order", [list, sorted, lambda some: sorted(some, reverse=True)])
 def test_runs_return_all_entries_in_order(small, count, order):
-    rng, runs = random.Random(count), btree.SortedRuns()
+    rng, runs = random.Random(count), btree.EntrySorter()
     given = order(rng.randbytes(1) for _ in range(count))
     for at in range(0, count, 3):
         runs.extend(given[at : at + 3])

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from psdb_store.indexes.btree import BTree, SortedRuns
+from psdb_store.indexes.btree import BTree, EntrySorter
 from psdb_store.pages.directory import Directory
 from psdb_store.pages.page_files import PageFile
 from psdb_store.pages.store import PageCache, PageStore
@@ -110,7 +110,7 @@ def test_sorted_runs_spill():
     rng, store = random.Random(1), new_store(SimDisk(), 0)
     entries = [rng.randbytes(6) for _ in range(1000)]
     with shrunk(draw_page_thresholds(rng)):
-        runs = SortedRuns(store.spill)
+        runs = EntrySorter(store.spill)
         for at in range(0, 1000, 50):
             runs.extend(entries[at : at + 50])
         assert store.file.size > 5000
