@@ -34,7 +34,7 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "plainMerges": "Merges the shards' results by their sort keys, without decoding the rest",
     "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
     "requestTemplates": "Parses only the varying fields of a repeated request with no fast path",
-    "statementBatches": "Runs consecutive prepared statements in one write unit",
+    "statementBatches": "Runs consecutive statements in one write unit",
     "updateBatches": "Changes the documents of a multi-document update or delete together",
     "vectorized": "Runs scans, sorts and stages on columns",
     "wideDocuments": "Stores a document with very many fields without decoding it",

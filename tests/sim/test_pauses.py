@@ -1,6 +1,6 @@
 """The guarantees under faults when every write counts as large and every pause point pauses.
 
-The workloads use small documents, which otherwise never reach write plans or pauses.
+The workloads use small documents, which otherwise never reach sliced writes or pauses.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from bson import DEFAULT_CODEC_OPTIONS
 from bson.int64 import Int64
 
 from parity.simulated import SimulatedClient, simulated
-from psdb_shardsvr.writes import documents
+from psdb_shardsvr.writes import target
 from support.thresholds import shrunk
 
 CODE = 424242
@@ -73,10 +73,10 @@ def writes(v, n):
 
 @pytest.fixture
 def _new_rule(monkeypatch):
-    source = textwrap.dedent(inspect.getsource(documents.Target.check))
-    names = dict(vars(documents))
+    source = textwrap.dedent(inspect.getsource(target.Target.check))
+    names = dict(vars(target))
     exec(source.replace("\n        try:", f"\n        try:{RULE}"), names)
-    monkeypatch.setattr(documents.Target, "check", names["check"])
+    monkeypatch.setattr(target.Target, "check", names["check"])
 
 
 @pytest.mark.slow

@@ -19,11 +19,11 @@ from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
 from psdb_shardsvr.fast_path.reads import Aggregate, Find
 from psdb_shardsvr.fast_path.transactions import Commit, Decide, Prepare
 from psdb_shardsvr.sharding.scope import Scope
-from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.results import count_result, find_and_modify_reply, write_reply
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
 from psdb_shardsvr.writes.statements import MODIFIED, ONE, Statement
 from psdb_shardsvr.writes.storing import store_in
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
 from psdb_shardsvr.writes.writer import Unit
 from psdb_store.log.entry import SessionPart

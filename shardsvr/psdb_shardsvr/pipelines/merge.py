@@ -35,9 +35,9 @@ from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
-from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.storing import Outcome, store
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Writer

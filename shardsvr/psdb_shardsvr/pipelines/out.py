@@ -23,8 +23,8 @@ from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.inserts import InsertExecutor
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.catalog_changes import TargetCheck
 from psdb_store.records.collection import Collection

@@ -29,13 +29,13 @@ from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.results import Result, count_result
 from psdb_shardsvr.writes.selections import DocumentSelector
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
 from psdb_shardsvr.writes.statements import Statement
 from psdb_shardsvr.writes.storing import Outcome, store
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators

@@ -21,9 +21,9 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
-from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.storing import Outcome, store
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection

@@ -22,7 +22,7 @@ from psdb_server.arguments.empty_timestamps import with_current_time
 from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.catalog.timeseries import prepare_measurement
 from psdb_shardsvr.writes.batch import Batch, Kind
-from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.target import Target
 from psdb_store.records.record import Record
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Random

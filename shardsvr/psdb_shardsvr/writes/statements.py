@@ -31,9 +31,9 @@ from psdb_shardsvr.planning.lookups import Lookup, bind_lookup
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.batch import Batch
-from psdb_shardsvr.writes.documents import Target
 from psdb_shardsvr.writes.shard_key_change import LEAVING, leaves_shard
 from psdb_shardsvr.writes.storing import Outcome, store_in
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.update_codecs import try_update_batch, updated
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.writer import Unit, Writer

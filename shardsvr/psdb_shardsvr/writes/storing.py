@@ -20,7 +20,7 @@ from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
-from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.writer import Computed, Unit, Writer
 from psdb_store.records.change_set import ATTEMPTS_MAX
 from psdb_store.records.collection import Collection

@@ -17,7 +17,7 @@ from psdb_query.context import Env
 from psdb_query.updates import Update
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
-from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.target import Target
 from psdb_store.indexes.index import indexed_fields
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 from psdb_store.records.rows import is_shorter

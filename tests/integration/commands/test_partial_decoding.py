@@ -75,5 +75,5 @@ def history(db, seed, name, padding):
 
 @pytest.mark.parametrize("seed", sample(range(8), 1))
 def test_same_replies_documents_and_events(db, seed):
-    padding = "x" * (300_000 if seed % 3 == 1 else 10_000)  # the larger one needs a write plan
+    padding = "x" * (300_000 if seed % 3 == 1 else 10_000)  # the larger one is written in slices
     assert history(db, seed, "_pad", padding) == history(db, seed, "$pad", padding)

@@ -22,7 +22,7 @@ from psdb_shardsvr.commands.diagnostics.stats import free_bytes
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.documents import Target
+from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.writer import Writer
 from psdb_store.indexes.builds import refill_in_slices
 from psdb_store.maintenance import compact as rewrite

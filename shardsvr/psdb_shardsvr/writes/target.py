@@ -1,6 +1,6 @@
-"""The first stage of a write: the rules for stored documents, which `Target.check` enforces.
+"""The rules for stored documents, which `Target.check` enforces.
 
-The stage is pure, so it may pause. Its result holds while the collection's options are unchanged.
+The check is pure, so it may pause. Its result holds while the collection's options are unchanged.
 """
 
 from __future__ import annotations
