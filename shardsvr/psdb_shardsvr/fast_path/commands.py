@@ -155,7 +155,7 @@ class Insert(_Write):
         else:
             return None
         count = self.statements = len(raws)
-        target = Target(state.collection, self.compiler.validators, None, self.ownership)
+        target = Target(state.collection, self.compiler.command.validators, None, self.ownership)
         batches = iter((self.context.new_documents.inserts(target, raws),))
         outcome = store_in(unit, target, batches, count, self.op.optimizations)
         return reply if outcome.done == count and not outcome.errors else None

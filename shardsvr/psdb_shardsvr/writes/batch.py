@@ -65,7 +65,7 @@ class Batch(Struct):
 
     @property
     def is_large(self) -> bool:
-        """Whether it begins with a large document, which is then its only one."""
+        """Whether it begins with a large document. Only one that has just grown has company."""
         new, old = self.raws, self.records
         return bool(new and len(new[0]) >= LARGE_BYTES) or bool(
             old and len(old[0].raw) >= LARGE_BYTES

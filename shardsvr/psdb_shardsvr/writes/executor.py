@@ -7,24 +7,22 @@ stopped: it waits for its collection, asks the planner for its matches, and yiel
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding.wide_documents import WideDocument
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.scheduling.pausing import LARGE_BYTES, Pause, TooLongError, pausable, within_slice
-from psdb_server.arguments.replacements import PLACEHOLDER
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
-from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_server.dispatch.operations import INTERRUPTION_CODES, Operation
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
 from psdb_shardsvr.core.query_contexts import QueryContexts
-from psdb_shardsvr.maintenance import profiler
 from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -43,6 +41,8 @@ from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.latch import Latch
 from psdb_store.records.collection import Collection, Record
 
+Profile: TypeAlias = Callable[[Operation, Document], Callable[[Result], None]]
+"""Called at the start of a statement. Returns the function that receives its result."""
 _EXAMINED_MAX: Final = 1024
 """A shared unit does not yield, so it ends once its lookups have examined this many documents."""
 _UPDATING: Final[dict[Record, Latch]] = {}
@@ -80,12 +80,18 @@ class StatementExecutor(Struct):
         return c, scope
 
     async def run(
-        self, request: Request, name: str, sources: list[Document], writer: Writer, first: int = 0
+        self,
+        request: Request,
+        name: str,
+        sources: list[Document],
+        writer: Writer,
+        *,
+        first: int = 0,
+        profile: Profile | None = None,
     ) -> list[Result]:
         """Execute parsed statements; see `StatementRun`."""
-        return await StatementRun(self, request, self.compiler(request, name), writer, first).run(
-            sources
-        )
+        run = StatementRun(self, request, self.compiler(request, name), writer, first)
+        return await run.run(sources, profile if request.op.profiled else None)
 
 
 class StatementRun:
@@ -114,14 +120,14 @@ class StatementRun:
         self.results: list[Result] = []
 
     @pausable
-    async def run(self, sources: list[Document]) -> list[Result]:
+    async def run(self, sources: list[Document], profile: Profile | None) -> list[Result]:
         """Compile and execute statements in order, until an error ends the command."""
         op, results, self._sources = self._op, self.results, sources
         counters = self._request.node.operations.counters
         kind = "update" if "u" in sources[0] else "delete"
         while True:
             at, has_stopped = len(results), False
-            begun = None if self._is_bulk_write else profiler.mark(op)
+            note = None if profile is None else profile(op, sources[at])
             try:
                 statement = self._compile(at)
                 if isinstance(statement, Statement):
@@ -135,8 +141,8 @@ class StatementRun:
                 has_stopped = self._writer.failed(error) or self._request.args.get("ordered", True)
             finally:
                 counters.attempted(kind, len(results) - at)
-                if begun is not None and len(results) > at:
-                    _profile(self._request, begun, sources[at], results[at])
+                if note is not None and len(results) > at:
+                    note(results[at])
             if has_stopped or len(results) == len(sources):
                 return results
             await op.yield_point(len(results) - at)
@@ -156,8 +162,8 @@ class StatementRun:
             self._op.moment = request.generic.moment  # each operation has its own `$$NOW`
         if previous is None:
             uuid = request.args.get("collectionUUID")
-            self._collections.check_uuid(self._op, request.db, compiler.name, uuid)
-            c, scope = self._executor.open(request, compiler.name)
+            self._collections.check_uuid(self._op, request.db, compiler.command.name, uuid)
+            c, scope = self._executor.open(request, compiler.command.name)
         else:
             c, scope = previous.collection, previous.scope
         return (compiler.update if "u" in source else compiler.delete)(c, scope, source)
@@ -261,7 +267,9 @@ class StatementRun:
         while True:
             c: Collection | None
             if statement.upsert:
-                c = await self._collections.for_write(self._op, request.db, self._compiler.name)
+                c = await self._collections.for_write(
+                    self._op, request.db, self._compiler.command.name
+                )
             elif (c := await self._selector.writable(request, statement)) is None:
                 return
             if update is not None and c.is_timeseries:
@@ -299,11 +307,16 @@ class StatementRun:
 
     async def _upsert(self, statement: Statement) -> None:
         """Insert the document of an upsert that has matched nothing."""
-        op, db, name, scope = self._op, self._request.db, self._compiler.name, statement.scope
+        op, db, name, scope = (
+            self._op,
+            self._request.db,
+            self._compiler.command.name,
+            statement.scope,
+        )
         if scope.supplied is None:
             assert statement.update is not None
             evaluator = UpdateEvaluator(statement.update, statement.context, statement.env)
-            new_id = self._compiler.new_documents.new_id
+            new_id = self._compiler.command.new_documents.new_id
             statement.upserted = await evaluator.upsert(op, statement.spec, new_id)
 
         async def resume(c: Collection) -> bool:
@@ -326,22 +339,3 @@ class StatementRun:
 
 async def _opening_of(latch: Latch) -> None:
     await latch
-
-
-def _profile(
-    request: Request, begun: tuple[float, int, int], source: Document, result: Result
-) -> None:
-    if type(source.get("u")) is WideDocument:  # the profiler truncates a large statement
-        source = {**source, "u": PLACEHOLDER}
-    if isinstance(result, MongoError):
-        profiler.note(request.op, begun, source, {}, result)
-    elif "u" not in source:
-        profiler.note(request.op, begun, source, {"ndeleted": result["n"]})
-    else:
-        upserted = "upserted" in result
-        counts = {
-            "nMatched": result["n"] - upserted,
-            "nModified": result.get("nModified", 0),
-            "nUpserted": int(upserted),
-        }
-        profiler.note(request.op, begun, source, counts | {"upsert": True} if upserted else counts)

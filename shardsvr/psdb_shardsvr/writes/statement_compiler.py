@@ -13,7 +13,7 @@ from psdb_base.encoding.wide_documents import WideDocument
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import Pause, pausable
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import CompileContext
 from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
@@ -24,7 +24,7 @@ from psdb_shardsvr.core.query_contexts import QueryContexts, runs_quickly
 from psdb_shardsvr.reads.metadata import check_available
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.new_documents import NewDocuments
-from psdb_shardsvr.writes.statements import Statement
+from psdb_shardsvr.writes.statements import CommandContext, Statement
 from psdb_shardsvr.writes.validation import Validators
 from psdb_store.records.collection import Collection
 
@@ -44,9 +44,6 @@ class StatementCompiler:
     """Compiles the statements of one command, or of one request template, on the collection `name`.
 
     It holds no reference to the collection, which an idle template would keep in memory.
-
-    Attributes:
-        validators: None with `bypassDocumentValidation`.
     """
 
     def __init__(
@@ -60,17 +57,12 @@ class StatementCompiler:
         *,
         api_strict: bool,
     ) -> None:
-        self.op, self.name, self.new_documents = op, name, new_documents
-        self.validators = None if args.get("bypassDocumentValidation") else validators
-        self._args, self._let = args, args.get("let")
-        self._contexts, self._api_strict = contexts, api_strict
+        enforced = None if args.get("bypassDocumentValidation") else validators
+        self.command = CommandContext(op, name, args.get("let"), contexts, enforced, new_documents)
+        self._args, self._api_strict = args, api_strict
         self._context: CompileContext | None = None
         self._collation: Document | None = None
         self._latest: _Compiled | None = None
-
-    @pausable
-    def new_env(self) -> Env:
-        return self._contexts.env(self._let, self.op)
 
     @pausable
     def selection(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
@@ -80,14 +72,16 @@ class StatementCompiler:
         # The script engine of a context remembers whether any statement has needed it.
         is_used = context is None or (context.javascript is not None and context.javascript.used)
         if context is None or is_used or collation is not self._collation:
-            context = self._context = self._contexts.context(
-                collation, self._let, api_strict=self._api_strict, scripts=True
+            context = self._context = self.command.contexts.context(
+                collation, self.command.let, api_strict=self._api_strict, scripts=True
             )
             self._collation = collation
-        statement = Statement(self, c, scope, source["q"], context, Pause.count, source.get("hint"))
+        statement = Statement(
+            self.command, c, scope, source["q"], context, Pause.count, source.get("hint")
+        )
         if constants := source.get("c"):
             statement.context, statement.constants = context.binding(*constants), constants
-        if self._let:
+        if self.command.let:
             _ = statement.env
         if sort := source.get("sort"):
             sort, statement.hint = split_natural(sort, statement.hint)
@@ -135,11 +129,11 @@ class StatementCompiler:
     def _compile_update(self, statement: Statement, source: Document) -> Update:
         """Compile the fields `u`, `arrayFilters`, `c` and `upsertSupplied`."""
         if type(wide := source["u"]) is WideDocument:
-            if "arrayFilters" in source or not self.new_documents.is_complete(wide):
+            if "arrayFilters" in source or not self.command.new_documents.is_complete(wide):
                 source = {**source, "u": retain(wide.decode())}
             else:  # replacing `_id` alone yields the same `_id`, and the same errors
                 source, statement.wide = {**source, "u": wide.id_field}, wide
-        source = update_with_current_time(source, self._args, self.new_documents.clock)
+        source = update_with_current_time(source, self._args, self.command.new_documents.clock)
         spec, constants, filters = source["u"], source.get("c"), source.get("arrayFilters")
         if type(spec) not in (dict, list):
             raise MongoError(

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -25,24 +25,25 @@ from psdb_query.filters.shapes import is_by_id
 from psdb_query.projection import Projection
 from psdb_query.updates import Update
 from psdb_query.updates.upserts import check_filter
+from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import Compiler
+from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
 from psdb_shardsvr.planning.lookups import Lookup, bind_lookup
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.batch import Batch
+from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.shard_key_change import LEAVING, leaves_shard
 from psdb_shardsvr.writes.storing import Outcome, store_in
 from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.update_codecs import try_update_batch, updated
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
+from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, pieces_of
 from psdb_store.records.states import State
-
-if TYPE_CHECKING:
-    from psdb_shardsvr.writes.statement_compiler import StatementCompiler
 
 MODIFIED: Final[Document] = {"n": 1, "nModified": 1}
 ONE: Final[Document] = {"n": 1}
@@ -51,6 +52,21 @@ _UPDATED_MAX: Final = 32
 """The most documents that a statement updates in `run_now`."""
 _BATCHED_MIN: Final = 4
 """Fewer matches are faster one at a time."""
+
+
+class CommandContext(Struct):
+    """What the statements of a command, or of a request template, on the collection `name` share.
+
+    Attributes:
+        validators: None with `bypassDocumentValidation`.
+    """
+
+    op: Operation
+    name: str
+    let: Document | None
+    contexts: QueryContexts
+    validators: Validators | None
+    new_documents: NewDocuments
 
 
 class Statement(Struct):
@@ -74,7 +90,7 @@ class Statement(Struct):
         size, examined: The bytes that it has written, and the documents that its lookup has read.
     """
 
-    command: StatementCompiler
+    command: CommandContext
     collection: Collection | None
     scope: Scope
     spec: Document
@@ -121,7 +137,7 @@ class Statement(Struct):
     @pausable
     def env(self) -> Env:
         if self._env is None:
-            self._env = self.command.new_env()
+            self._env = self.command.contexts.env(self.command.let, self.command.op)
             self._env.update(self.constants or ())
         return self._env
 

@@ -80,8 +80,8 @@ async def store(
     c, options, pauses = target.collection, target.collection.options, Pause.count
     outcome = Outcome(batch := await hosted(_first_checked(target, batches)))
     optimizations, computed = writer.op.optimizations, None
-    is_sliced = batch.is_large and not batch.errors and optimizations.allows("slicedWrites")
-    attempts = ATTEMPTS_MAX if is_sliced else 0
+    is_sliced = batch.is_large and batch.count == 1 and not batch.errors
+    attempts = ATTEMPTS_MAX if is_sliced and optimizations.allows("slicedWrites") else 0
     while True:
         # An error too is only valid for the version and the options that it was found for.
         if Pause.count != pauses and not (await resume() and c.options is options):

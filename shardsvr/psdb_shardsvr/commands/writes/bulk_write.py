@@ -91,7 +91,7 @@ async def _run(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     kind, space = next(iter(operations[0].items()))
     request, name = bulk.on(space)
     statements = list(map(_update_statement if kind == "update" else _delete_statement, operations))
-    results = await request.node.statements.run(request, name, statements, bulk.writer, first)
+    results = await request.node.statements.run(request, name, statements, bulk.writer, first=first)
     counts, shows_all = bulk.counts, not request.args.get("errorsOnly", False)
     for index, result in enumerate(results, first):
         if isinstance(result, MongoError):

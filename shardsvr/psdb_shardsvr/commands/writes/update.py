@@ -9,6 +9,7 @@ from psdb_query.stages.table import find_stage
 from psdb_server.arguments.writes import check_batch_size, update_statements
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.targets import name_of
+from psdb_shardsvr.commands.writes.profiling import profile
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.results import write_reply
 
@@ -22,7 +23,7 @@ async def update(request: Request[Member]) -> Reply:
     for statement in statements:
         check_stages(statement["u"])
     writer = request.node.writers.for_request(request)
-    results = await request.node.statements.run(request, name, statements, writer)
+    results = await request.node.statements.run(request, name, statements, writer, profile=profile)
     return write_reply(results, is_update=True) | writer.retried()
 
 
