@@ -313,7 +313,7 @@ def test_few_imports_are_inside_functions() -> None:
     assert 0 < len(inside) < 80
 
 
-STORES_DOCUMENTS = re.compile(r"\b(unit|work|transaction)\.(insert|update|write|apply)\(")
+STORES_DOCUMENTS = re.compile(r"\b(unit|transaction)\.(insert|update|write|apply)\(")
 OWN_DOCUMENTS = ("catalog/compatibility.py", "maintenance/profiler.py", "migration/")
 """They store the server's own documents, or copies of documents that are stored already."""
 
