@@ -230,7 +230,7 @@ def test_the_memory_is_taken_from_the_cache_and_returned(play: Any) -> None:
         await s.command({"fsync": 1}, "admin")
         await s.check(s.node)
         used = await cache()
-        assert 0 < used["searchBytes"] <= 100_000 < sum(sizes.values())
+        assert 0 < used["searchBytes"] <= 50_000 < sum(sizes.values())
         assert used["searchBytes"] + used["recordBytes"] <= used["maxBytes"] == 100_000
         await s.command({"dropSearchIndex": "c", "name": "default"})
         await cache()

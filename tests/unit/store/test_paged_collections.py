@@ -380,7 +380,9 @@ def test_records_leave_room_for_the_pages_that_have_not_been_read():
         await engine.close()
         engine = await open_engine(world, eager_documents=20, cache_bytes=600_000)
         c, cache = engine.collection("db", "c"), engine.record_cache
-        cache.other_bytes = int  # leaves out the process-wide caches, which other tests have filled
+        cache.budget.fixed_bytes = int
+        for name in ("columns", "decoded"):  # they are process-wide, and other tests fill them
+            del cache.budget.caches[name]
         for batch in c.batches(4):
             assert all(record.raw for record in batch)
         assert cache.pages.size_bytes < 50_000

@@ -30,7 +30,7 @@ DATA = f"{DBPATH}/data/db/c/00000001.jsonl"
 @pytest.fixture(autouse=True)
 def _hot_documents() -> Iterator[None]:
     yield
-    DOCUMENT_CACHE.set_limit(CACHE_BYTES)
+    DOCUMENT_CACHE.bytes_max = CACHE_BYTES
 
 
 async def filled(world: World, count: int = 40, **options: Any) -> tuple[Engine, Collection]:
