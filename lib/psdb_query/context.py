@@ -15,7 +15,7 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import Document, Symbol
 from psdb_base.scheduling.pausing import paced
 
 Env: TypeAlias = dict[str, Any]
@@ -43,6 +43,10 @@ VOLATILE: Final = "$volatile"
 
 SLOT_BASED: Final = "$slotBased"
 """A key that is present in the `Env` where MongoDB would use its slot-based execution engine."""
+
+
+COLLATABLE_TYPES: Final = frozenset((dict, list, str, Symbol))
+"""The values that a collation affects: strings, and the objects and arrays that may hold them."""
 
 
 class Collation(Protocol):

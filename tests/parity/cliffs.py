@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from random import Random
 
 from pymongo import MongoClient
+from pymongo.errors import OperationFailure
 
 from parity.generators import applications
 from parity.servers import PSDB, MongoDB
@@ -107,7 +108,11 @@ def run(mongod, topology, first, count):
         )
         reference, whole, tenth = theirs.load(POSTS), ours.load(POSTS), ours.load(POSTS // 10)
         for seed, shape in itertools.islice(distinct_shapes(first), count):
-            mongodb, expected = theirs.measure(reference, shape)
+            try:
+                mongodb, expected = theirs.measure(reference, shape)
+            except OperationFailure as error:  # an old mongos needs the shard key for some writes
+                print(f"{shape.name}: skipped, because MongoDB fails with code {error.code}")
+                continue
             psdb, actual = ours.measure(whole, shape)
             if actual != expected:
                 differences += 1

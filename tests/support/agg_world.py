@@ -41,6 +41,8 @@ class MemorySpill:
 
 
 class MemoryForeign:
+    query_cost = 1
+
     def __init__(self, world: World, database: str, name: str) -> None:
         self.world = world
         self.docs = world.collections.get((database, name), [])
@@ -50,7 +52,7 @@ class MemoryForeign:
         self.world.foreign_runs += 1
         return pipeline.run(batches(self.docs, 3), Run(self.world, env))
 
-    def index_entries(self, path: str, values: list[Any], collation: Any) -> int | None:
+    async def index_entries(self, path: str, values: list[Any], collation: Any) -> int | None:
         """Overestimate for a single value, so that tests reach the planned subqueries too."""
         return 1000 * (len(values) == 1) if path in self.indexed else None
 

@@ -39,7 +39,13 @@ class EncodedBatch(list[Any]):
 
 
 class ForeignSource(Protocol):
-    """Another collection or view, as read by `$lookup`, `$graphLookup` and `$unionWith`."""
+    """Another collection or view, as read by `$lookup`, `$graphLookup` and `$unionWith`.
+
+    Attributes:
+        query_cost: The fixed cost of `run`, as a multiple of that on a local collection.
+    """
+
+    query_cost: int
 
     def run(self, pipeline: Any, env: Env) -> AsyncIterator[Batch]:
         """Run a `Pipeline` over the collection, with the variables in `env`."""
@@ -55,13 +61,13 @@ class ForeignSource(Protocol):
         """
         ...
 
-    def index_entries(
+    async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None, /
     ) -> int | None:
         """Count the entries for some values in an index that starts with `path`.
 
-        None means that there is no such index, or that `run` is too costly to call for each
-        local document.
+        None means that there is no such index. Without values, it also means that `run` is too
+        costly to call for each local document.
         """
         ...
 

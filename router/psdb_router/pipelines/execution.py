@@ -18,7 +18,7 @@ from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import columnar
 from psdb_query.collation.spec import Collation as Compiled
-from psdb_query.context import Collation, Env
+from psdb_query.context import COLLATABLE_TYPES, Collation, Env
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
@@ -123,13 +123,19 @@ class RouterPorts(RowPorts):
 class RouterForeign:
     """The `ForeignSource` through which `$lookup` and similar stages read from the shards."""
 
+    query_cost = 6
+
     def __init__(self, ports: RouterPorts, db: str, name: str) -> None:
         self._ports = ports
         self._db = db
         self._name = name
 
     async def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a pipeline on the collection; push down a leading `$match` without variables."""
+        """Run a pipeline on the collection.
+
+        It is split like any other if the collection is sharded. Otherwise, only a leading `$match`
+        without variables is pushed down, because the namespace may be a view or on another engine.
+        """
         leading = pipeline.leading()
         is_text = leading.match is not None and leading.match.is_text
         source_stage = pipeline.source_stage
@@ -137,8 +143,9 @@ class RouterForeign:
             is_text
             or (source_stage is not None and STAGES[source_stage.name].on_shard)
             or any(stage.name == "$geoNear" for stage in pipeline.stages)
+            or (source_stage is None and pipeline.stages and await self._is_sharded())
         ):
-            async for batch in self._search(pipeline, env):
+            async for batch in self._split(pipeline, env):
                 yield batch
             return
         spec: Document = {}
@@ -148,43 +155,49 @@ class RouterForeign:
         async for batch in pipeline.run(source, Run(self._ports, env)):
             yield batch
 
-    def _search(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a pipeline that needs a shard's indexes or catalog as a separate aggregate."""
+    def _split(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+        """Run a pipeline as a separate aggregate, whose first stages the shards execute."""
         let = {
             name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
             for name in sorted(pipeline.context.expressions.variables - {SEARCH_META})
         }
-        return run_pipeline(
-            self._ports,
-            {
-                "aggregate": self._name,
-                "pipeline": list(pipeline.spec),
-                "let": let,
-                "$db": self._db,
-                **self._ports.passthrough.for_read("allowDiskUse", "collation"),
-            },
-        )
+        return self._aggregate(list(pipeline.spec), let)
+
+    def _aggregate(self, stages: list[Any], let: Document) -> AsyncIterator[Batch]:
+        body: Document = {"aggregate": self._name, "pipeline": stages, "let": let, "$db": self._db}
+        # The pipeline's collation overrides the collection's default.
+        body["collation"] = self._ports.passthrough.body.get("collation") or {"locale": "simple"}
+        return run_pipeline(self._ports, body | self._ports.passthrough.for_read("allowDiskUse"))
 
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
     ) -> Batch | None:
         """Fetch documents by equality on the shards; return None if no index supports that."""
         specs = await self._ports.indexes.of(self._db, self._name)
-        if not any(_serves(spec, path, collation) for spec in specs):
+        if not any(_serves(spec, path, values, collation) for spec in specs):
             return None
         found: Batch = []
         async for batch in read_all(self._ports, self._db, self._name, {path: {"$in": values}}):
             found += batch
         return found
 
-    def index_entries(
-        self, _path: str, _values: list[Any], _collation: Collation | None, /
+    async def index_entries(
+        self, path: str, values: list[Any], collation: Collation | None
     ) -> int | None:
-        """Return None: a request to the shards for each local document would cost too much."""
-        return None
+        """Count the matches of some values in a sharded collection, if an index supports that."""
+        if not values or not await self._is_sharded():
+            return None
+        specs = await self._ports.indexes.of(self._db, self._name)
+        if not any(_serves(spec, path, values, collation) for spec in specs):
+            return None
+        stages = [{"$match": {path: {"$in": values}}}, {"$count": "n"}]
+        return sum([int(row["n"]) async for batch in self._aggregate(stages, {}) for row in batch])
+
+    async def _is_sharded(self) -> bool:
+        return isinstance(await self._ports.routing.find(self._db, self._name), ChunkMap)
 
 
-def _serves(spec: Document, path: str, collation: Collation | None) -> bool:
+def _serves(spec: Document, path: str, values: list[Any], collation: Collation | None) -> bool:
     """Return whether an index can find every document by equality on `path`."""
     first = next(iter(spec["key"].items()))
     if first[0] != path or first[1] not in (1, -1):
@@ -192,7 +205,8 @@ def _serves(spec: Document, path: str, collation: Collation | None) -> bool:
     if any(spec.get(name) for name in ("hidden", "partialFilterExpression", "sparse")):
         return False
     default = spec.get("collation")
-    return (Compiled.parse(default) if default else None) == collation
+    is_same = (Compiled.parse(default) if default else None) == collation
+    return is_same or COLLATABLE_TYPES.isdisjoint(map(type, values))
 
 
 def _has_variables(spec: Any) -> bool:

@@ -15,7 +15,7 @@ from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query import columnar
 from psdb_query.bounds.ranges import PREFIX_END
-from psdb_query.context import Collation, CompileContext, Env
+from psdb_query.context import COLLATABLE_TYPES, Collation, CompileContext, Env
 from psdb_query.filters import compile_filter
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.meta import MetaBatch
@@ -36,7 +36,7 @@ from psdb_shardsvr.pipelines.geo_near import geo_index
 from psdb_shardsvr.pipelines.source_planning import PlannedSource, look_up_source, plan_lazy_source
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import Query, next_records, plan_query, scan_report
-from psdb_shardsvr.planning.indexes import COLLATABLE_TYPES, ready_indexes, same_collation
+from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
 from psdb_shardsvr.planning.lookup_plans import KEYS_MAX, has_lookups
 from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.reads import oplog
@@ -226,6 +226,8 @@ class Ports:
 class Foreign:
     """A collection or view that a stage such as `$lookup` reads."""
 
+    query_cost = 1
+
     def __init__(self, ports: Ports, db: str, name: str) -> None:
         self._ports = ports
         self._db = db
@@ -254,7 +256,7 @@ class Foreign:
         return run_over(ports, collection, pipeline, env, is_nested=True)
 
     @pausable
-    def index_entries(
+    async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None
     ) -> int | None:
         """Count the entries for some values in an index that starts with `path`, if one does."""

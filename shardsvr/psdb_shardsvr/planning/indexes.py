@@ -11,7 +11,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb_base.documents import order
-from psdb_base.documents.values import Symbol
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import paced, pausable
@@ -19,7 +18,7 @@ from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import FieldEncoding, KeyRanges, key_ranges
-from psdb_query.context import Collation
+from psdb_query.context import COLLATABLE_TYPES, Collation
 from psdb_query.filters import tree
 from psdb_query.filters.filter import walk
 from psdb_shardsvr.planning import nodes
@@ -161,10 +160,6 @@ def _indexes_all_matches(fields: Sequence[IndexField], found: IndexBounds) -> bo
 def same_collation(left: Collation | None, right: Collation | None) -> bool:
     """Return whether two compiled collations define the same order."""
     return left is right or (left is not None and left == right)
-
-
-COLLATABLE_TYPES: Final = frozenset((dict, list, str, Symbol))
-"""The values that a collation affects: strings, and the objects and arrays that may hold them."""
 
 
 @pausable

@@ -305,7 +305,7 @@ class EqualityPipelineJoin(Join):
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         stage, pipeline = self._stage, self._pipeline
         values = [local_values(doc, self._parts) for doc in batch]
-        if has_many_matches(self._foreign, pipeline, self._path, values):
+        if await has_many_matches(self._foreign, pipeline, self._path, values):
             return [
                 await self._subquery(own, stage.bind(doc, env))
                 for doc, env, own in zip(batch, envs, values, strict=True)
@@ -444,7 +444,7 @@ class CorrelatedJoin(Join):
             del self._index_keys[0]
         if self._may_cache:
             self._may_cache = False
-            if not self._has_indexed_range(bound_envs[0]):
+            if not await self._has_indexed_range(bound_envs[0]):
                 self._cache = await self._read_uncorrelated(envs[0])
         if self._cache is not None:
             return [await self._cache.join(self._run, env) for env in bound_envs]
@@ -464,15 +464,20 @@ class CorrelatedJoin(Join):
         key = next(iter(find_equalities(spec[self._at].get("$match"), stage)), None)
         return _CachedInput(documents, key, compile_slice(stage, spec[self._at :]), self._run.env)
 
-    def _has_indexed_range(self, env: Env) -> bool:
+    async def _has_indexed_range(self, env: Env) -> bool:
         """Return whether an index bounds a comparison with a variable in the leading `$match`."""
-        return any(
-            open_foreign(self._stage, self._run).index_entries(each.path, [], self._collation) == 0
+        ranges = [
+            each.path
             for conjunct in _expr_conjuncts(self._match)
             if references_variable(conjunct, self._stage.let)
             for each in comparisons(conjunct, env)
             if each.op != "$eq"
-        )
+        ]
+        for path in ranges:
+            foreign = open_foreign(self._stage, self._run)
+            if await foreign.index_entries(path, [], self._collation) is not None:
+                return True
+        return False
 
     async def _by_index(self, key: EqualityKey, envs: list[Env]) -> list[Batch] | None:
         """Join through an index on the key's foreign path. Return None if there is none."""
@@ -481,7 +486,7 @@ class CorrelatedJoin(Join):
         if "." in path and any(type(value) is list for value in values):
             return None
         foreign, pipeline = open_foreign(self._stage, self._run), self._pipeline
-        if has_many_matches(foreign, pipeline, path, [[value] for value in values]):
+        if await has_many_matches(foreign, pipeline, path, [[value] for value in values]):
             return [
                 await self._subquery(restricted(pipeline, path, [value]), env)
                 for value, env in zip(values, envs, strict=True)

@@ -25,7 +25,7 @@ _SAMPLED_DOCUMENTS: Final = 8
 _SAMPLED_VALUES: Final = 16
 
 
-def has_many_matches(
+async def has_many_matches(
     foreign: ForeignSource, pipeline: Pipeline, path: str, values: list[list[Any]]
 ) -> bool:
     """Return whether subqueries are cheaper for the local documents with these join values."""
@@ -34,12 +34,14 @@ def has_many_matches(
     sample = values[:: len(values) // _SAMPLED_DOCUMENTS + 1]
     wanted = [value for each in sample for value in islice(each, _SAMPLED_VALUES)]
     collation = pipeline.context.expressions.collation
-    entries = foreign.index_entries(path, wanted, collation)
-    if entries is None or entries < MATCHES_MIN * len(sample):
+    entries = await foreign.index_entries(path, wanted, collation)
+    if entries is None or entries < MATCHES_MIN * foreign.query_cost * len(sample):
         return False
     # With another collation, the index may serve the sample but not the strings among the rest.
     one_of_each_type = {type(value): value for each in paced(values) for value in paced(each)}
-    return foreign.index_entries(path, list(one_of_each_type.values()), collation) is not None
+    if one_of_each_type.keys() <= set(map(type, wanted)):
+        return True
+    return await foreign.index_entries(path, [*one_of_each_type.values()], collation) is not None
 
 
 def restricted(pipeline: Pipeline, path: str, values: list[Any]) -> Pipeline:
