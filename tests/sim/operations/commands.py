@@ -107,6 +107,8 @@ class Generator:
     def zone_range(self, _name, ns):
         zone = self.rng.choice([*ZONES, *ZONES, None, "nowhere"])
         number = self.rng.randrange(len(ZONE_RANGES))
+        if zone is None and ZONE_RANGES[number][1] == MaxKey():
+            number = 0  # after a refinement, a prefix no longer matches that bound, as in MongoDB
         low, high = ZONE_RANGES[number]
         if self.rng.random() < 0.1:
             return Order({"updateZoneKeyRange": ns, "min": {"k": 9}, "max": {"k": 5}, "zone": zone})

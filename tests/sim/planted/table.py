@@ -314,13 +314,13 @@ FAULTS: tuple[Fault, ...] = (
     ),
     Fault(
         "a member of priority 0 campaigns like the others",
-        ((STATE, "(member.priority > 0 or self.is_caretaker)", "True"),),
+        ((STATE, "(self.priority > 0 or self.is_caretaker)", "True"),),
         finders=("scripts",),
         script="learners",
     ),
     Fault(
         "a member of priority 0 with the longest log blocks its group",
-        ((STATE, "(member.priority > 0 or self.is_caretaker)", "member.priority > 0"),),
+        ((STATE, "(self.priority > 0 or self.is_caretaker)", "self.priority > 0"),),
     ),
     # -- the log -----------------------------------------------------------------------------------
     Fault(
