@@ -56,6 +56,7 @@ nav:
       - reference/parameters.md
       - reference/errors.md
       - reference/differences.md
+      - reference/differences-appendix.md
       - reference/compatibility.md
       - reference/driver-tests.md
       - reference/search.md

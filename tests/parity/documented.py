@@ -1,4 +1,4 @@
-"""Recognizes the differences that docs/reference/differences.md lists.
+"""Recognizes the differences that docs/reference/differences.md and its appendix list.
 
 They count against the agreement, but the tester neither shrinks them nor fails because of them.
 """
