@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from itertools import repeat
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.paced_sort import paced_sorted
-from psdb_base.scheduling.pausing import CHUNK, chunks, paced, pausable
+from psdb_base.scheduling.pausing import chunks, paced, pausable
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import MultikeyPaths
 from psdb_store.indexes.restrictions import restriction_error
+
+_FEW_KEYS: Final = 32
+"""So many keys are not worth counting as steps."""
+_NO_ENTRIES: Final[tuple[list[bytes], list[MultikeyPaths]]] = [], []
 
 
 class IndexChange:
@@ -23,97 +27,92 @@ class IndexChange:
         passed: The entries that were added, and removed again by a later write.
     """
 
-    __slots__ = ("_checked", "_paths", "_skipped", "added", "index", "passed", "removed")
+    # Most changes never set these.
+    passed: Any = ()
+    _paths: Any = ()
+    _skipped: tuple[int, ...] = ()
+    _checked: tuple[list[bytes], int] | None = None  # a prefix of `index.recent`
 
     def __init__(self, index: Index) -> None:
         self.index = index
         self.removed: Any = {}
         self.added: Any = {}
-        self.passed: list[bytes] = []
-        self._paths: dict[MultikeyPaths, None] = {}
-        self._skipped: tuple[int, ...] = ()
-        self._checked: tuple[list[bytes], int] | None = None  # a prefix of `index.recent`
 
     @pausable
     def note_versions(
-        self, rids: list[int], old_docs: list[Document], docs: list[Document], *, is_new: bool
+        self, rids: list[int], old_docs: list[Document], docs: list[Document], is_new: bool
     ) -> None:
         """Note that distinct records change from some versions to others. Either list may be empty.
 
         Raises the errors of key generation, and those of `checked_keys` if the write `is_new`.
         """
-        new = self._new_entries(rids, old_docs, docs, is_new=is_new) if docs else []
-        if old_docs:
-            self.remove(self._old_entries(rids, old_docs))
-        if new:
-            self.add(new)
-
-    @pausable
-    def remove(self, entries: list[bytes]) -> None:
-        """Note that entries are removed. That cancels an earlier `add`, and vice versa."""
-        if not self.added and len(entries) <= CHUNK:
-            self.removed.update(dict.fromkeys(entries))
-            return
-        for entry in paced(entries):
-            if self.added.pop(entry, True):
-                self.removed[entry] = None
-            else:
-                self.passed.append(entry)
-
-    @pausable
-    def add(self, entries: list[bytes]) -> None:
-        if not self.removed and len(entries) <= CHUNK:
-            self.added.update(dict.fromkeys(entries))
-            return
-        for entry in paced(entries):
-            if self.removed.pop(entry, True):
-                self.added[entry] = None
-
-    @pausable
-    def _old_entries(self, rids: list[int], docs: list[Document]) -> list[bytes]:
         index = self.index
-        if len(rids) > 1 and index.ready and (found := index.batch_entries(docs, rids)):
-            return found[0]
-        entries: list[bytes] = []
-        for rid, doc in zip(rids, docs, strict=True):
-            try:
-                entries += _entries(index.keys_of(doc), rid)
-            except MongoError as error:  # a build has skipped this version
-                if index.ready or is_interruption(error):
-                    raise
-        return entries
-
-    @pausable
-    def _new_entries(
-        self, rids: list[int], old_docs: list[Document], docs: list[Document], *, is_new: bool
-    ) -> list[bytes]:
-        index = self.index
-        if len(rids) > 1 and index.ready and (found := index.batch_entries(docs, rids)):
-            self._paths.update(dict.fromkeys(found[1]))
-            return found[0]
-        entries: list[bytes] = []
-        for rid, doc, old in zip(rids, docs, old_docs or repeat(None), strict=False):
-            if index.ready:
-                keys, paths = checked_keys(index, doc, old) if is_new else index.keys_and_paths(doc)
+        if len(rids) > 1 and index.ready and self._note_batch(rids, old_docs, docs):
+            return
+        for at, rid in enumerate(rids):
+            old = old_docs[at] if old_docs else None
+            doc = docs[at] if docs else None
+            if not index.ready:
+                old_keys, (keys, paths) = self._keys_during_build(rid, old, doc)
             else:
-                keys, paths = self._keys_during_build(rid, doc)
+                old_keys = () if old is None else index.keys_and_paths(old)[0]
+                if doc is None:
+                    keys, paths = (), None
+                else:
+                    keys, paths = (
+                        checked_keys(index, doc, old) if is_new else index.keys_and_paths(doc)
+                    )
             if paths is not None:
-                self._paths[paths] = None
-            entries += _entries(keys, rid)
-        return entries
+                self._note_paths((paths,))
+            self.note(old_keys, keys, rid.to_bytes(8, "big"))
+
+    @pausable
+    def _note_batch(self, rids: list[int], old_docs: list[Document], docs: list[Document]) -> bool:
+        """Note the versions with one pass for each indexed field, if that is possible."""
+        old = self.index.batch_entries(old_docs, rids) if old_docs else _NO_ENTRIES
+        new = self.index.batch_entries(docs, rids) if docs and old else _NO_ENTRIES
+        if old is None or new is None:
+            return False
+        self._note_paths(new[1])
+        self.note(old[0], new[0])
+        return True
+
+    @pausable
+    def note(self, old: Sequence[bytes], new: Sequence[bytes], suffix: bytes = b"") -> None:
+        """Note that entries are removed, and then others added. Opposite changes cancel out."""
+        removed, added = self.removed, self.added
+        for key in old if len(old) <= _FEW_KEYS else paced(old):
+            if added.pop(entry := key + suffix, True):
+                removed[entry] = None
+            else:
+                self.passed = self.passed or []
+                self.passed.append(entry)
+        for key in new if len(new) <= _FEW_KEYS else paced(new):
+            if removed.pop(entry := key + suffix, True):
+                added[entry] = None
+
+    def _note_paths(self, found: Sequence[MultikeyPaths]) -> None:
+        self._paths = self._paths or {}
+        self._paths.update(dict.fromkeys(found))
 
     @pausable
     def _keys_during_build(
-        self, rid: int, doc: Document
-    ) -> tuple[list[bytes], MultikeyPaths | None]:
-        """Return the keys of a document, deferring any violation to the end of the build."""
+        self, rid: int, old: Document | None, doc: Document | None
+    ) -> tuple[Sequence[bytes], tuple[Sequence[bytes], MultikeyPaths | None]]:
+        """Return the keys of both versions, deferring any violation to the end of the build."""
+        old_keys: Sequence[bytes] = ()
         try:
-            return checked_keys(self.index, doc)
+            old_keys = () if old is None else self.index.keys_of(old)
+        except MongoError as error:  # the build has skipped that version
+            if is_interruption(error):
+                raise
+        try:
+            return old_keys, ((), None) if doc is None else checked_keys(self.index, doc)
         except MongoError as error:
             if is_interruption(error):
                 raise
             self._skipped += (rid,)
-            return [], None
+            return old_keys, ((), None)
 
     @pausable
     def sort(self) -> None:
@@ -160,7 +159,7 @@ class IndexChange:
         index, removed, added = self.index, self.removed, self.added
         for paths in self._paths:
             index.note_paths(paths)
-        if index.skipped is not None:
+        if self._skipped and index.skipped is not None:
             index.skipped.update(dict.fromkeys(self._skipped))
         suspects = index.conflicts if index.unique else None  # those of a build
         if type(added) is BTree:
@@ -174,12 +173,6 @@ class IndexChange:
             index.add_all(list(added))
         if suspects is not None:
             suspects.update(dict.fromkeys(index.conflicts_of(added)))
-
-
-@pausable
-def _entries(keys: list[bytes], rid: int) -> list[bytes]:
-    suffix = rid.to_bytes(8, "big")
-    return [keys[0] + suffix] if len(keys) == 1 else [key + suffix for key in paced(keys)]
 
 
 @pausable

@@ -122,7 +122,7 @@ class Changes:
                     continue
             if (change := self._entries.get(index)) is None:
                 change = self._entries[index] = IndexChange(index)
-            change.note_versions(rids, old_docs, docs, is_new=by is not None)
+            change.note_versions(rids, old_docs, docs, by is not None)
             if by is not None and docs and index.rejects_duplicates and index.ready:
                 if (key := change.duplicate(watches=self._is_large)) is not None:
                     raise duplicate_key_error(c.ns, index, docs[0], key)
@@ -162,7 +162,7 @@ class Changes:
             for rows, id_keys in paced(self._parts):
                 pairs = paced(zip(id_keys, rows.rids, strict=False)) if id_keys else ()
                 entries = [key + rid.to_bytes(8, "big") for key, rid in pairs]
-                (change.remove if rows.olds else change.add)(entries)
+                change.note(entries if rows.olds else (), () if rows.olds else entries)
             change.sort()
             self._id_entries = change
 
