@@ -101,10 +101,10 @@ class StateMachine:
             self._applied(entry)
         self._note_time(self.applier.last_time)
 
-    def make_plannable(self) -> bool:
+    def commit_prerequisites(self) -> bool:
         """Commit the entries that the next one depends on. Return False if it is a catalog change.
 
-        Such an entry has nothing to plan while it is uncommitted.
+        Such an entry has nothing to precompute while it is uncommitted.
         """
         line = self.applier.next_line
         self.commit_to(min(entry_commit(line), self.applier.applied.index))

@@ -122,8 +122,8 @@ class Applier:
             self.queued_bytes += sum(len(entry.line) for entry in undone)
             self.applied = undone[0].before
 
-    def next_to_prepare(self, index: int) -> int | None:
-        """Return the position of the next queued entry up to `index` that needs `prepare`."""
+    def next_to_precompute(self, index: int) -> int | None:
+        """Return the position of the next queued entry up to `index` that needs `precompute`."""
         for position, line in enumerate(self._lines, self.applied.index + 1):
             if position > index or self.skips_effects:
                 return None
@@ -163,7 +163,7 @@ class Applier:
                 return position - 1
         return self.end
 
-    async def prepare(self, slice_documents: int) -> None:
+    async def precompute(self, slice_documents: int) -> None:
         """Do most of the next entry's work in slices: build its indexes or compute its changes.
 
         No entry may be applied until this returns.

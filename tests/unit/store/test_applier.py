@@ -177,10 +177,10 @@ def test_an_index_is_built_in_slices_before_its_entry_is_applied(more: bool) -> 
         other = msgspec.structs.replace(world, disk=SimDisk(1))
         follower = await open_engine(other, alone=False)
         follower.raft_log.receive(await _lines(leader, 0))
-        assert follower.state.applier.next_to_prepare(at - 1) is None
-        assert follower.state.applier.next_to_prepare(leader.log_end) == at
+        assert follower.state.applier.next_to_precompute(at - 1) is None
+        assert follower.state.applier.next_to_precompute(leader.log_end) == at
         follower.raft_log.advance_commit(at - 1)
-        await follower.state.applier.prepare(3)
+        await follower.state.applier.precompute(3)
         if more:  # after a won election, the index must contain the later writes
             await follower.member.advance(5)
             follower.raft_log.begin_term(5)

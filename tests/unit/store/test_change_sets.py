@@ -119,7 +119,7 @@ async def check_follower(world: World, leader: Engine, lines: list[bytes]) -> No
     follower.raft_log.advance_commit(leader.log_end - 1)
     before = state_of(follower)
     with LoopWork() as work:
-        await follower.state.applier.prepare(3)
+        await follower.state.applier.precompute(3)
     assert state_of(follower) == before
     with LoopWork() as rest:
         follower.raft_log.advance_commit(leader.log_end)
@@ -161,7 +161,7 @@ def test_a_sliced_two_phase_commit_equals_an_ordinary_one(
         follower.raft_log.advance_commit(first - 1)
         with LoopWork() as replay:
             for position in range(first, engine.log_end + 1):
-                await follower.state.applier.prepare(3)
+                await follower.state.applier.precompute(3)
                 follower.raft_log.advance_commit(position)
         assert replay.longest < replay.total / 3
         assert state_of(follower) == state_of(engine)
@@ -216,7 +216,7 @@ def test_a_follower_slices_a_short_entry_that_changes_much(monkeypatch: pytest.M
         follower = await open_engine(msgspec.structs.replace(world, disk=SimDisk()), alone=False)
         follower.raft_log.receive(await log_of(leader))
         follower.raft_log.advance_commit(leader.log_end - 1)
-        assert follower.state.applier.next_to_prepare(leader.log_end) == leader.log_end
+        assert follower.state.applier.next_to_precompute(leader.log_end) == leader.log_end
 
     run(main, SimDisk())
 
@@ -229,7 +229,7 @@ def test_a_follower_that_is_elected_abandons_its_changes() -> None:
         await follower.member.advance(5)
         follower.raft_log.receive(await log_of(leader))
         follower.raft_log.advance_commit(leader.log_end - 1)
-        computing = asyncio.create_task(follower.state.applier.prepare(3))
+        computing = asyncio.create_task(follower.state.applier.precompute(3))
         await asyncio.sleep(0)
         assert not computing.done()
         follower.raft_log.advance_commit(follower.raft_log.begin_term(5))

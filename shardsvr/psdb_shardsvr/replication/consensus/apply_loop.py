@@ -75,7 +75,7 @@ class ApplyLoop:
             target = self._due(
                 applier.within_bytes(min(target, engine.commit_index + APPLY_ENTRIES))
             )
-            build = applier.next_to_prepare(target)
+            build = applier.next_to_precompute(target)
             if build == applier.applied.index + 1 == engine.commit_index + 1:
                 self._preparing = self._driver.tasks.keep(self._build(build))
                 return
@@ -123,11 +123,11 @@ class ApplyLoop:
         state, end = self._driver.engine.state, self._driver.engine.log_end
         applier, first = state.applier, state.applier.applied.index + 1
         target = applier.within_bytes(min(end, first + APPLY_ENTRIES))
-        build = applier.next_to_prepare(target)
+        build = applier.next_to_precompute(target)
         if build is None and target >= end:
             return True
         self._ahead_in = term
-        if build == first and state.make_plannable():
+        if build == first and state.commit_prerequisites():
             self._preparing = self._driver.tasks.keep(self._build_ahead(first, term))
         else:
             state.apply_to(target if build is None else max(first, build - 1))
@@ -151,7 +151,7 @@ class ApplyLoop:
         driver, engine = self._driver, self._driver.engine
         try:
             if self._ahead_in == term:
-                await engine.state.applier.prepare(engine.options.slice_documents)
+                await engine.state.applier.precompute(engine.options.slice_documents)
         finally:
             self._preparing = None
         if self._ahead_in == term:
@@ -162,7 +162,7 @@ class ApplyLoop:
         """Prepare an entry in slices, and then apply it."""
         driver, engine = self._driver, self._driver.engine
         try:
-            await engine.state.applier.prepare(engine.options.slice_documents)
+            await engine.state.applier.precompute(engine.options.slice_documents)
         except MongoError as error:
             # Applying the entry fails in the same way, and handles the consequences for the store.
             driver.log.bind(component="INDEX").error(
