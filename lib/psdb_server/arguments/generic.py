@@ -89,7 +89,7 @@ def parse_generic(command: Command, body: Document) -> Generic:
 def parse_request_fields(generic: Generic, body: Document) -> None:
     """Update `generic` for the next subrequest of a router, which differs in `REQUEST_FIELDS`."""
     if "stmtIds" in body:
-        generic.stmt_ids = _statement_ids(body["stmtIds"])
+        generic.stmt_ids = parse_statement_ids(body["stmtIds"])
     if "$attempt" in body and generic.has_routing_versions:
         generic.routed = _routed(body)
 
@@ -192,10 +192,10 @@ def _txn_number(generic: Generic, value: Any, _command: Command) -> None:
 
 
 def _stmt_ids(generic: Generic, value: Any, _command: Command) -> None:
-    generic.stmt_ids = _statement_ids(value)
+    generic.stmt_ids = parse_statement_ids(value)
 
 
-def _statement_ids(value: Any) -> list[int]:
+def parse_statement_ids(value: Any) -> list[int]:
     return [CHECKS["int"](item, "stmtIds") for item in CHECKS["array"](value, "stmtIds")]
 
 

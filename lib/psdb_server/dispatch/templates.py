@@ -31,7 +31,7 @@ from psdb_base.errors import MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
-from psdb_server.arguments.generic import REQUEST_FIELDS, parse_request_fields
+from psdb_server.arguments.generic import REQUEST_FIELDS, parse_request_fields, parse_statement_ids
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import AUDIT_FIELD, Grants
 from psdb_server.dispatch import replies
@@ -123,6 +123,7 @@ class RequestTemplate:
         statement: The only document of its document sequence, as unvalidated BSON.
         is_batch: It is an `insert` whose sequence has several documents; `statement` is then empty.
         raw, lsid, txn_number, request_id: Its whole message and its identifiers.
+        statement_ids: Its `stmtIds`, if it is a part of an insert that a router has split.
         page: Its limit and skip, as far as they have placeholders. They are also in `body`.
         after: Its `afterClusterTime`, as an integer.
         request_fields: For each of its `REQUEST_FIELDS`, the constant bytes and the placeholder.
@@ -169,6 +170,7 @@ class RequestTemplate:
         "request_id",
         "send",
         "statement",
+        "statement_ids",
         "target",
         "txn_number",
         "varying",
@@ -208,6 +210,7 @@ class RequestTemplate:
         self._decoded_session, self._decoded_time = b"", -1
         self.request_id = 0
         self.is_batch = False
+        self.statement_ids: list[int] | None = None
         self.after: int | None = None
         self._is_from_server = connection.kind is PeerKind.SERVER
         if self.request_fields and not self._is_from_server:
@@ -314,7 +317,7 @@ class RequestTemplate:
         try:
             fields = bson_codec.decode(close_body(self.elements)) if self.elements else {}
             if self.request_fields:
-                self.body |= self.decode_request_fields()
+                self.body |= self._decode_request_fields()
                 parse_request_fields(generic, self.body)
         except MongoError as error:
             without_traceback(error)
@@ -336,7 +339,18 @@ class RequestTemplate:
         message.generic = generic
         return True
 
-    def decode_request_fields(self) -> Document:
+    def take_statement_ids(self) -> bool:
+        """Set `statement_ids`, and return whether an insert has no other `REQUEST_FIELDS`."""
+        if self.name != "insert" or self.request_fields.keys() != {"stmtIds"}:
+            return False
+        try:
+            self.statement_ids = parse_statement_ids(self._decode_request_fields()["stmtIds"])
+        except MongoError as error:
+            without_traceback(error)
+            return False
+        return True
+
+    def _decode_request_fields(self) -> Document:
         """Return the latest request's `REQUEST_FIELDS`. Raises InvalidBSON (22)."""
         parts = self._parts
         elements = [start + parts[place] for start, place in self.request_fields.values()]
@@ -441,8 +455,12 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
             and template.match(raw)
         ):
             node = template.node
-            is_eligible = not (template.request_fields or node.fail_points.active)
-            if is_eligible and node.optimizations.allows("fastPath"):
+            is_eligible = not template.request_fields or template.take_statement_ids()
+            if (
+                is_eligible
+                and node.optimizations.allows("fastPath")
+                and not node.fail_points.active
+            ):
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(
                     template, template.generic.routed
                 )

@@ -44,6 +44,7 @@ from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.validation import Validators
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
+from psdb_store.records.sessions import SessionRecord
 from psdb_store.records.states import Committed, State
 from psdb_store.transactions.transaction import Transaction
 from psdb_wire.connection import SENT, Connection
@@ -103,7 +104,6 @@ class FastPathCommand:
         op: Collects the work of the latest request.
         statements: The number of statements in the latest request.
         is_unsharded: The log identifies the collection's documents by `_id` alone.
-        serves_sharded: The command respects `ownership`, so it may run on sharded collections.
         ownership: The ranges of a sharded collection that a routed request may read and write.
     """
 
@@ -111,7 +111,6 @@ class FastPathCommand:
     writes: ClassVar[bool] = True
     statements = 1
     is_statement: ClassVar[bool] = False
-    serves_sharded: ClassVar[bool] = False
 
     def __init__(
         self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
@@ -123,7 +122,7 @@ class FastPathCommand:
         self._per_request, self._per_epoch = stack.fast_path_conditions(node.table[template.name])
         self.is_unsharded = False
         self.ownership: Ownership | None = None
-        self._routed = routed
+        self.routed = routed
         self._router = None if template.node is node else template.node
         self._nodes = (node,) if self._router is None else (node, self._router)
         self._accounts = [
@@ -297,7 +296,7 @@ class FastPathCommand:
 
     def _admit(self, template: RequestTemplate) -> bool:
         """Run the checks whose results are valid for a whole metadata epoch."""
-        context, routed = self.context, self._routed
+        context, routed = self.context, self.routed
         for step, is_no_op in self._per_epoch:
             if not is_no_op(template, routed):
                 if step == "ownership":
@@ -326,10 +325,18 @@ class FastPathCommand:
             return True
         last, ran = engine.sessions.get(lsid), context.transactions.latest.get(lsid)
         return (
-            (last is None or last.txn_number < number)
+            (last is None or last.txn_number < number or self._is_next_part(template, last))
             and (ran is None or (ran.number < number and not ran.is_open))
             and context.transactions.begun_writes.get(lsid, -1) <= number
         )
+
+    def _is_next_part(self, template: RequestTemplate, last: SessionRecord) -> bool:
+        """Return whether a request has new statements of the session's latest retryable write."""
+        ids, lsid = template.statement_ids, template.lsid
+        if not ids or lsid is None or last.txn_number != template.txn_number:
+            return False
+        is_transaction = self.context.transactions.was_committed(lsid, last.txn_number)
+        return not (is_transaction or last.results_in_range(min(ids), max(ids)))
 
     def _count(
         self,

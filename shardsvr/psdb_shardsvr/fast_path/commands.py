@@ -8,7 +8,7 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import TooLongError, within_slice
-from psdb_base.sharding.shard_versions import UNSHARDED, RoutingMetadata
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import FieldSet
 from psdb_server.arguments.shared_commands import SHARED_COMMANDS
 from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT
@@ -27,6 +27,7 @@ from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
 from psdb_shardsvr.writes.writer import Unit
 from psdb_store.log.entry import SessionPart
+from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.write_unit import WriteUnit
@@ -59,13 +60,13 @@ class _Write(FastPathCommand):
 
     is_statement = True
     result: Document = ONE
+    scope: Scope
 
     def __init__(
         self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
     ) -> None:
         super().__init__(context, template, routed)
         self.is_retryable = template.txn_number is not None and not self.in_transaction
-        self.scope = Scope(context.sharding, context.versions, template.ns, None, None)
         self.compiler = StatementCompiler(
             self.op,
             template.target,
@@ -74,6 +75,18 @@ class _Write(FastPathCommand):
             context.validators,
             context.new_documents,
             api_strict=template.generic.api_strict,
+        )
+
+    def prepare(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
+        context, owned = self.context, self.ownership
+        routed = None if owned is None else self.routed
+        self.scope = Scope(
+            context.sharding,
+            context.versions,
+            template.ns,
+            routed,
+            owned,
+            in_past=self.in_transaction,
         )
 
     def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
@@ -96,14 +109,14 @@ class _Write(FastPathCommand):
                 if reply is None:
                     transaction.rollback_to(mark)
             return reply
-        lsid, number = template.lsid, template.txn_number
+        lsid, number, ids = template.lsid, template.txn_number, template.statement_ids
         writer = self.context.storage.engine.writer
         unit = WriteUnit(writer, template.name, c if self.is_unsharded else None)
         try:
             reply = self.write(unit, c, template)
             if reply is None:
                 unit.abort()
-            elif len(unit.effects) == 1:
+            elif len(unit.effects) == 1 and ids is None:
                 session = None
                 if lsid is not None and number is not None:
                     result = _ENCODED.get(id(self.result)) or bson_codec.encode(self.result)
@@ -112,7 +125,7 @@ class _Write(FastPathCommand):
                 unit.commit_statement(session, self.wall_ms(), acknowledge)
             else:
                 if self.result["n"]:
-                    unit.statements(range(self.statements), self.result)
+                    unit.statements(ids or range(self.statements), self.result)
                 unit.commit(lsid, number)
         except BaseException:
             unit.abort()
@@ -147,7 +160,7 @@ class Insert(_Write):
     def write(self, unit: Unit, state: State, template: RequestTemplate) -> bytes | None:
         if template.is_batch:
             ((_, raws),) = parse(template.raw).sequences
-            if len(raws) > fitting(list(map(len, raws[:DOCUMENTS_MAX]))) or not self.is_unsharded:
+            if len(raws) > fitting(list(map(len, raws[:DOCUMENTS_MAX]))) or self.in_transaction:
                 return None
             reply = document_elements({"n": len(raws)})
         elif raw := template.statement or template.only_element():
@@ -155,6 +168,8 @@ class Insert(_Write):
         else:
             return None
         count = self.statements = len(raws)
+        if template.statement_ids is not None and len(template.statement_ids) != count:
+            return None
         target = Target(state.collection, self.compiler.command.validators, None, self.ownership)
         batches = iter((self.context.new_documents.inserts(target, raws),))
         outcome = store_in(unit, target, batches, count, self.op.optimizations)
@@ -245,9 +260,5 @@ def open_fast_path(
     elif template.db in ("admin", "config", "local") or f"{template.target}".startswith("system."):
         return None
     if command is None:
-        return None
-    # A staged insert checks ownership itself, and the commit is what a migration waits for.
-    serves_sharded = command.serves_sharded or (in_transaction and command is Insert)
-    if not (routed is None or routed.shard is UNSHARDED or serves_sharded):
         return None
     return command(context, template, routed).answer

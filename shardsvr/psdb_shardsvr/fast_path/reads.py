@@ -35,7 +35,6 @@ class _Read(FastPathCommand):
     """A command that replies with an exhausted cursor."""
 
     writes = False
-    serves_sharded = True
 
     def __init__(
         self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None

@@ -21,7 +21,7 @@ LEAVING: Final = "leaving"
 
 
 def leaves_shard(
-    scope: Scope, writer: Writer, old: Document | None, new: Document, *, multi: bool
+    scope: Scope, writer: Writer | None, old: Document | None, new: Document, *, multi: bool
 ) -> bool:
     """Return whether the result of an update, or of an upsert without `old`, belongs elsewhere.
 
@@ -66,11 +66,12 @@ def _new_key(pattern: KeyPattern, document: Document) -> bytes:
         raise MongoError(Code.NOT_SINGLE_VALUE_FIELD, error.message) from error
 
 
-def _may_change_shard(writer: Writer) -> bool:
-    return writer.retryable or isinstance(writer, TransactionWriter)
+def _may_change_shard(writer: Writer | None) -> bool:
+    """The fast path has no writer. It leaves a statement that fails to the handler."""
+    return writer is not None and (writer.retryable or isinstance(writer, TransactionWriter))
 
 
-def _require_transaction(scope: Scope, writer: Writer) -> None:
+def _require_transaction(scope: Scope, writer: Writer | None) -> None:
     """Raise WouldChangeOwningShard (283) unless a router can insert the document elsewhere."""
     by_router = scope.routed is not None
     if isinstance(writer, TransactionWriter) and by_router:

@@ -190,14 +190,13 @@ class Statement(Struct):
     # -- computing -------------------------------------------------------------------------------
 
     def target(self, c: Collection, writer: Writer | None, *, is_new: bool) -> Target:
-        """Return the rules for its matches or its upsert. Only a sharded one has a `writer`."""
+        """Return the rules for its matches or its upsert. Only a `writer` can change shard keys."""
         if self.update is None:
             return Target(c, None)
         owned, names = self.scope.ownership, None if is_new else self.update.names
         env = self.env if self.needs_env or c.has_validator else None
         target = Target(c, self.command.validators, env, owned)
         if owned is not None and (names is None or not names.isdisjoint(target.key_fields[1:])):
-            assert writer is not None
             target.leaves_shard = partial(leaves_shard, self.scope, writer, multi=self.multi)
         return target
 
