@@ -116,6 +116,10 @@ class Passthrough:
         if op.connection is not None:
             self.connection = op.connection
 
+    def omit_name(self) -> None:
+        """Do not name the command in the log, because it makes at most one entry."""
+        self._name = ""
+
     # -- arguments -------------------------------------------------------------------------------
 
     def for_read(self, *extra: str) -> Document:

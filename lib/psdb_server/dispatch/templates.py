@@ -123,7 +123,7 @@ class RequestTemplate:
         statement: The only document of its document sequence, as unvalidated BSON.
         is_batch: It is an `insert` whose sequence has several documents; `statement` is then empty.
         raw, lsid, txn_number, request_id: Its whole message and its identifiers.
-        statement_ids: Its `stmtIds`, if it is a part of an insert that a router has split.
+        statement_ids, attempt: Its `stmtIds` and `$attempt`, if it is a part of a routed write.
         page: Its limit and skip, as far as they have placeholders. They are also in `body`.
         after: Its `afterClusterTime`, as an integer.
         request_fields: For each of its `REQUEST_FIELDS`, the constant bytes and the placeholder.
@@ -153,6 +153,7 @@ class RequestTemplate:
         "_timeout",
         "account",
         "after",
+        "attempt",
         "body",
         "db",
         "elements",
@@ -211,6 +212,7 @@ class RequestTemplate:
         self.request_id = 0
         self.is_batch = False
         self.statement_ids: list[int] | None = None
+        self.attempt: Document | None = None
         self.after: int | None = None
         self._is_from_server = connection.kind is PeerKind.SERVER
         if self.request_fields and not self._is_from_server:
@@ -339,15 +341,18 @@ class RequestTemplate:
         message.generic = generic
         return True
 
-    def take_statement_ids(self) -> bool:
-        """Set `statement_ids`, and return whether an insert has no other `REQUEST_FIELDS`."""
-        if self.name != "insert" or self.request_fields.keys() != {"stmtIds"}:
+    def take_request_fields(self) -> bool:
+        """Set `statement_ids` and `attempt`. Return False if only the general path will do."""
+        if "$client" in self.request_fields:  # a middleware puts it into the log entries
             return False
         try:
-            self.statement_ids = parse_statement_ids(self._decode_request_fields()["stmtIds"])
+            fields = self._decode_request_fields()
+            if "stmtIds" in fields:
+                self.statement_ids = parse_statement_ids(fields["stmtIds"])
         except MongoError as error:
             without_traceback(error)
             return False
+        self.attempt = fields.get("$attempt")
         return True
 
     def _decode_request_fields(self) -> Document:
@@ -455,11 +460,10 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
             and template.match(raw)
         ):
             node = template.node
-            is_eligible = not template.request_fields or template.take_statement_ids()
             if (
-                is_eligible
-                and node.optimizations.allows("fastPath")
+                node.optimizations.allows("fastPath")
                 and not node.fail_points.active
+                and (not template.request_fields or template.take_request_fields())
             ):
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(
                     template, template.generic.routed

@@ -122,7 +122,7 @@ class FastPathCommand:
         self._per_request, self._per_epoch = stack.fast_path_conditions(node.table[template.name])
         self.is_unsharded = False
         self.ownership: Ownership | None = None
-        self.routed = routed
+        self._routed = routed
         self._router = None if template.node is node else template.node
         self._nodes = (node,) if self._router is None else (node, self._router)
         self._accounts = [
@@ -241,7 +241,7 @@ class FastPathCommand:
         """Execute a request that appends to the log, and reply once its entry is committed."""
         context = self.context
         engine = context.storage.engine
-        journal = engine.journal
+        journal, log_end = engine.journal, engine.log_end
         if not self._is_plain_write(template, engine):
             return None
         if template.lsid is not None and template.txn_number is not None:
@@ -266,6 +266,7 @@ class FastPathCommand:
                 engine.writer.term,
                 at=engine.state.last_at,
                 lone=lone,
+                has_logged=engine.log_end > log_end,
             )
         reply, self._sent = self._sent, b""
         if not reply:
@@ -296,7 +297,7 @@ class FastPathCommand:
 
     def _admit(self, template: RequestTemplate) -> bool:
         """Run the checks whose results are valid for a whole metadata epoch."""
-        context, routed = self.context, self.routed
+        context, routed = self.context, self._routed
         for step, is_no_op in self._per_epoch:
             if not is_no_op(template, routed):
                 if step == "ownership":
@@ -373,6 +374,7 @@ class FastPathCommand:
         *,
         at: int,
         lone: bool,
+        has_logged: bool,
     ) -> bytes | None:
         context, node = self.context, self.context.node
         op = node.operations.show(connection, template.name, template.db)
@@ -389,15 +391,19 @@ class FastPathCommand:
                     term,
                     replicated_writes.write_timeout(concern),
                     lone=lone,
+                    confirms=not has_logged and replicated_writes.is_final(template.name),
                 )
                 if failure is not None:
                     elements += document_elements({"writeConcernError": failure})
         except MongoError as error:
             reply = self._failure(template, error)
         except asyncio.CancelledError as canceled:
-            failure = interrupted(concern, op.cause_of(canceled))
-            elements += document_elements({"writeConcernError": failure})
-            reply = node.success(template.request_id, elements, op)
+            cause = op.cause_of(canceled)
+            if node.table[template.name].write_concern:
+                elements += document_elements({"writeConcernError": interrupted(concern, cause)})
+                reply = node.success(template.request_id, elements, op)
+            else:  # the sender of an internal command would overlook a `writeConcernError`
+                reply = self._failure(template, cause)
         else:
             reply = node.success(template.request_id, elements, op)
         finally:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.scheduling.pausing import TooLongError, within_slice
+from psdb_base.scheduling.pausing import LARGE_BYTES, TooLongError, within_slice
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import FieldSet
 from psdb_server.arguments.shared_commands import SHARED_COMMANDS
@@ -79,7 +79,8 @@ class _Write(FastPathCommand):
 
     def prepare(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
         context, owned = self.context, self.ownership
-        routed = None if owned is None else self.routed
+        # The attempt in `self.routed` is that of the template's first request.
+        routed = None if owned is None else RoutingMetadata(owned.version)
         self.scope = Scope(
             context.sharding,
             context.versions,
@@ -99,6 +100,8 @@ class _Write(FastPathCommand):
         c, reply = state.collection, None
         if c.busy is not None:
             return None
+        if template.attempt is not None:
+            self.context.versions.attempts.check(template.attempt)
         self.op.moment = None
         if transaction is not None:
             transaction.check_writable(c)
@@ -114,6 +117,8 @@ class _Write(FastPathCommand):
         unit = WriteUnit(writer, template.name, c if self.is_unsharded else None)
         try:
             reply = self.write(unit, c, template)
+            if ids is not None and len(ids) != self.statements:
+                reply = None
             if reply is None:
                 unit.abort()
             elif len(unit.effects) == 1 and ids is None:
@@ -168,8 +173,6 @@ class Insert(_Write):
         else:
             return None
         count = self.statements = len(raws)
-        if template.statement_ids is not None and len(template.statement_ids) != count:
-            return None
         target = Target(state.collection, self.compiler.command.validators, None, self.ownership)
         batches = iter((self.context.new_documents.inserts(target, raws),))
         outcome = store_in(unit, target, batches, count, self.op.optimizations)
@@ -234,7 +237,42 @@ class Delete(_Write):
         return document_elements(write_reply([self.result], is_update=False))
 
 
+class FindForWrite(_Write):
+    """The first phase of a write without the shard key, which logs nothing."""
+
+    is_statement = False
+
+    def count_result(self, counters: Counters) -> None:
+        """Count nothing: the second phase writes."""
+
+    def execute(
+        self,
+        state: State,
+        template: RequestTemplate,
+        transaction: Transaction | None,  # noqa: ARG002
+    ) -> bytes | None:
+        fields = bson_codec.decode(close_body(template.elements))
+        if state.collection.busy is not None or _USER_ROLES in template.elements:
+            return None
+        if fields.keys() != {"filter"} or type(fields["filter"]) is not dict:
+            return None
+        self.op.moment, source = None, {**template.body, "q": fields["filter"]}
+        try:
+            statement = within_slice(self.compiler.selection, state.collection, self.scope, source)
+            within_slice(statement.check_filter)
+        except TooLongError:
+            return None
+        records = statement.look_up(state)
+        if records is None or (records and len(records[0].raw) >= LARGE_BYTES):
+            return None
+        statement.charge()
+        if template.attempt is not None:
+            self.context.versions.attempts.begin(template.attempt)
+        return b"\x03document\0" + records[0].raw if records else b""
+
+
 _STATEMENTS: Final[dict[str, type[FastPathCommand]]] = {
+    "_shardsvrFindForWrite": FindForWrite,
     "aggregate": Aggregate,
     "delete": Delete,
     "find": Find,

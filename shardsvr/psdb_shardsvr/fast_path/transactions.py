@@ -37,7 +37,7 @@ class Ending(FastPathCommand):
         for _step, holds in self._per_epoch:  # not cached: each transaction ends the epoch
             if not holds(template, None):
                 return None
-        started, journal = self._now(), engine.journal
+        started, journal, log_end = self._now(), engine.journal, engine.log_end
         journal.hold(connection.id)
         try:
             elements = self.end(template, lsid, number)
@@ -56,6 +56,7 @@ class Ending(FastPathCommand):
                 engine.writer.term,
                 at=engine.state.last_at,
                 lone=lone,
+                has_logged=engine.log_end > log_end,
             )
         self._publish_commit(engine)
         reply = node.success(template.request_id, elements)

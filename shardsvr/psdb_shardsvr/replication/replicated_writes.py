@@ -58,9 +58,8 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
         replica_set.storage.engine.log_end > log_end
     )  # checked now, since entries appended later are not awaited
     try:
-        failure = await settle(replica_set, concern, term, limit, lone=lone)
-        if failure is None and not has_proof and _is_final(request.command.name):
-            failure = await _confirm_leadership(replica_set, concern, limit)
+        confirms = not has_proof and is_final(request.command.name)
+        failure = await settle(replica_set, concern, term, limit, lone=lone, confirms=confirms)
     except asyncio.CancelledError as canceled:
         # A server that sent an internal command would overlook a `writeConcernError`.
         if failed is not None or not request.command.write_concern:
@@ -71,7 +70,7 @@ async def execute(replica_set: ReplicaSet, request: Request, concern: Document, 
     return with_failure(answer(request, reply, concern), failure)
 
 
-def _is_final(name: str) -> bool:
+def is_final(name: str) -> bool:
     """Return whether the sender treats this command's reply as authoritative."""
     return name in ENDING or (name.startswith("_") and name not in _MAY_BE_STALE)
 
@@ -166,16 +165,25 @@ async def forward_to_primary(replica_set: ReplicaSet, request: Request) -> Docum
 
 
 async def settle(
-    replica_set: ReplicaSet, concern: Document, term: int, limit: WriteTimeout | None, *, lone: bool
+    replica_set: ReplicaSet,
+    concern: Document,
+    term: int,
+    limit: WriteTimeout | None,
+    *,
+    lone: bool,
+    confirms: bool = False,
 ) -> Document | None:
     """Wait until the writes of `term` are committed and the write concern is met.
 
-    `lone` means that there is no concurrent writer; see `Engine.committed`.
+    `lone` means that there is no concurrent writer; see `Engine.committed`. With `confirms`, a
+    quorum then confirms that this member is still the primary.
     """
     replica_set.waiters.check_term(term)  # a follower's log tail may never commit
     replica_set.waiters.check_running()
     failure = await _wait(replica_set, concern, limit, lone=lone)
     replica_set.waiters.check_term(term)
+    if failure is None and confirms:
+        return await _confirm_leadership(replica_set, concern, limit)
     return failure
 
 

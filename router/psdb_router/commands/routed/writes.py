@@ -93,7 +93,10 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
                 pace(5)
                 statement.document = {"_id": router.world.random.object_id(), **statement.document}
                 statement.raw = bson_codec.encode(statement.document)
-    return reply_of(kind, await _batch_for(request).all(writes))
+    batch = _batch_for(request)
+    if len(writes) == 1 and not writes[0].multi:
+        batch.passthrough.omit_name()
+    return reply_of(kind, await batch.all(writes))
 
 
 @pausable
