@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import uuid
 from contextlib import ExitStack
+from statistics import mean, pstdev
 
 import bson
 import pytest
@@ -89,8 +90,12 @@ def merged_read(c, n):
 
 
 def split_pipeline(c, n):
-    pipeline = [{"$match": {"group": n % 4}}, {"$group": {"_id": None, "sum": {"$sum": "$k"}}}]
-    assert list(c.aggregate(pipeline)) == [{"_id": None, "sum": sum(range(n % 4, KEYS, 4))}]
+    keys = range(n % 4, KEYS, 4)
+    names = ("avg", "max", "push", "stdDevPop", "sum")
+    group = {"_id": None, **{name: {f"${name}": "$k"} for name in names}}
+    (found,) = c.aggregate([{"$match": {"group": n % 4}}, {"$group": group}])
+    assert (found["avg"], found["max"], found["sum"]) == (mean(keys), max(keys), sum(keys))
+    assert (sorted(found["push"]), found["stdDevPop"]) == (list(keys), pytest.approx(pstdev(keys)))
 
 
 def insert(c, n):
