@@ -27,7 +27,7 @@ from psdb_router.snapshot_reads import pin_snapshot_time
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.replies import read_times
+from psdb_server.dispatch.replies import read_times, strip_times
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 from psdb_world.futures import gather
@@ -210,10 +210,10 @@ class Passthrough:
     async def run_on_each(
         self, targets: Sequence[tuple[Shard, RoutingMetadata | None]], db: str, command: Document
     ) -> list[Document]:
-        """Run a command on several shards at once; return their replies, or raise an error."""
+        """Run a command on several shards at once; return the replies without their times."""
         message = self.message(db, command)
 
         async def run(channel: Shard, routed: RoutingMetadata | None) -> Document:
-            return decoded(await self.send_message(channel, message, routed))
+            return decoded(strip_times(await self.send_message(channel, message, routed)))
 
         return await gather(list(starmap(run, targets)))

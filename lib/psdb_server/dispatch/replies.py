@@ -136,6 +136,12 @@ def read_times(raw: bytes) -> tuple[int, int]:
     return parts[1], parts[-1]
 
 
+def strip_times(body: bytes) -> bytes:
+    """Remove the `time_elements` with which a reply body may end. They are slow to decode."""
+    start = len(body) - _TIMES.size - 1
+    return close_body(body[4:start]) if start > 0 and body.startswith(_BEFORE_TIME, start) else body
+
+
 def success(
     request_id: int, elements: bytes, cluster_time: int, operation_time: int, proof: Proof
 ) -> bytes:

@@ -53,6 +53,7 @@ from psdb_router.writes.keyless_writes import (
 )
 from psdb_router.writes.statements import Result, Write
 from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_server.dispatch.replies import strip_times
 from psdb_wire.channel import error_of
 from psdb_world.futures import gather
 
@@ -260,11 +261,9 @@ class WriteBatch:
             channel, routed = placement.channel, placement.routed
         raws = [write.raw or bson_codec.encode(write.document) for write in writes]
         command = self._command(kind, writes)
-        body = bson_codec.decode(
-            await self.passthrough.send(
-                channel, self.db, command, routed, [(STATEMENT_FIELDS[kind], raws)]
-            )
-        )
+        sequences = [(STATEMENT_FIELDS[kind], raws)]
+        reply = await self.passthrough.send(channel, self.db, command, routed, sequences)
+        body = bson_codec.decode(strip_times(reply))
         if body.get("ok") != 1.0:
             error = error_of(body)
             if self._routing.invalidate_for(error, self.ns):
