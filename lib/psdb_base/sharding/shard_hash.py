@@ -12,7 +12,6 @@ from __future__ import annotations
 import math
 import struct
 from functools import lru_cache
-from hashlib import md5
 from typing import Any, Final
 
 from bson.decimal128 import Decimal128
@@ -25,6 +24,11 @@ from psdb_base.encoding.bson_codec import encode, fields
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.scheduling.pausing import pace
+
+try:  # for a short input, OpenSSL takes more than twice as long as CPython's own code
+    from _md5 import md5  # type: ignore[import-not-found]
+except ImportError:
+    from hashlib import md5
 
 _RANKS: Final = {
     1: 10, 2: 15, 3: 20, 4: 25, 5: 30, 6: 0, 7: 35, 8: 40, 9: 45, 10: 5, 11: 50, 12: 55,
