@@ -195,7 +195,8 @@ def check_lines(disk: SimDisk, *, running: bool = False) -> None:
     """
     files = disk.files()
     if running:
-        newest = max(path for path in files if "/journal/" in path and path.endswith(".jsonl"))
+        segments = [path for path in files if "/journal/" in path and "/rollback/" not in path]
+        newest = max(path for path in segments if path.endswith(".jsonl"))
         files[newest] = files[newest].rstrip(b" ")
     for path, data in files.items():
         dbpath, _, below = re.match(r"(.*?)(/data/|/sessions/|$)(.*)", path[1:]).groups()
