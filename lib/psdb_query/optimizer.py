@@ -18,6 +18,8 @@ The rules, in the order in which they are tried:
 - Of two adjacent `$sort` stages, the first is dropped. As in MongoDB, it does not break ties.
 - `$sort` absorbs `$limit` (top-k sort), `$limit` moves ahead of `$skip`, adjacent `$limit` or
   `$skip` stages are merged, and both move ahead of one-to-one stages.
+- A top-k sort moves ahead of a `$lookup` by equality, or an `$addFields` of constants and paths,
+  that leaves its keys alone. MongoDB lacks this rule, so it passes no expression that could fail.
 - Adjacent `$addFields` stages are merged if the second does not read what the first writes.
 """
 
@@ -36,11 +38,13 @@ from psdb_base.documents.paths import PathSet, array_index, overlaps
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
+from psdb_query.accumulators.core import cannot_fail
 from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
 from psdb_query.numeric import fits_long
 from psdb_query.projection import compile_add_fields
+from psdb_query.projections.tree import Compute
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.union_with import UnionWithStage
@@ -333,6 +337,25 @@ def _limit_in_sort(
     return None if sort.implied else [sort.with_limit(limit.count)]
 
 
+def _push_top_k_down(first: Stage, sort: SortStage, _context: StageContext) -> list[Stage] | None:
+    if sort.limit is None or sort.sorter.needs_meta or not _only_adds_fields(first):
+        return None
+    changed = {path.partition(".")[0] for path in paced(first.modified().paths)}
+    is_independent = all(path.partition(".")[0] not in changed for path in sort.reads)
+    return [sort, first] if is_independent else None
+
+
+def _only_adds_fields(stage: Stage) -> bool:
+    if isinstance(stage, LookupStage):
+        return stage.one_to_one and stage.pipeline is None
+    if not isinstance(stage, ProjectionStage) or stage.projection.kind != "addition":
+        return False
+    return all(
+        isinstance(leaf, Compute) and cannot_fail(leaf.expression)
+        for _, leaf in paced(stage.projection.leaves)
+    )
+
+
 def _limit_before_skip(
     skip: SkipStage, limit: LimitStage, _context: StageContext
 ) -> list[Stage] | None:
@@ -385,6 +408,7 @@ _RULES: Final[tuple[tuple[tuple[Any, Any], Rule], ...]] = (
     ((LookupStage, UnwindStage), _unwind_in_lookup),
     ((SortStage, SortStage), _drop_first_sort),
     ((SortStage, LimitStage), _limit_in_sort),
+    ((Stage, SortStage), _push_top_k_down),
     ((SkipStage, LimitStage), _limit_before_skip),
     ((LimitStage, LimitStage), _merge_limits),
     ((SkipStage, SkipStage), _merge_skips),

@@ -460,7 +460,13 @@ def _run_planned(
 
 
 @pausable
-async def _batch_of(ports: Ports, records: list[Record]) -> AsyncIterator[Batch]:
+async def _batch_of(ports: Ports, records: list[Record] | int) -> AsyncIterator[Batch]:
+    """Yield the documents of some records, or a number of empty documents."""
+    if isinstance(records, int):
+        for start in range(0, records, YIELD_DOCUMENTS):
+            await ports.yield_point(count := min(records - start, YIELD_DOCUMENTS))
+            yield [_EMPTY] * count
+        return
     await ports.yield_point(len(records))
     if records:
         yield documents_of(records)

@@ -23,7 +23,7 @@ from psdb_shardsvr.pipelines.group_scans import (
 )
 from psdb_shardsvr.pipelines.sources import group_keys, group_path, shown_fields
 from psdb_shardsvr.planning import Plan, plan_query
-from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
+from psdb_shardsvr.planning.lookup_plans import COUNT, has_lookups, sort_order
 from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.planning.nodes import CollectionScan, Node
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
@@ -57,10 +57,11 @@ class PlannedSource(Struct, frozen=True):
 
 def look_up_source(
     op: Operation, state: State, pipeline: Pipeline, hint: Any, scope: Scope | None
-) -> tuple[list[Record], int] | None:
+) -> tuple[list[Record] | int, int] | None:
     """Return a pipeline's few input records and the number of stages that they have passed.
 
-    Return None if the leading `$match` has no lookup, and so must be planned.
+    If no stage reads a field, the number of records may replace them. Return None if the leading
+    `$match` has no lookup, and so must be planned.
     """
     leading = pipeline.leading()
     if leading.match is None or is_large_request() or not has_lookups(state.collection):
@@ -75,14 +76,22 @@ def look_up_source(
     if sorter is not None and sorter.needs_meta:
         return None
     wanted, collation = sort_order(sorter), pipeline.context.expressions.collation
+    if "$meta" in repr(pipeline.spec):
+        return None
+    needed = needed_paths(pipeline.stages[leading.after_match :])
+    if needed == NOTHING and leading.limit is None:
+        lookup = bind_lookup(op, state, leading.match.spec, COUNT, hint or None, collation)
+        if lookup is not None and (count := lookup.count()) is not None:
+            lookup.charge(op, needed)
+            return count, leading.after_match
     lookup = bind_lookup(op, state, leading.match.spec, wanted, hint or None, collation)
-    if lookup is None or "$meta" in repr(pipeline.spec):
+    if lookup is None:
         return None
     records = lookup.records(leading.limit)
     if records is None or sum([len(record.raw) for record in records]) > _SOURCE_BYTES_MAX:
         lookup.give_up()
         return None
-    lookup.charge(op, needed_paths(pipeline.stages[leading.after_match :]))
+    lookup.charge(op, needed)
     return records, leading.after_sort
 
 

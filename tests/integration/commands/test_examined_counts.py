@@ -151,3 +151,15 @@ def test_a_long_or_finds_the_branches_of_a_value(member_db, stored):
     member_db.c.insert_many([{"k": stored, "v": 7}, {"k": stored, "v": 8}])
     pairs = {"$or": [{"k": n, "v": n} for n in range(40)]}
     assert member_db.c.count_documents(pairs) == (stored in (7, [3, 7]))
+
+
+def test_a_top_k_sort_moves_ahead_of_added_fields(blog):
+    join = {"$lookup": {"from": "cats", "localField": "cat", "foreignField": "_id", "as": "c"}}
+    results, keys, docs = run(blog.posts, [{"$set": {"kind": "post"}}, join, *LATEST[:2]])
+    assert [(row["at"], row["kind"], row["c"][0]["_id"]) for row in results] == [
+        (POSTS - 1, "post", 5),
+        (POSTS - 2, "post", 4),
+    ]
+    assert max(keys, docs) <= 4
+    results, _, _ = run(blog.posts, [{"$set": {"at": "$cat"}}, *LATEST[:2]])
+    assert [row["at"] for row in results] == [5, 5]
