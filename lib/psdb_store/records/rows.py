@@ -125,9 +125,12 @@ def updates(
         lines: The JSON of replacements, if the caller has it.
         is_source: See `document_line`.
     """
-    rids = [old.rid for old in olds]
-    if kind != "replacement":
-        deltas = list(map(differences.diff, old_docs, docs, repeat(along)))
+    rids, deltas = [], []
+    for at, old in enumerate(olds):
+        rids.append(old.rid)
+        if kind != "replacement":
+            deltas.append(differences.diff(old_docs[at], docs[at], along))
+    if deltas:
         if kind == "operators" or all(map(is_shorter, deltas, raws)):
             diffs = document_lines(deltas)
             plain = list(map(_stays_plain, diffs, olds, raws, docs))

@@ -35,7 +35,7 @@ from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.shard_key_change import LEAVING, leaves_shard
-from psdb_shardsvr.writes.storing import Outcome, store_in
+from psdb_shardsvr.writes.storing import Outcome, store_in, store_one
 from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.update_codecs import try_update_batch, updated
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
@@ -203,25 +203,13 @@ class Statement(Struct):
     @pausable
     def batches(self, target: Target, records: list[Record]) -> Iterator[Batch]:
         """Yield the writes to some of its matches. Without any, yield the upsert."""
-        update, evaluator = self.update, self.evaluator
-        if update is None:
-            for piece in pieces_of(records) if len(records) > 1 else (records,):
-                olds = [piece[0].peek()] if self.keeps_images else []
-                yield Batch("delete", records=piece, olds=olds)
-        elif not records:
-            yield self._upsert_batch(target, update)
-        elif self.wide is not None:
-            (record,) = records
-            old = fields_of(record.raw, ["_id"]) if record.is_plain else record.peek()
-            identifier = update.apply(old, {})["_id"]
-            yield self.command.new_documents.wide(
-                target, "replacement", self.wide, identifier, record
-            )
-        elif evaluator is not None and evaluator.is_scripted:
-            for record in records:
-                yield Batch(update.kind).add(record, *evaluator.take(record))
+        update, optimizations = self.update, self.command.op.optimizations
+        if len(records) <= 1:
+            yield self._batch(target, records[0] if records else None)
+        elif update is None:
+            for piece in pieces_of(records):
+                yield Batch("delete", records=piece)
         else:
-            optimizations = self.command.op.optimizations
             in_batches = len(records) >= _BATCHED_MIN and optimizations.allows("updateBatches")
             for piece in pieces_of(records) if in_batches else (records,):
                 if in_batches and (batch := try_update_batch(target, piece, update)) is not None:
@@ -229,8 +217,29 @@ class Statement(Struct):
                     del batch  # the next one reuses its memory, which is still in the CPU cache
                     continue
                 for record in piece:
-                    position = self.position_in(record) if update.needs_position else None
-                    yield updated(target, record, update, position)
+                    yield self._batch(target, record)
+
+    @pausable
+    def _batch(self, target: Target, record: Record | None) -> Batch:
+        """Return the write to one match, or the upsert."""
+        update, evaluator = self.update, self.evaluator
+        if record is None:
+            assert update is not None
+            return self._upsert_batch(target, update)
+        if update is None:
+            olds = [record.peek()] if self.keeps_images else []
+            return Batch("delete", records=[record], olds=olds)
+        if self.wide is not None:
+            old = fields_of(record.raw, ["_id"]) if record.is_plain else record.peek()
+            identifier = update.apply(old, {})["_id"]
+            return self.command.new_documents.wide(
+                target, "replacement", self.wide, identifier, record
+            )
+        if evaluator is not None and evaluator.is_scripted:
+            return Batch(update.kind).add(record, *evaluator.take(record))
+        return updated(
+            target, record, update, self.position_in(record) if update.needs_position else None
+        )
 
     @pausable
     def position_in(self, record: Record) -> str | None:
@@ -261,23 +270,37 @@ class Statement(Struct):
             return False
         if (records := self.look_up(state)) is None:
             return False
-        if not (records or self.upsert):
-            return True
-        size, is_waiting = 0, self.update is not None and len(records) > _UPDATED_MAX
-        for record in records:
-            size += len(record.raw)
-            is_waiting = is_waiting or unit.has_written(record)
-        done, count = 0, len(records) or 1
-        if not is_waiting and size < LARGE_BYTES:
-            target = self.target(state.collection, writer, is_new=not records)
-            batches, optimizations = self.batches(target, records), self.command.op.optimizations
-            outcome = store_in(unit, target, batches, count, optimizations)
-            self.note(outcome)
-            outcome.raise_error()
-            done = outcome.done
-        if done < count and self.multi:
-            self.pending = records[done:]
-        return done == count
+        if len(records) > 1:
+            return self._write_all_now(
+                unit, self.target(state.collection, writer, is_new=False), records
+            )
+        record = records[0] if records else None
+        if record is None:
+            if not self.upsert:
+                return True
+        elif len(record.raw) >= LARGE_BYTES or unit.has_written(record):
+            return False
+        target = self.target(state.collection, writer, is_new=record is None)
+        if (batch := store_one(unit, target, self._batch, record)) is None:
+            return False
+        self.size = len((batch.raws or [batch.records[0].raw])[0])
+        self.batch, self.matched, self.modified = batch, 1, 1 if self.size else 0
+        return True
+
+    def _write_all_now(self, unit: Unit, target: Target, records: list[Record]) -> bool:
+        """Write the leading matches that need no wait or pause, and leave the others `pending`."""
+        self.pending = records
+        if self.update is not None and len(records) > _UPDATED_MAX:
+            return False
+        size = sum([len(record.raw) for record in records])
+        if size >= LARGE_BYTES or any(map(unit.has_written, records)):
+            return False
+        batches, optimizations = self.batches(target, records), self.command.op.optimizations
+        outcome = store_in(unit, target, batches, len(records), optimizations)
+        self.note(outcome)
+        outcome.raise_error()
+        self.pending = records[outcome.done :]
+        return not self.pending
 
     def note(self, outcome: Outcome) -> None:
         """Count the work of a write unit."""

@@ -10,12 +10,19 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import nullcontext
 from math import inf
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar
 
 from msgspec import Struct
 
 from psdb_base.errors import MongoError, is_interruption, without_traceback
-from psdb_base.scheduling.pausing import Pause, TooLongError, hosted, pausable, within_slice
+from psdb_base.scheduling.pausing import (
+    LARGE_BYTES,
+    Pause,
+    TooLongError,
+    hosted,
+    pausable,
+    within_slice,
+)
 from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
@@ -25,9 +32,11 @@ from psdb_shardsvr.writes.writer import Computed, Unit, Writer
 from psdb_store.records.change_set import ATTEMPTS_MAX
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE
+from psdb_store.records.rows import Rows
 from psdb_store.transactions.write_intents import IntentConflictError
 from psdb_store.write_unit import WriteUnit
 
+T = TypeVar("T")
 Resume: TypeAlias = Callable[[], Awaitable[bool]]
 """Repeats a caller's own checks after a pause, and returns whether they still hold."""
 
@@ -124,6 +133,28 @@ def store_in(
     return outcome
 
 
+def store_one(
+    unit: Unit, target: Target, compute: Callable[[Target, T], Batch], argument: T
+) -> Batch | None:
+    """Like `store_in`, without its loops, for one document that a pausable function computes.
+
+    Return its batch, or None if it needs a wait or a pause. Raises its error.
+    """
+    try:
+        batch = within_slice(_checked, target, compute, argument)
+        if batch.raws and len(batch.raws[0]) >= LARGE_BYTES:
+            return None
+        _put(unit, target.collection, batch)
+    except (IntentConflictError, TooLongError):
+        return None
+    return batch
+
+
+@pausable
+def _checked(target: Target, compute: Callable[[Target, T], Batch], argument: T) -> Batch:
+    return target.check(compute(target, argument))
+
+
 def _fill(
     unit: Unit,
     target: Target,
@@ -208,14 +239,9 @@ def _write(
     count = batch.count
     if count == 1 or _is_written_together(c, batch, optimizations):
         try:
-            if batch.errors:
-                raise batch.errors[0].copy()
-            if (rows := batch.rows_for(c)) is not None:
-                news = unit.write(rows)
+            if (rows := _put(unit, c, batch)) is not None:
                 outcome.modified += len(rows.rids)
                 outcome.size += sum(map(len, rows.raws or [old.raw for old in rows.olds]))
-                if batch.is_patched and news and batch.fields is None and type(unit) is WriteUnit:
-                    DOCUMENT_CACHE.adopt(news[0], batch.documents[0])
         except MongoError as error:
             if is_interruption(error):
                 raise
@@ -229,6 +255,17 @@ def _write(
     # Only one document at a time shows which of them fails, if any does.
     singles = map(batch.only, range(count))
     return all(_write(unit, c, single, outcome, optimizations, ordered) for single in singles)
+
+
+def _put(unit: Unit, c: Collection, batch: Batch) -> Rows | None:
+    """Write a checked batch, and return its rows if it has any. Raises its first error."""
+    if batch.errors:
+        raise batch.errors[0].copy()
+    if (rows := batch.rows_for(c)) is not None:
+        news = unit.write(rows)
+        if batch.is_patched and news and batch.fields is None and type(unit) is WriteUnit:
+            DOCUMENT_CACHE.adopt(news[0], batch.documents[0])
+    return rows
 
 
 def _is_written_together(c: Collection, batch: Batch, optimizations: Optimizations) -> bool:
