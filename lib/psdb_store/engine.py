@@ -443,6 +443,7 @@ class Engine:
 
     async def throttle(self) -> None:
         """Apply backpressure before a large write, if too much is unsaved or uncommitted."""
+        self.record_cache.budget.update()  # unsaved records displace cached ones
         await self.schedule.throttle()
         while self.versions.tail_bytes > self.options.uncommitted_bytes:
             await self.committed(self.versions.tail[0].index)
