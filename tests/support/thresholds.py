@@ -239,7 +239,7 @@ _BY_MODULE = {
     },
     "psdb_shardsvr.planning.stages.column_sort": {"_ROWS_MIN": FEW},
     "psdb_shardsvr.planning.stages.combining": {"_EAGER_KEYS_THRESHOLD": FEW, "_TRIM_SLACK": (0,)},
-    "psdb_shardsvr.planning.stages.group_scan": {"RUN_MIN": (1, 2)},
+    "psdb_shardsvr.planning.group_scan": {"RUN_MIN": (1, 2)},
     "psdb_shardsvr.planning.stages.geo_near": {
         "SPLIT_THRESHOLD": FEW,
         "_SCAN_KEYS": FEW,

@@ -11,8 +11,8 @@ from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.pipeline import Pipeline
 from psdb_shardsvr.planning import Plan, Query, nodes, plan_query
+from psdb_shardsvr.planning.group_scan import GroupEnds, GroupScan
 from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
-from psdb_shardsvr.planning.stages.group_scan import GroupEnds, GroupScan
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
 from psdb_store.records.states import State
