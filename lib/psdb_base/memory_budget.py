@@ -11,7 +11,6 @@ The limits are computed again whenever the total has moved by a step.
 from __future__ import annotations
 
 from collections.abc import Callable
-from threading import get_ident
 from typing import Final, Protocol
 
 WEIGHTS: Final = {
@@ -53,7 +52,6 @@ class MemoryBudget:
         self.step_bytes = min(bytes_max // _STEP_DIVISOR, _STEP_BYTES_MAX)
         self.caches: dict[str, Cache] = {}
         self.fixed_bytes: Callable[[], int] = int
-        self._thread = get_ident()
         self._balanced_bytes = 0
         self._is_balancing = False
 
@@ -75,10 +73,8 @@ class MemoryBudget:
 
     def update(self) -> None:
         """Note that a cache has grown. Other caches may evict entries during this call."""
-        # A process-wide cache also grows on other threads, which must not touch this engine.
-        if not self._is_balancing and get_ident() == self._thread:
-            if abs(self.used_bytes - self._balanced_bytes) > self.step_bytes:
-                self._balance()
+        if not self._is_balancing and abs(self.used_bytes - self._balanced_bytes) > self.step_bytes:
+            self._balance()
 
     def _balance(self) -> None:
         available = max(0, self.bytes_max - self._fixed() - self.step_bytes)

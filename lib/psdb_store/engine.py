@@ -159,7 +159,18 @@ class Engine:
         budget.fixed_bytes = lambda: self.versions.kept_bytes + self.checkpointer.fixed_bytes
         budget.add("columns", COLUMN_BUDGET)
         budget.add("decoded", record.DOCUMENT_CACHE)
-        COLUMN_BUDGET.on_growth = record.DOCUMENT_CACHE.on_growth = budget.update
+        loop = asyncio.get_running_loop()
+
+        def on_growth() -> None:
+            """Those caches also grow on other threads, which must not evict from this engine."""
+            try:
+                is_own = asyncio.get_running_loop() is loop
+            except RuntimeError:
+                return
+            if is_own:
+                budget.update()
+
+        COLUMN_BUDGET.on_growth = record.DOCUMENT_CACHE.on_growth = on_growth
 
     # -- lifecycle -------------------------------------------------------------------------------
 
