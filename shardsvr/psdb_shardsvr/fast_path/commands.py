@@ -22,7 +22,7 @@ from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.results import count_result, find_and_modify_reply, write_reply
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
 from psdb_shardsvr.writes.statements import MODIFIED, ONE, Statement
-from psdb_shardsvr.writes.storing import store_in
+from psdb_shardsvr.writes.storing import store_in, store_one
 from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.units import DOCUMENTS_MAX, fitting
 from psdb_shardsvr.writes.writer import Unit
@@ -174,7 +174,10 @@ class Insert(_Write):
             return None
         count = self.statements = len(raws)
         target = Target(state.collection, self.compiler.command.validators, None, self.ownership)
-        batches = iter((self.context.new_documents.inserts(target, raws),))
+        inserts = self.context.new_documents.inserts
+        if count == 1:
+            return None if store_one(unit, target, inserts, raws) is None else reply
+        batches = iter((inserts(target, raws),))
         outcome = store_in(unit, target, batches, count, self.op.optimizations)
         return reply if outcome.done == count and not outcome.errors else None
 
