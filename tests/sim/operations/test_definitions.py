@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
 
 from psdb_shardsvr.migration.donor import MigrationSource
 from sim.operations.scripted import DB, NS, A, B, C, scripted
@@ -133,6 +134,29 @@ async def test_concurrent_changes_end_alike_on_all_shards(cluster):
         await asyncio.gather(*map(send, clients, commands))
         assert cluster.indexes(A) == cluster.indexes(B) == cluster.indexes(C)
         assert cluster.part(A).options == cluster.part(B).options == cluster.part(C).options
+
+
+@scripted
+async def test_an_index_that_conflicts_with_one_being_dropped_ends_alike(cluster):
+    await cluster.shard(splits=[10])
+    await cluster.move(15, B)
+    await cluster.data(createIndexes="c", indexes=[TTL])
+    other = {**TTL, "expireAfterSeconds": 999}
+    assert (await cluster.reply(DB, createIndexes="c", indexes=[other]))["code"] == 85
+    assert cluster.indexes(A)["t_1"] == cluster.indexes(B)["t_1"]
+    session = {"lsid": cluster.inner.lsid, "txnNumber": Int64(1), "autocommit": False}
+    await cluster.data(insert="c", documents=[{"k": 15}], startTransaction=True, **session)
+    clients = [cluster.router_client().inner for _ in range(2)]
+    dropping = asyncio.ensure_future(cluster.reply(DB, clients[0], dropIndexes="c", index="t_1"))
+    await cluster.until(lambda: "t_1" not in cluster.indexes(A))
+    creating = asyncio.ensure_future(
+        cluster.reply(DB, clients[1], createIndexes="c", indexes=[other])
+    )
+    await asyncio.sleep(1)
+    await cluster.admin(commitTransaction=1, **session)
+    assert (await dropping)["ok"] == (await creating)["ok"] == 1
+    assert cluster.indexes(A) == cluster.indexes(B)
+    assert cluster.indexes(B)["t_1"]["expireAfterSeconds"] == 999
 
 
 @scripted

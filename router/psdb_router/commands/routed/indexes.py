@@ -63,9 +63,12 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
                 Code.CANNOT_CREATE_INDEX,
                 "cannot create index with 'unique' or 'prepareUnique' option over",
             )
-    known = {name for found in await _indexes(router, chunk_map) for name in found}
     names = [spec["name"] for spec in specs if type(spec.get("name")) is str]
-    new = [name for name in names if name not in known]
+    # A failure must leave an index in which the shards already differed, unless a drop is why.
+    if uneven := await _uneven(router, chunk_map, names):
+        await router.run_ddl({"_configsvrJoinAlterations": chunk_map.ns})
+        uneven = await _uneven(router, chunk_map, uneven)
+    new = [name for name in names if name not in uneven]
     try:
         reply = await retry_on_stale(
             router.routing, chunk_map.ns, lambda: _build(request, chunk_map)
@@ -105,8 +108,14 @@ def _is_everywhere(spec: Document, found: list[dict[str, Document]]) -> bool:
     return spec["key"] == {"_id": 1} or any(one["key"] == spec["key"] for one in found[0].values())
 
 
+async def _uneven(router: Router, chunk_map: ChunkMap, names: list[str]) -> list[str]:
+    """Return the names of the indexes that not all owners have alike."""
+    found = await _indexes(router, chunk_map)
+    return [name for name in names if any(one.get(name) != found[0].get(name) for one in found)]
+
+
 async def _take_back(router: Router, chunk_map: ChunkMap, names: list[str]) -> None:
-    """Drop the new indexes that only some shards have. The client gets the original error."""
+    """Drop the indexes that only some shards have. The client gets the original error."""
     command = {"dropIndexes": chunk_map.ns.partition(".")[2], "index": names}
     with contextlib.suppress(MongoError):
         await _on_config(router, chunk_map, command, partial=True)
