@@ -22,7 +22,7 @@ MONGODB_SERIES = "7.0"
 """The reference for speed: conda-forge's later versions are debug builds."""
 MONGODB_PREFIX = ROOT / ".cache" / f"mongodb-{MONGODB_SERIES}"
 TOPOLOGIES = {
-    "default": [],
+    "default": ["--logpath", "psdb.log"],  # a single process would log to its standard output
     "single": ["--replset", "rs0"],
     "replicated": ["--replset", "rs0", "--replicas", "3"],
     "sharded": ["--shards", "2"],
