@@ -121,12 +121,12 @@ class Sample(NamedTuple):
     per_second: float
 
 
-def load(uri: str) -> None:
-    """Create the collections, which a router shards by a hashed key."""
+def load(uri: str, *, is_sharded: bool) -> None:
+    """Create the collections. Sharded ones have a hashed key."""
     rng = random.Random(1)
     with MongoClient(uri) as client:
         db = client[DATABASE]
-        for name in ("accounts", "events") if client.is_mongos else ():
+        for name in ("accounts", "events") if is_sharded else ():
             client.admin.command("shardCollection", f"{DATABASE}.{name}", key={"owner": "hashed"})
         for first in range(0, ACCOUNTS, 2000):
             accounts = [_account(number, rng) for number in range(first, first + 2000)]
@@ -167,7 +167,7 @@ def compare(topology: str, options: argparse.Namespace, directory: Path) -> str:
         servers = {"psdb": psdb, "mongodb": mongodb}
         uris = {name: _with_majority(server.uri) for name, server in servers.items()}
         for uri in uris.values():
-            load(uri)
+            load(uri, is_sharded=topology.startswith("sharded"))
         print(
             f"\n| {topology}, {options.clients} clients | CPU, µs: PSDB | MongoDB | Ratio", end=""
         )
