@@ -136,6 +136,18 @@ class KeyPattern:
         low, high = (self.bound_key(self.extended(bounds[side])) for side in ("min", "max"))
         return low, high
 
+    def range_around(self, bounds: Document) -> Range:
+        """Return the smallest range that contains one of an earlier or a later refinement."""
+        low, high = self.range_of(
+            {
+                side: {name: bounds[side][name] for name in self.names if name in bounds[side]}
+                for side in ("min", "max")
+            }
+        )
+        rest = [value for name, value in bounds["max"].items() if name not in self.names]
+        is_exact = all(type(value) is MinKey for value in rest)
+        return low, high if is_exact else high + _PAST_ALL_KEYS
+
     def is_highest(self, bound: Document) -> bool:
         """Return whether a bound is the upper bound of the last chunk, where no split can be."""
         return all(type(bound[name]) is MaxKey for name in self.names)

@@ -95,7 +95,7 @@ class ShardFilter:
         fresh = [row for row in rows if bytes(row["id"]) not in before]
         pattern = self.ownership.pattern
         if len(fresh) == DELETED_MAX or any(
-            self._own.overlaps(*pattern.range_of(row)) for row in fresh
+            self._own.overlaps(*pattern.range_around(row)) for row in fresh
         ):
             raise MongoError(
                 Code.QUERY_PLAN_KILLED,

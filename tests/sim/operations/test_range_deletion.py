@@ -109,3 +109,18 @@ async def test_orphans_outlive_a_refinement_of_the_shard_key(cluster):
     await cluster.admin(moveChunk=NS, find={"k": 15, "j": 0}, to=B)
     assert await cluster.owned() == {A: 10, B: 10}
     assert len(await cluster.inner.find_all(DB, {"find": "c"})) == 20
+
+
+@pytest.mark.slow
+@scripted(members=3)
+async def test_a_cursor_from_before_a_refinement_notices_a_deleted_range(cluster):
+    await cluster.shard(DOCUMENTS)
+    await cluster.data(createIndexes="c", indexes=[{"key": {"k": 1, "j": 1}, "name": "kj"}])
+    await asyncio.sleep(1)
+    preference = {"$readPreference": {"mode": "secondary"}}
+    cursor = (await cluster.data(find="c", batchSize=2, **preference))["cursor"]
+    await cluster.admin(refineCollectionShardKey=NS, key={"k": 1, "j": 1})
+    await cluster.admin(split=NS, middle={"k": 10, "j": 5})
+    await cluster.admin(moveChunk=NS, find={"k": 15, "j": 0}, to=B, _waitForDelete=True)
+    await asyncio.sleep(1)
+    assert (await cluster.reply(DB, getMore=cursor["id"], collection="c"))["code"] == 175
