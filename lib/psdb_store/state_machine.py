@@ -85,7 +85,9 @@ class StateMachine:
         seconds = after = 0
         for index, config in reversed(self.memberships):
             ids = config.get("memberIds", {})
-            rows = [row for row in config["members"] if ids.get(str(row["_id"])) == member_id]
+            rows = [
+                row for row in config.get("members", ()) if ids.get(str(row["_id"])) == member_id
+            ]
             if not rows or not rows[0].get("secondaryDelaySecs"):
                 break
             seconds, after = seconds or int(rows[0]["secondaryDelaySecs"]), index

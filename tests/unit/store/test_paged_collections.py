@@ -140,13 +140,14 @@ def test_stale_derived_files_are_not_used(monkeypatch):
         for path in paths(world.disk, "/derived/"):
             world.disk.remove(path)
         world.disk.load(old)
-        for version in (key_version.FORMAT, key_version.FORMAT + 1):
+        current = key_version.FORMAT
+        for version in (current, current + 1):
             monkeypatch.setattr(key_version, "FORMAT", version)
             shown = []
             engine = await open_engine(
                 world, **PAGED, on_loading=lambda *at, to=shown: to.append(at)
             )
-            total = COUNT + 2 + COUNT * (version > 1)  # `d` is rebuilt only for the new version
+            total = COUNT + 2 + COUNT * (version > current)  # only a new version rebuilds `d`
             assert shown[-1] == (total, total)
             assert shown[0][0] < shown[-2][0]
             assert state_of(engine) == state
