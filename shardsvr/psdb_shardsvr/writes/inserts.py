@@ -15,6 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import pausable
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
@@ -189,5 +190,7 @@ class InsertRun(Struct):
         self.done += outcome.done
 
     def _fail(self, at: int, error: MongoError) -> None:
+        if error.code in INTERRUPTION_CODES:  # such as a write conflict, which drivers retry
+            raise error.copy()
         self.errors.append((at, error))
         self._has_stopped = self.writer.failed(error) or self.ordered
