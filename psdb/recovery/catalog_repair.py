@@ -54,6 +54,7 @@ class CatalogRepair:
 
     def run(self) -> None:
         """Reconcile the collections, and then the databases that hold the unsharded ones."""
+        self._recover_cluster_id()
         claims: dict[str, dict[str, Ownership]] = {}
         for name, shard in self._shards.items():
             for row in shard.documents(_OWNED_COLLECTIONS):
@@ -65,6 +66,13 @@ class CatalogRepair:
         databases = {db for shard in self._shards.values() for db in shard.catalog.by_name}
         for db in sorted(databases.difference(INTERNAL_DATABASES)):
             self._reconcile_database(db)
+
+    def _recover_cluster_id(self) -> None:
+        """Give a config server without an id that of its shards, which would refuse a new one."""
+        for shard in self._shards.values():
+            identity = shard.find(_IDENTITY, SHARD_IDENTITY) or {}
+            if "clusterId" in identity and self._config.find("config.version", 1) is None:
+                self._config.put("config.version", {"_id": 1, "clusterId": identity["clusterId"]})
 
     # -- collections -------------------------------------------------------------------------------
 
