@@ -30,7 +30,7 @@ r.noBalance = [sh.disableBalancing(ns).modifiedCount, sh.enableBalancing(ns).mod
 r.compliant = sh.balancerCollectionStatus(ns).balancerCompliant;
 r.shards = sh.listShards().length;
 r.distribution = Object.keys(orders.getShardDistribution().value);
-r.stats = [orders.stats().sharded, orders.stats().count];
+r.stats = [orders.stats().sharded, orders.stats().count, orders.countDocuments()];
 r.data = sh.getShardedDataDistribution().toArray().filter(row => row.ns === ns)[0]
   .shards.map(row => Number(row.numOwnedDocuments)).reduce((a, b) => a + b);
 r.consistent = sh.checkMetadataConsistency().toArray();
@@ -157,7 +157,7 @@ def test_sh_helpers(sharded: Any, db: Any) -> None:
         "compliant": True,
         "shards": 3,
         "distribution": [*(f"Shard shard{n} at shard{n}/in-process:0" for n in range(3)), "Totals"],
-        "stats": [True, 300],
+        "stats": [True, 450, 300],  # as in MongoDB, the statistics include orphans
         "data": 300,
         "consistent": [],
         "version": "object",
