@@ -229,7 +229,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     def cause_of(self, canceled: asyncio.CancelledError) -> MongoError:
         """Return the error for which the watchdog canceled the task, or else raise `canceled`."""
         if not self._is_canceling or (self.connection is not None and self.connection.closed):
-            raise canceled
+            try:
+                raise canceled
+            finally:
+                del canceled  # avoid a reference cycle through the exception's traceback
         assert self.task is not None
         assert self._killed is not None
         self._is_canceling = False
