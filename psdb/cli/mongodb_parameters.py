@@ -37,7 +37,7 @@ WITHOUT_EFFECT: Final = {
         useSlowCollectionTruncate* *InSingleOplogEntry*""",
     "it tunes MongoDB's implementation of sharding": """
         balancer* chunkMigration* chunkDefragmentation* migrateClone* migrationLock*
-        rangeDeleterHigh* useBatchedDeletes* receiveChunk* autoMergerMax* autoMergerThrottling*
+        useBatchedDeletes* receiveChunk* autoMergerMax* autoMergerThrottling*
         catalogCache* routingTableCache* persistedChunkCache* loadRoutingTable* enableFinerGrained*
         metadataRefresh* find*OnConfigTimeoutMS *hardedIndexConsistencyCheck* minNumChunks*
         multiUpdateCoordinator* shardRetryToken* resharding*Batch* resharding*ThreadCount
