@@ -55,7 +55,7 @@ def load(client: MongoClient[Any], documents: int) -> None:
 
 
 def repeat(request: Callable[[int], object], is_over: threading.Event) -> list[Span]:
-    """Send requests until told to stop, and return when each began and ended."""
+    """Send requests until the stop signal, and return their start and end times."""
     spans = []
     for number in itertools.count(1):
         began = time.monotonic()

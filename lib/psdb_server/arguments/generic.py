@@ -60,7 +60,7 @@ GENERIC_FIELDS: Final = frozenset(
     }
 )
 REQUEST_FIELDS: Final = ("$attempt", "$client", "stmtIds")
-"""The generic arguments that a router computes anew for each subrequest of a write."""
+"""The generic arguments that a router recomputes for each subrequest of a write."""
 READ_CONCERN_LEVELS: Final = ("available", "linearizable", "local", "majority", "snapshot")
 
 _LSID_PARTS: Final = {"id": "uuid", "txnNumber": "int", "txnUUID": "uuid", "uid": "binary"}

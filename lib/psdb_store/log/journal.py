@@ -654,7 +654,7 @@ class Journal:
         Args:
             checkpointed: The manifest's log index.
             needed_after: Entries after this index are pinned by a reader or a snapshot transfer.
-            keeps_window: False if nobody reads this member's oplog.
+            keeps_window: False if this member's oplog has no readers.
         """
         kept = self.size_bytes
         bound = min(checkpointed, needed_after)

@@ -7,7 +7,7 @@ Every write has two steps, whether it is single, batched, large, committed or re
 2. `publish` makes all of it visible. It neither fails nor pauses.
 
 A write unit takes both steps at once. A `ChangeSet` lets other requests run between them, and
-tells whether the result is still valid.
+reports whether the result is still valid.
 
 A document's errors have one order: its `_id` is taken, then for each index in turn it has no valid
 keys or a key is taken, and last a transaction holds a write intent on one of its keys.

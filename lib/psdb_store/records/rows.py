@@ -37,7 +37,7 @@ class Rows(Struct):
 
     Attributes:
         kind: An update is a `diff` or a `replacement`, according to how it is logged.
-        rids: The record ids. Whoever receives inserts assigns theirs.
+        rids: The record ids. The receiver of inserts assigns their ids.
         olds: The versions that are updated or deleted.
         raws, plain: The BSON of each new version, and its `Record.is_plain`.
         lines: The JSON to log for each new version. A replay may have b"" instead.

@@ -201,7 +201,7 @@ class ReplicaSetState(ReplicationRole):
         return self.storage.engine.member.term if self.driver is None else self.driver.core.term
 
     def report_unelectable(self) -> None:
-        """Tell the core which members are frozen or in maintenance mode."""
+        """Pass the frozen members, and those in maintenance mode, to the Raft core."""
         if self.config is None or self.driver is None:
             return
         core, views = self.driver.core, self.peer_views

@@ -7,7 +7,7 @@ A backup takes no lock. It begins in two rounds:
 
 The logs then form a state that the cluster could have had after a power failure, because no entry
 precedes its causes (see `psdb_router.servers.gossip`). Ordinary recovery resolves the transactions,
-migrations and DDL operations that were in progress. A pin blocks nobody, and expires if it is not
+migrations and DDL operations that were in progress. A pin takes no lock, and expires if it is not
 used, so the router keeps no state and may die at any point.
 """
 
