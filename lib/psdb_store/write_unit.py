@@ -26,7 +26,7 @@ from psdb_store.records.rows import Rows, RowWriter
 from psdb_store.records.sessions import pack_statements
 
 if TYPE_CHECKING:
-    from psdb_store.log.log_writer import Acknowledge, LogWriter
+    from psdb_store.log.log_writer import LogWriter
 
 
 class WriteUnit(RowWriter):
@@ -153,16 +153,6 @@ class WriteUnit(RowWriter):
             raise
         self._close()
         return index
-
-    def commit_statement(
-        self, session: SessionPart | None, wall_ms: int, acknowledge: Acknowledge
-    ) -> None:
-        """Commit a unit that holds the single effect of a single-statement command."""
-        (effect,) = self.effects
-        self._writer.append_statement(
-            self._at, wall_ms, effect, self._applied, session, self._by, acknowledge
-        )
-        self._open = self._writer.unit_open = False
 
     def _close(self) -> None:
         self._open = False

@@ -206,10 +206,6 @@ class Disk(Protocol):
         """Run the named thread's `work` inline. Allowed only while `is_fast` is true."""
         ...
 
-    def append_inline(self, thread: str, file: DiskFile, data: bytes) -> bool:
-        """Write and sync inline if the named thread `is_fast`; return whether that was done."""
-        ...
-
 
 class Listener(Protocol):
     """A listening socket."""

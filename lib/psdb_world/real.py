@@ -304,16 +304,6 @@ class RealDisk:
         worker.record_duration(time.monotonic() - begin)
         return result
 
-    def append_inline(self, thread: str, file: DiskFile, data: bytes) -> bool:
-        worker = self._workers.get(thread)
-        if worker is None or worker.unfinished or worker.fast_streak < self._fast_streak_min:
-            return False
-        begin = time.monotonic()
-        file.write(data)
-        file.fdatasync()
-        worker.record_duration(time.monotonic() - begin)
-        return True
-
     def close(self, timeout_seconds: float = 5.0) -> None:
         """Stop the disk threads after their queued work. A hung thread is abandoned."""
         for worker in self._workers.values():

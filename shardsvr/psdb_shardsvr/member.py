@@ -39,7 +39,7 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance import profiler, status, ttl
-from psdb_shardsvr.maintenance.accounting import account, account_lookup, account_plan
+from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
 from psdb_shardsvr.maintenance.reaper import Reaper
@@ -604,13 +604,8 @@ class Member(Node):
 
     def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
         """Count a finished operation, and record it if its database is profiled."""
-        keys, docs = op.examined()
         collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
-        account(self.operations.counters, collection, op.name, micros, keys, docs, op.returned)
-        if op.execution is not None and op.name not in ("explain", "getMore"):
-            account_plan(self.operations.counters, op.execution.node)
-        elif op.lookup is not None:
-            account_lookup(self.operations.counters, op.lookup)
+        account(self.operations.counters, collection, op, micros)
         if op.profiled:
             self._profile_writer.record(
                 op,

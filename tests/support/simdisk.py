@@ -395,13 +395,6 @@ class SimDisk:
     def run_inline(self, thread: str, work: Callable[[], T]) -> T:
         return work()
 
-    def append_inline(self, thread: str, file: Any, data: bytes) -> bool:
-        if not self.is_fast(thread):
-            return False
-        file.write(data)
-        file.fdatasync()
-        return True
-
     def release(self, thread: str) -> None:
         """Resume a thread that was stalled with `hung[thread] = True`."""
         self.hung[thread] = False

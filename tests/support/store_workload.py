@@ -21,7 +21,6 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
-from psdb_store.log.entry import SessionPart
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.transaction import Transaction
 from psdb_world.ports import World
@@ -115,21 +114,19 @@ class Workload:
         """Write as the fast path does for a single client, waiting for each statement."""
         engine = self.engine
 
-        def acknowledge(_at: int) -> None:
-            self.acknowledged = engine.log_end + 1
-
         for _ in range(self.rng.randint(2, 5)):
             engine.journal.hold(1)
             try:
                 with engine.unit() as unit:
                     self.effect(unit, c, retry=True)
                     if unit.effects:
-                        runs = [(0, 0, encode({"n": 1}))]
-                        session = SessionPart(SessionId(b"\7" * 16), self.serial, runs)
-                        unit.commit_statement(session, engine.world.clock.now_ms(), acknowledge)
+                        unit.statement(0, {"n": 1})
+                        unit.commit(SessionId(b"\7" * 16), self.serial)
                 self.note()
             finally:
                 engine.journal.release()
+            if engine.commit_index == engine.log_end:
+                self.acknowledged = engine.log_end
             await self.done()
 
     async def prepare(self, c: Collection) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final, TypeAlias
 
+from psdb_base.documents import order
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_query.filters import tree
 
@@ -25,9 +26,16 @@ FilterShape: TypeAlias = tuple[tuple[str, Any], ...]
 operators in use, so they can suggest a plan but prove nothing about a filter."""
 
 
-def is_by_id(spec: Any) -> bool:
-    """Return whether a filter is just an equality on `_id`, which needs no plan at all."""
-    return type(spec) is dict and len(spec) == 1 and type(spec.get("_id")) in SCALAR_TYPES
+def id_key(spec: Any, collation: order.Collation | None) -> bytes | None:
+    """Return the key of a filter that is just an equality on `_id`, and so needs no plan.
+
+    The key serves a collection that has the same collation.
+    """
+    if type(spec) is not dict or len(spec) != 1:
+        return None
+    if type(value := spec.get("_id")) is dict and len(value) == 1:
+        value = value.get("$eq")
+    return order.key(value, collation) if type(value) in SCALAR_TYPES else None
 
 
 def parameterize(spec: Document) -> tuple[FilterShape, Document] | None:

@@ -75,7 +75,7 @@ class Statement(Struct):
     plan: Document
 
 
-INTERRUPTION_CODES: Final = frozenset(
+COMMAND_ERROR_CODES: Final = frozenset(
     {
         int(Code.CLIENT_DISCONNECT),
         int(Code.INTERRUPTED),

@@ -395,7 +395,8 @@ class RequestTemplate:
         """Return the statement in the body's statement array, or None unless it has just one."""
         opening = b"\x04%b\0" % self.varying[0].encode()
         raw = self.elements[len(opening) + len(b"size\x030\0") : -1]
-        return raw if self.elements == opening + close_body(b"\x030\0" + raw) else None
+        is_whole = raw.startswith(_SIZE.pack(len(raw)))
+        return raw if is_whole and self.elements == opening + close_body(b"\x030\0" + raw) else None
 
     @property
     def read_concern(self) -> Document:

@@ -8,9 +8,6 @@ write that lacked space can be taken back, by `rewind` and `resume`.
 During a stream of small writes the last segment is preallocated with spaces, so that a sync need
 not update the file size (decision 0008). This padding is durably truncated when the journal has
 been idle for a while and before a new segment starts. Crash recovery treats it as a torn tail.
-
-Invariant: `write_through_bytes` is positive only while every appended entry is durable, no write is
-in flight, and the idle timer is set.
 """
 
 from __future__ import annotations
@@ -30,7 +27,7 @@ from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.latch import Latch
 from psdb_store.log.hard_state import HardState
-from psdb_store.log.lines import has_valid_checksum, line_hash, seal, seal_parts
+from psdb_store.log.lines import has_valid_checksum, line_hash, seal
 from psdb_store.log.sealing import HASH_THREAD, LINK, SealingQueue, Unsealed
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import (
@@ -78,10 +75,7 @@ class Journal:
         is_sole_copy: No other member could take over if this disk hangs, so a fast disk may be
             written from the event loop thread (decision 0008).
         had_single_writer: The latest result of `is_single_writer`.
-        has_single_writer: The result of `is_single_writer` for the writer that called `hold`.
         commit: Returns the commit index, for marker lines.
-        write_through_bytes: Bytes that `write_through` may write before the segment needs a seek
-            mark, more padding or rotation.
     """
 
     def __init__(
@@ -113,9 +107,8 @@ class Journal:
         self._verified = b"", ""  # a line with a valid checksum, and its hash
         self._pending: list[bytes] = []
         self._pending_first = 0
-        self._is_held = self.has_single_writer = self.had_single_writer = False
+        self._is_held = self.had_single_writer = False
         self._last_writer = self._writes_without_wait = 0
-        self._marker = self._link = b""  # the prefix and suffix for `write_through`
         self.is_sole_copy = options.alone
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
@@ -132,7 +125,6 @@ class Journal:
     def configure(self, options: StoreOptions) -> None:
         self.options = options
         self._segment_bytes = options.segment_limit_bytes
-        self.write_through_bytes = 0
 
     # -- appending -----------------------------------------------------------------------------
 
@@ -143,7 +135,7 @@ class Journal:
         """
         if self.failure is not None:
             raise self.failure.copy()
-        bare = seal_parts([*fields, LINK % self.end.hash.encode()])
+        bare = seal(b"".join(fields) + LINK % self.end.hash.encode())[:-1]
         self.end = end = Position(self.end.index + 1, term, line_hash(bare))
         self._enqueue(end, bare)
         return bare
@@ -155,7 +147,6 @@ class Journal:
         if self.failure is not None:
             raise self.failure.copy()
         before, self.end = self.end, Position(self.end.index + 1, term, "")
-        self.write_through_bytes = 0
         self._sealing.add(Unsealed(before, self.end, fields, on_sealed))
 
     @property
@@ -168,42 +159,6 @@ class Journal:
         self._sealing.cancel()
         self.end = self.sealed
         self.unsealed.clear()
-
-    def write_through(self, fields: list[bytes]) -> bytes | None:
-        """Write and sync an entry on the event loop thread; then call `written_through`.
-
-        Takes and returns the same as `append`. Returns None, without writing, if the entry exceeds
-        `write_through_bytes` or the disk is slow. Raises the fatal error if the disk fails.
-        """
-        line = seal(b"".join(fields) + self._link)
-        data = self._marker + line
-        try:
-            if len(data) <= self.write_through_bytes and self._disk.append_inline(
-                THREAD, self._file, data
-            ):
-                return line[:-1]
-        except OSError as error:
-            raise self._fail(error).copy() from error
-        return None
-
-    def written_through(self, term: int, bare: bytes) -> None:
-        """Account for the line that `write_through` has made durable."""
-        self._marked_index = self.end.index
-        self.durable = self.end = Position(self._marked_index + 1, term, line_hash(bare))
-        self._writes += 1
-        self._cache_line(bare)
-        size = len(self._marker) + len(bare) + 1
-        self.segments[-1].size += size
-        self._prepare_write_through(self.write_through_bytes - size)
-
-    def _prepare_write_through(self, size_bytes: int) -> None:
-        """Precompute the next `write_through`, while no client is waiting.
-
-        Only a standalone member writes through, so the durable index is also the commit index.
-        """
-        self.write_through_bytes = size_bytes
-        self._marker = marker_line(self.end.index, self.end.index)
-        self._link = LINK % self.end.hash.encode()
 
     async def verify(self, bare: bytes) -> None:
         """Checksum and hash a long line on a thread, so that `receive` need not."""
@@ -234,13 +189,8 @@ class Journal:
         if not self._pending:
             self._pending_first = position.index
         self._pending.append(bare)
-        self.write_through_bytes = 0
-        self._cache_line(bare)
         if not self._is_held:
             self._schedule()
-
-    def _cache_line(self, bare: bytes) -> None:
-        """Cache the latest line for log readers."""
         self._recent.append(bare)
         self._recent_bytes += len(bare)
         while self._recent_bytes > self.options.recent_bytes:
@@ -263,20 +213,20 @@ class Journal:
 
     def hold(self, writer: int) -> None:
         """Defer flushing until `release`, which must be called in the same loop iteration."""
-        self._is_held, self.has_single_writer = True, self.is_single_writer(writer)
+        self._is_held = True
+        self.is_single_writer(writer)
 
     def release(self) -> bool:
         """End a `hold`, and flush the pending entries or schedule their flush.
 
         Return whether the holder was the single writer.
         """
-        has_single_writer = self.has_single_writer
-        self._is_held = self.has_single_writer = False
-        if self._pending and has_single_writer and self.is_sole_copy:
+        self._is_held = False
+        if self._pending and self.had_single_writer and self.is_sole_copy:
             self.flush_inline()
         if self._pending:
             self._schedule()
-        return has_single_writer
+        return self.had_single_writer
 
     def _schedule(self) -> None:
         if not self._scheduled and self._writing is None:
@@ -327,14 +277,6 @@ class Journal:
                 self._fail_write(error)
             else:
                 self._advance_durable(end)
-                self._update_write_through()
-
-    def _update_write_through(self) -> None:
-        segment = self.segments[-1]
-        if self.options.alone and self.durable is self.end and segment.format == FORMAT:
-            limit = min(self._segment_bytes, segment.next_mark)
-            limit = min(limit, self._padded) if self._disk.durable else limit
-            self._prepare_write_through(limit - segment.size)
 
     def _write_marker(self, *, unpad: bool) -> None:
         """Write a marker line without entries, and with `unpad`, truncate the padding."""
@@ -348,7 +290,6 @@ class Journal:
 
     def _write(self, work: Callable[[], DiskFile], end: Position) -> None:
         """Send a write to the journal thread. It makes the log durable up to `end`."""
-        self.write_through_bytes = 0
         self._writing = asyncio.ensure_future(self._disk.submit(THREAD, work))
         self._writing.add_done_callback(lambda future: self._written(future, end))
 
@@ -466,7 +407,6 @@ class Journal:
 
     def _fail(self, error: BaseException) -> MongoError:
         if self.failure is None:
-            self.write_through_bytes = 0
             self.failure = disk_failure(error, "the journal")
             self._pending.clear()
             self._sealing.cancel()
@@ -486,8 +426,8 @@ class Journal:
     def _on_idle(self, writes: int, periods: int) -> None:
         self._idle_timer = None
         if self.failure is not None or self._writing is not None or self._scheduled:
-            self.write_through_bytes = 0  # force the next write to restart this timer
-        elif writes != self._writes:
+            return  # the next write restarts this timer
+        if writes != self._writes:
             self._start_idle_timer()
         elif self._marked_index < self.durable.index:
             self._write_marker(unpad=False)
@@ -555,7 +495,7 @@ class Journal:
     def _forget_after(self, end: Position) -> None:
         for _ in range(min(len(self._recent), self.end.index - end.index)):
             self._recent_bytes -= len(self._recent.pop())
-        self.end, self.write_through_bytes = end, 0
+        self.end = end
 
     async def _remove_after(self, end: Position) -> None:
         await self._disk.submit(THREAD, partial(self._member.lower_log_end, end.index))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeAlias
 
 from bson.timestamp import Timestamp
 
@@ -26,9 +25,6 @@ from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.prepared import PreparedTransaction, Writes
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.ports import Clock, World
-
-Acknowledge: TypeAlias = Callable[[int], None]
-"""Called with an entry's cluster time as soon as the entry is committed. Must not raise."""
 
 
 class LogWriter:
@@ -108,57 +104,6 @@ class LogWriter:
             )
             entry.session = (session.lsid, before)
         return entry.index
-
-    def append_statement(
-        self,
-        at: int,
-        wall_ms: int,
-        effect: bytes,
-        applied: list[Applied],
-        session: SessionPart | None,
-        by: str,
-        acknowledge: Acknowledge,
-    ) -> None:
-        """Append an entry with a single effect.
-
-        Without concurrent writers the entry may be synced, committed and acknowledged within this
-        call. If the disk fails then, the fatal error is raised and the entry may or may not survive
-        a restart.
-        """
-        journal, state = self._journal, self._state
-        index, line = journal.end.index + 1, None
-        if (
-            journal.has_single_writer
-            and journal.write_through_bytes > 0
-            and not state.prepared.known
-        ):
-            line = journal.write_through(
-                entry_fields(
-                    index,
-                    self.term,
-                    at,
-                    wall_ms,
-                    index - 1,
-                    "write",
-                    effect,
-                    session,
-                    by,
-                    self.entry_format,
-                )
-            )
-        if line is None:
-            self.append_write(at, [effect], applied, session, wall_ms, by)
-            return
-        acknowledge(at)
-        # The bookkeeping of `append_write` and of a commit, without the undo information.
-        journal.written_through(self.term, line)
-        self.clock.advance(at)
-        state.last_at, state.last_wall, state.applier.applied = at, wall_ms, journal.end
-        if session is not None:
-            state.sessions.note(session.lsid, session.txn_number, session.runs, wall_ms)
-        state.versions.commit_direct(index, at, wall_ms, line, applied)
-        state.waiters.committed(index)
-        self._schedule.note_entry(len(line))
 
     def append_catalog(
         self,

@@ -175,19 +175,6 @@ class MvccStore:
         elif not self._views:
             self.horizon = self.committed_at
 
-    def commit_direct(
-        self, index: int, at: int, wall_ms: int, line: bytes, applied: list[Applied]
-    ) -> None:
-        """Account for an entry that was committed as it was appended. The tail must be empty."""
-        self.commit_index, self.committed_line = index, line
-        self.committed_at, self.committed_wall = at, wall_ms
-        if applied:
-            self._supersede(index, applied)
-        if self.history_ms:
-            self.collect()
-        elif not self._views:
-            self.horizon = at
-
     def _supersede(self, index: int, applied: list[Applied]) -> None:
         """Retain or discard the versions that the last committed entry superseded."""
         if not (self._views or self.history_ms):

@@ -149,7 +149,10 @@ def add_run(runs: list[Run], run: Run) -> None:
 
 def pack_statements(statements: dict[int, Document]) -> list[Run]:
     """Run-length encode results given by statement id."""
-    if len(statements) > 1:  # a bulk insert is one run, which needs no loop in Python
+    if len(statements) == 1:
+        ((first, result),) = statements.items()
+        return [(first, first, encode(result))]
+    if statements:  # a bulk insert is one run, which needs no loop in Python
         first, result = next(iter(statements.items()))
         numbers = range(first, first + len(statements))
         if all(map(is_, statements.values(), repeat(result))) and all(map(eq, statements, numbers)):

@@ -24,7 +24,9 @@ class FileIdentity:
         """Whether the path still names the same file."""
         try:
             named = os.stat(self._path)  # noqa: PTH116 -- paths are strings here
-            if not os.path.samestat(self._status, named) and self._descriptor >= 0:
+            if os.path.samestat(self._status, named):
+                return True
+            if self._descriptor >= 0:
                 # An inode number can change: on FAT, an empty file has a placeholder.
                 self._status = os.fstat(self._descriptor)
         except (FileNotFoundError, NotADirectoryError):

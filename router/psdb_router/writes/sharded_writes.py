@@ -52,7 +52,7 @@ from psdb_router.writes.keyless_writes import (
     without_upsert,
 )
 from psdb_router.writes.statements import Result, Write
-from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import strip_times
 from psdb_wire.channel import error_of
 from psdb_world.futures import gather
@@ -350,7 +350,7 @@ class WriteBatch:
             if write.changes_shard or self._routing.invalidate_for(error, self.ns):
                 return error
             fails_transaction = type(error) is MoveInBatchError and self.passthrough.op.transaction
-            if error.code in INTERRUPTION_CODES or fails_transaction:
+            if error.code in COMMAND_ERROR_CODES or fails_transaction:
                 raise
             self.result.errors.append((write.index, error))
             return None
@@ -508,7 +508,7 @@ class WriteBatch:
 
 def _combined(errors: list[MongoError], index: int) -> MongoError:
     """Return the error of a statement that failed on one or more shards."""
-    if interruptions := [error for error in errors if error.code in INTERRUPTION_CODES]:
+    if interruptions := [error for error in errors if error.code in COMMAND_ERROR_CODES]:
         return interruptions[0]
     if len({error.code for error in errors}) == 1:
         return errors[0]

@@ -8,11 +8,13 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents import order
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.errors import MongoError, without_traceback
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import RequestTemplate
-from psdb_shardsvr.fast_path.base import FastPathCommand, FastPathContext
+from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
 from psdb_shardsvr.reads.prepared_reads import PreparedRead, prepare_find, prepare_stages, stage_of
 from psdb_shardsvr.reads.prepared_stages import SUPPORTED_STAGES
 from psdb_store.records.collection import Collection
@@ -31,7 +33,7 @@ _SECOND_NAME_AT: Final = len(b"\x031\0size\x03")
 _SECOND_STAGES: Final = tuple(name.encode() for name in SUPPORTED_STAGES)
 
 
-class _Read(FastPathCommand):
+class _Read(CollectionCommand):
     """A command that replies with an exhausted cursor."""
 
     writes = False
@@ -41,8 +43,10 @@ class _Read(FastPathCommand):
     ) -> None:
         super().__init__(context, template, routed)
         self._end = b"%b\0" % document_elements({"id": Int64(0), "ns": template.ns})
+        is_majority = template.generic.read_concern.get("level") == "majority"
+        self.op.committed = is_majority and not self.in_transaction
 
-    def prepare(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
+    def adopt(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
         owned = self.ownership
         if owned is not None and self.context.sharding.is_clean(owned, in_past=self.in_transaction):
             self.ownership = None  # there are no orphans to hide
@@ -54,13 +58,13 @@ class _Read(FastPathCommand):
             return None
         if len(raws) == 1:
             return self.reply_with(raws[0])
-        self.returns = len(raws)
+        self.op.returned = len(raws)
         batch = bson_codec.array_of(raws)
         size = len(batch) + len(self._end) + 16
         return _CURSOR.pack(b"\x03cursor", size, b"\x04firstBatch") + batch + self._end
 
     def reply_with(self, raw: bytes) -> bytes:
-        self.returns, end = 1, self._end
+        self.op.returned, end = 1, self._end
         head = _CURSOR_OF_ONE.pack(
             b"\x03cursor", len(raw) + len(end) + 24, b"\x04firstBatch", len(raw) + 8, b"\x030"
         )
@@ -74,8 +78,8 @@ class Find(_Read):
     _page: list[int] | None = None
     _returns_as_stored = False
 
-    def prepare(self, collection: Collection, template: RequestTemplate) -> None:
-        super().prepare(collection, template)
+    def adopt(self, collection: Collection, template: RequestTemplate) -> None:
+        super().adopt(collection, template)
         read = self._read
         if read is None or read.collation != collection.collation or template.page != self._page:
             self._page = template.page
@@ -98,7 +102,7 @@ class Find(_Read):
         """Run the query, reading an ObjectId or int `_id` directly from the request bytes."""
         elements = template.elements
         if template.page != self._page:
-            self.prepare(state.collection, template)
+            self.adopt(state.collection, template)
         if self._returns_as_stored:
             kind, value, record = elements[:_ID_AT], elements[_ID_AT:], None
             if kind == _BY_OBJECT_ID and value[12:] == b"\0":
@@ -112,7 +116,7 @@ class Find(_Read):
             return self.run(self._read, state, {})
         if not elements.startswith(_FILTER):
             return None
-        return self.run(self._read, state, bson_codec.decode(elements[len(_FILTER) :]))
+        return self.run(self._read, state, _decoded(elements[len(_FILTER) :]))
 
 
 class Aggregate(_Read):
@@ -129,7 +133,7 @@ class Aggregate(_Read):
         rest = elements[_FIRST_STAGE_AT + size :]
         if rest != b"\0" and not rest.startswith(_SECOND_STAGES, _SECOND_NAME_AT):
             return None
-        fields = bson_codec.decode(close_body(elements))
+        fields = _decoded(close_body(elements)) or {}
         pipeline = fields.get("pipeline") if len(fields) == 1 else None
         if type(pipeline) is not list or not elements.startswith(b"\x030\0", _FIRST_STAGE_AT - 3):
             return None
@@ -139,3 +143,12 @@ class Aggregate(_Read):
         contexts = self.context.contexts
         read = prepare_stages(contexts, state.collection, pipeline[1:], rest, template.body)
         return self.run(read, state, spec)
+
+
+def _decoded(raw: bytes) -> Document | None:
+    """Return a part of a request, or None if it is malformed, which the parser then reports."""
+    try:
+        return bson_codec.decode(raw)
+    except MongoError as error:
+        without_traceback(error)
+        return None

@@ -5,97 +5,56 @@ A transaction may have written to any collection, so its log entries end the met
 
 from __future__ import annotations
 
-from psdb_base.errors import MongoError
+from typing import Final
+
 from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.replies import document_elements
-from psdb_server.dispatch.templates import Answer, RequestTemplate
+from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.fast_path.base import FastPathCommand
 from psdb_shardsvr.transactions.two_phase_commit import vote_of
-from psdb_wire.connection import Connection
+from psdb_store.engine import Engine
+from psdb_store.transactions.transaction import Transaction
 from psdb_world.hybrid_clock import int_to_timestamp
 
-_BY = "commitTransaction"
-_COMMIT_TIME = b"\x11commitTimestamp\0"
+_BY: Final = "commitTransaction"
+_COMMIT_TIME: Final = b"\x11commitTimestamp\0"
 
 
-class Ending(FastPathCommand):
-    """A command that ends a transaction or one of its phases, when it need not wait first."""
+def _session_of(template: RequestTemplate) -> tuple[SessionId, int]:
+    assert template.lsid is not None, "checked with the generic arguments"
+    assert template.txn_number is not None, "checked with the generic arguments"
+    return template.lsid, template.txn_number
 
-    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
-        """Return the reply's elements. None means that nothing changed; an error is final."""
-        raise NotImplementedError
 
-    def answer(self, template: RequestTemplate, connection: Connection) -> Answer:
-        """Execute a request, or return None if it must take the general path."""
-        context, lsid, number = self.context, template.lsid, template.txn_number
-        node, engine = context.node, context.storage.engine
-        if lsid is None or number is None or node.fail_points.active:
+class Commit(FastPathCommand):
+    """`commitTransaction`, for a transaction that is small and has created no collection."""
+
+    def append(self, template: RequestTemplate, engine: Engine) -> bytes | None:  # noqa: ARG002
+        transactions, (lsid, number) = self.context.transactions, _session_of(template)
+        found = transactions.latest.get(lsid)
+        if found is None or not (found.number == number == transactions.active(lsid)):
             return None
-        for is_no_op in self._per_request:
-            if not is_no_op(template):
-                return None
-        for _step, holds in self._per_epoch:  # not cached: each transaction ends the epoch
-            if not holds(template, None):
-                return None
-        started, journal, log_end = self._now(), engine.journal, engine.log_end
-        journal.hold(connection.id)
-        try:
-            elements = self.end(template, lsid, number)
-        except MongoError as error:
-            return self._failure(template, error)
-        finally:
-            lone = journal.release()
-        if elements is None:
+        if not found.is_open or found.work.made or found.work.is_large:
             return None
-        context.fsync_lock.entered += 1
-        if not self._is_committed(engine):
-            return self._when_committed(
-                template,
-                connection,
-                elements,
-                engine.writer.term,
-                at=engine.state.last_at,
-                lone=lone,
-                has_logged=engine.log_end > log_end,
-            )
-        self._publish_commit(engine)
-        reply = node.success(template.request_id, elements)
-        self._count(template, connection, None, started, reply)
-        return reply
+        return self.end(found.work, lsid, number)
 
-
-class Commit(Ending):
-    """`commitTransaction`."""
-
-    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
-        transaction = self.context.transactions.open_and_plain(lsid, number)
-        if transaction is None or self.context.transactions.active(lsid) != number:
-            return None
-        if transaction.work.is_large:
-            return None
-        transaction.work.commit(_BY, lsid, number)
+    def end(self, work: Transaction, lsid: SessionId, number: int) -> bytes:
+        work.commit(_BY, lsid, number)
         return b""
 
 
-class Prepare(Ending):
+class Prepare(Commit):
     """A participant's vote in a two-phase commit."""
 
-    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:  # noqa: ARG002
-        transaction = self.context.transactions.open_and_plain(lsid, number)
-        if transaction is None or self.context.transactions.active(lsid) != number:
-            return None
-        if transaction.work.is_large:
-            return None
-        return document_elements(vote_of(transaction.work.prepare_now(_BY, lsid, number)))
+    def end(self, work: Transaction, lsid: SessionId, number: int) -> bytes:
+        return document_elements(vote_of(work.prepare_now(_BY, lsid, number)))
 
 
-class Decide(Ending):
+class Decide(FastPathCommand):
     """A coordinator's decision to commit."""
 
-    def end(self, template: RequestTemplate, lsid: SessionId, number: int) -> bytes | None:
-        """Commit the prepared transaction."""
-        engine = self.context.storage.engine
-        prepared = engine.state.prepared.get(lsid, number)
+    def append(self, template: RequestTemplate, engine: Engine) -> bytes | None:
+        prepared = engine.state.prepared.get(*_session_of(template))
         if prepared is None or template.elements[:-8] != _COMMIT_TIME:
             return None
         time = int_to_timestamp(int.from_bytes(template.elements[-8:], "little"))

@@ -2,51 +2,28 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from psdb_server.diagnostics.counters import Counters
+from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.maintenance.usage import Usage
 from psdb_store.records.collection import Collection
 
-if TYPE_CHECKING:
-    from psdb_shardsvr.planning.lookup_plans import LookupPlan
-    from psdb_shardsvr.planning.nodes import Node
 
-
-def account(
-    counters: Counters,
-    collection: Collection | None,
-    name: str,
-    micros: int,
-    keys: int,
-    docs: int,
-    returned: int | None,
-) -> None:
-    """Add a finished command to the counters of `serverStatus` and `top`.
-
-    Args:
-        keys, docs: The number of index keys and documents that it examined.
-        returned: The number of documents in its reply.
-
-    """
-    if returned:
-        counters.documents["returned"] += returned
+def account(counters: Counters, collection: Collection | None, op: Operation, micros: int) -> None:
+    """Add a finished command to the counters of `serverStatus` and `top`."""
+    if op.returned:
+        counters.documents["returned"] += op.returned
+    keys, docs = op.examined()
     counters.keys += keys
     counters.docs += docs
+    # Monitoring tools watch sorts and scans for missing indexes.
+    if op.execution is not None and op.name not in ("explain", "getMore"):
+        stages = op.execution.node.stages()
+        counters.sorts += "SORT" in stages
+        counters.collection_scans += "COLLSCAN" in stages
+    elif op.lookup is not None:
+        counters.sorts += op.lookup.sorter is not None
+        counters.collection_scans += op.lookup.index is None
     if collection is not None:
         if collection.usage is None:
             collection.usage = Usage()
-        collection.usage.add(name, micros)
-
-
-def account_lookup(counters: Counters, plan: LookupPlan) -> None:
-    """Like `account_plan`, for a prepared lookup."""
-    counters.sorts += plan.sorter is not None
-    counters.collection_scans += plan.index is None
-
-
-def account_plan(counters: Counters, plan: Node) -> None:
-    """Count the stages that monitoring tools watch for missing indexes."""
-    stages = plan.stages()
-    counters.sorts += "SORT" in stages
-    counters.collection_scans += "COLLSCAN" in stages
+        collection.usage.add(op.name, micros)

@@ -1,7 +1,7 @@
 """The order of the admissions and middleware, and when the fast path may skip each of them.
 
-The fast path waits for the commit itself, so "settle" has work only if the cluster may have a
-default write concern.
+The fast path has its own `CommitWait`, so "settle" has work only if the cluster may have a default
+write concern.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions import reporting
-from psdb_shardsvr.transactions.sessions import Transactions
+from psdb_shardsvr.transactions.sessions import Transactions, session_of
 from psdb_shardsvr.transactions.waiting import check_out_session, decided
 from psdb_world.ports import Clock
 
@@ -120,7 +120,13 @@ class StatementSteps:
         """Run a statement within its transaction."""
 
         async def part(request: Request) -> Reply:
-            transaction = self._transactions.enter(request)
+            generic = request.generic
+            transaction = self._transactions.enter(
+                *session_of(request),
+                generic.read_concern if generic.start_transaction else None,
+                is_routed=(request.message.routed or generic.routed) is not None,
+                execution=request.body.get("$execution"),
+            )
             metrics, started = self._transactions.metrics, request.op.elapsed_seconds()
             transaction.connection = request.connection
             transaction.is_routed = self._identity.is_shard

@@ -6,7 +6,6 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import MongoError
 from psdb_server.arguments.write_concerns import parse_write_concern
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
@@ -19,7 +18,6 @@ from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.middleware.admissions import check_write_block
 from psdb_shardsvr.replication import replicated_writes
-from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_failure
 from psdb_shardsvr.transactions.waiting import check_out_session
 from psdb_store.log.commands import LoggedCommand
 
@@ -68,31 +66,10 @@ class WriteLayers:
         self._epoch = epoch
 
     def settled(self, run: Run) -> Run:
-        replica_set, run = self._replica_set, self._timed(run)
-        if replica_set is not None:
-            return lambda request: replicated_writes.execute(
-                replica_set, request, self._write_concern(request), run
-            )
-
-        async def settled(request: Request) -> Reply:
-            engine = self._storage.engine
-            lone, undone = (
-                engine.journal.is_single_writer(request.connection.id),
-                engine.state.undone,
-            )
-            try:
-                reply: Reply = await run(request)
-            except MongoError:
-                await self._storage.engine.committed(self._storage.engine.log_end, lone=lone)
-                raise
-            await self._storage.engine.committed(self._storage.engine.log_end, lone=lone)
-            engine.check_nothing_undone(undone)
-            concern = self._write_concern(request)
-            if not concern:
-                return reply
-            return with_failure(answer(request, reply, concern), on_one_member(concern))
-
-        return settled
+        timed = self._timed(run)
+        return lambda request: replicated_writes.execute(
+            self._storage, self._replica_set, request, self._write_concern(request), timed
+        )
 
     def _timed(self, run: Run) -> Run:
         """Mark a write's log entries as one command, and fix its `operationTime`.

@@ -17,7 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.filters import compile_filter
-from psdb_query.filters.shapes import is_by_id
+from psdb_query.filters.shapes import id_key
 from psdb_query.stages.output import merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget
 from psdb_query.updates import Update, compile_update
@@ -254,8 +254,8 @@ class _Merge:
         if not SCALAR_TYPES.issuperset(map(type, spec.values())):
             spec = statement.filter
         elif collation is None and c.is_ordinary:
-            if is_by_id(spec):
-                return c.by_id(c.id_key(spec["_id"]))
+            if (key := id_key(spec, c.collation)) is not None:
+                return c.by_id(key)
             lookup = bind_lookup(self._op, c, spec)
             if lookup is not None and (records := lookup.records(1)) is not None:
                 lookup.count_access()

@@ -19,7 +19,7 @@ from psdb_base.errors import MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
 from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.context import DEFAULT_CONTEXT, Collation
-from psdb_query.filters.shapes import is_by_id
+from psdb_query.filters.shapes import id_key
 from psdb_query.projection import compile_project
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.stages.emulation.sbe import supports_filter
@@ -85,12 +85,9 @@ class PreparedRead(Struct):
         `ownership` must be given if the collection may contain orphans.
         """
         try:
-            if (
-                is_by_id(spec)
-                and self.returns_matches
-                and self.collation == state.collection.collation
-            ):
-                record = state.by_id(order.key(spec["_id"], self.collation))
+            key = id_key(spec, self.collation)
+            if key and self.returns_matches and self.collation == state.collection.collation:
+                record = state.by_id(key)
                 raws = self._output(op, [] if record is None else [record], ownership)
                 if raws is not None:
                     op.looked_up(found=record is not None)

@@ -1,7 +1,7 @@
-"""Write commands on a replica set: executed immediately, acknowledged after the log commits.
+"""Write commands: executed immediately, acknowledged after the log commits.
 
-A reply is valid only for the term in which the command ran. If the primary stepped down in the
-meantime, the write may be rolled back, and the client gets the retryable
+In a replica set, a reply is valid only for the term in which the command ran. If the primary
+stepped down in the meantime, the write may be rolled back, and the client gets the retryable
 InterruptedDueToReplStateChange (11602) instead.
 
 A committed entry proves that its primary was still the leader. A command that appends no entry has
@@ -16,16 +16,19 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, Final
 
 from bson.int64 import Int64
+from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.dispatch.command import Reply, Request
+from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Run
+from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.concurrency.write_timeout import WriteTimeout, WriteTimeoutError
+from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication import write_concern as concerns
 from psdb_shardsvr.replication.states import not_primary
-from psdb_shardsvr.replication.write_replies import answer, with_failure
+from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_failure
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -34,39 +37,87 @@ _MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting
 """Routing lookups may return stale data, because shards reject requests with stale versions."""
 
 
-async def execute(replica_set: ReplicaSet, request: Request, concern: Document, run: Run) -> Reply:
+class CommitWait(Struct):
+    """The wait of one write for its commit and its write concern, on any kind of member.
+
+    Attributes:
+        term, undone: The writer's term and the number of undone entries when the write began.
+        lone: There is no concurrent writer; see `Engine.committed`.
+        has_logged: The write has appended an entry. Set it before any yield, because the entries
+            that others append later are not awaited, and so prove nothing.
+        limit: The `wtimeout`, if it has begun before the wait.
+    """
+
+    storage: Storage
+    replica_set: ReplicaSet | None
+    term: int
+    undone: int
+    lone: bool
+    has_logged: bool = False
+    limit: WriteTimeout | None = None
+
+    @staticmethod
+    def begin(storage: Storage, replica_set: ReplicaSet | None, *, lone: bool) -> CommitWait:
+        engine = storage.engine
+        return CommitWait(storage, replica_set, engine.writer.term, engine.state.undone, lone)
+
+    async def finish(
+        self, op: Operation, command: Command, concern: Document, failed: MongoError | None
+    ) -> Document | None:
+        """Wait, and return any `writeConcernError`. Raises `failed`, the command's own error."""
+        replica_set, engine = self.replica_set, self.storage.engine
+        try:
+            if replica_set is None:
+                await engine.committed(engine.log_end, lone=self.lone)
+                if failed is not None:
+                    raise failed
+                engine.check_nothing_undone(self.undone)
+                return on_one_member(concern) if concern else None
+            confirms = not self.has_logged and is_final(command.name)
+            limit = self.limit or write_timeout(concern)
+            failure = await settle(
+                replica_set, concern, self.term, limit, lone=self.lone, confirms=confirms
+            )
+        except asyncio.CancelledError as canceled:
+            # A server that sent an internal command would overlook a `writeConcernError`.
+            if failed is not None or not command.write_concern:
+                raise
+            return concerns.interrupted(concern, op.cause_of(canceled))
+        if failed is not None:
+            raise failed if failure is None else _with_both(failed, failure)
+        return failure
+
+
+async def execute(
+    storage: Storage, replica_set: ReplicaSet | None, request: Request, concern: Document, run: Run
+) -> Reply:
     """Run a write command and wait for its write concern."""
-    term, log_end = replica_set.storage.engine.writer.term, replica_set.storage.engine.log_end
+    log_end = storage.engine.log_end
+    lone = storage.engine.journal.is_single_writer(request.connection.id)
+    wait = CommitWait.begin(storage, replica_set, lone=lone)
     failed: MongoError | None = None
     reply: Any = None
-    limit = write_timeout(concern)
-    lone = replica_set.storage.engine.journal.is_single_writer(request.connection.id)
     try:
-        work = run(request)
-        reply = await (work if limit is None else limit.run(replica_set.tasks, work))
+        if replica_set is None or (limit := write_timeout(concern)) is None:
+            reply = await run(request)
+        else:
+            wait.limit = limit
+            reply = await limit.run(replica_set.tasks, run(request))
     except MongoError as error:
         failed = error
     except WriteTimeoutError:
-        return _unfinished(replica_set, request, concern, term)
+        assert replica_set is not None
+        return _unfinished(replica_set, request, concern, wait.term)
     except asyncio.CancelledError as canceled:
-        engine = replica_set.storage.engine
-        if request.name not in _DEFERRED or engine.commit_index == engine.log_end:
+        is_waiting = (
+            replica_set is not None and storage.engine.commit_index < storage.engine.log_end
+        )
+        if request.name not in _DEFERRED or not is_waiting:
             raise
         cause = request.op.cause_of(canceled)
         return with_failure(_nothing_done(request), concerns.interrupted(concern, cause))
-    has_proof = (
-        replica_set.storage.engine.log_end > log_end
-    )  # checked now, since entries appended later are not awaited
-    try:
-        confirms = not has_proof and is_final(request.command.name)
-        failure = await settle(replica_set, concern, term, limit, lone=lone, confirms=confirms)
-    except asyncio.CancelledError as canceled:
-        # A server that sent an internal command would overlook a `writeConcernError`.
-        if failed is not None or not request.command.write_concern:
-            raise
-        failure = concerns.interrupted(concern, request.op.cause_of(canceled))
-    if failed is not None:
-        raise failed if failure is None else _with_both(failed, failure)
+    wait.has_logged = storage.engine.log_end > log_end
+    failure = await wait.finish(request.op, request.command, concern, failed)
     return with_failure(answer(request, reply, concern), failure)
 
 

@@ -70,23 +70,35 @@ class Transactions:
 
     # -- starting and continuing -----------------------------------------------------------------
 
-    def enter(self, request: Request) -> SessionTransaction:
-        """Return a command's transaction, starting it if the command has `startTransaction`.
+    def enter(
+        self,
+        lsid: SessionId,
+        number: int,
+        start: Document | None,
+        *,
+        is_routed: bool,
+        execution: Any = None,
+    ) -> SessionTransaction:
+        """Return a command's transaction, and start it if the command does.
+
+        Args:
+            start: The read concern, if the command has `startTransaction`.
+            is_routed: A router has sent the command, and may repeat it after a stale version.
+            execution: Its `$execution`, if the transaction stands for a retryable write.
 
         Raises:
             MongoError: TransactionTooOld (225) for a stale number, NoSuchTransaction (251) if it is
                 unknown or aborted, TransactionCommitted (256), or ConflictingOperationInProgress
                 (117) if it is started twice.
         """
-        lsid, number = session_of(request)
         self._check_prepared(lsid, number)
         known = self._current(lsid, number)
-        if request.generic.start_transaction:
-            execution = request.body.get("$execution")
+        if start is not None:
             if execution is not None and known is not None and known.is_committed:
                 raise converted_write_retried()
-            if self.active(lsid) == number and not _may_repeat_start(request, known):
-                if known is None and (request.message.routed or request.generic.routed):
+            is_repeated = is_routed and known is not None and not known.is_committed
+            if self.active(lsid) == number and not is_repeated:
+                if known is None and is_routed:
                     raise MongoError(
                         50911,
                         f"Cannot start a transaction at given transaction number {number}: a "
@@ -98,7 +110,7 @@ class Transactions:
                     "transaction number",
                 )
             if known is None or not known.is_open:
-                known = self.begin(lsid, number, request.generic.read_concern)
+                known = self.begin(lsid, number, start)
                 known.execution = execution
             elif execution != known.execution:
                 # Two executions of one retryable write would commit each other's statements.
@@ -152,15 +164,10 @@ class Transactions:
         self.metrics.started += 1
         return begun
 
-    def open_and_plain(self, lsid: SessionId, number: int) -> SessionTransaction | None:
-        """Return the session's transaction if it has this number, is open and created nothing."""
-        found = self.latest.get(lsid)
-        if found is None or found.number != number or not found.is_open or found.work.made:
-            return None
-        return found
-
-    def rollback(self, begun: SessionTransaction, earlier: SessionTransaction | None) -> None:
-        """Undo `begin`, so that the command can be run again on the general path."""
+    def undo_begin(self, lsid: SessionId, earlier: SessionTransaction | None) -> None:
+        """Forget a transaction that was begun after `earlier`, but has not run its statement."""
+        if (begun := self.latest.get(lsid)) is None or begun is earlier:
+            return
         begun.work.on_end = lambda: None
         begun.work.end()
         assert begun.timer is not None
@@ -259,6 +266,25 @@ class Transactions:
         if known is not None:
             known.work.end()
 
+    def begin_new_write(self, lsid: SessionId, number: int, ids: list[int] | None) -> bool:
+        """Like `enter_write`, but return False if that would raise or abort, or for a retry.
+
+        Args:
+            ids: The statement ids, if a router sends the write in parts.
+        """
+        known, record = self.latest.get(lsid), self._storage.engine.sessions.get(lsid)
+        if known is not None and (known.is_open or known.number >= number):
+            return False
+        if record is not None and record.txn_number >= number:
+            if not ids or record.txn_number > number or self.was_committed(lsid, number):
+                return False
+            if record.results_in_range(min(ids), max(ids)):
+                return False
+        if self.begun_writes.get(lsid, -1) > number:
+            return False
+        self.begun_writes[lsid] = number
+        return True
+
     # -- ending ----------------------------------------------------------------------------------
 
     def _ended(self, transaction: SessionTransaction) -> None:
@@ -336,12 +362,6 @@ def session_of(request: Request) -> tuple[SessionId, int]:
     assert lsid is not None, "checked with the generic arguments"
     assert number is not None, "checked with the generic arguments"
     return lsid, number
-
-
-def _may_repeat_start(request: Request, known: SessionTransaction | None) -> bool:
-    """Return whether this may be a router's retry of the transaction's first command."""
-    routed = request.message.routed or request.generic.routed
-    return routed is not None and known is not None and not known.is_committed
 
 
 def shown(lsid: SessionId) -> str:

@@ -71,6 +71,14 @@ class Batch(Struct):
             old and len(old[0].raw) >= LARGE_BYTES
         )
 
+    @property
+    def form(self) -> object:
+        """A value that is equal for checked batches that may be `joined`."""
+        # A pipeline's diff is logged only if it is shorter, which is decided for a whole batch.
+        if self.kind == "pipeline" or self.leaves or self.is_patched or self.fields is not None:
+            return id(self)
+        return self.kind, self.names, self.along and id(self.along())
+
     def add(self, record: Record | None, old: Document | None, new: Document) -> Batch:
         """Add the result of an update, or of an upsert if there is no record. Returns the batch."""
         if new is old:
@@ -154,6 +162,19 @@ class Batch(Struct):
                 for record, old in zip(self.records, self.olds, strict=True)
             ]
             self.fields = self.fields.union(missing)
+
+
+def joined(batches: list[Batch]) -> Batch:
+    """Return one batch for several of one `form`."""
+    if len(batches) == 1:
+        return batches[0]
+    whole = Batch(batches[0].kind, along=batches[0].along, names=batches[0].names)
+    for batch in batches:
+        whole.raws += batch.raws
+        whole.documents += batch.documents
+        whole.records += batch.records
+        whole.olds += batch.olds
+    return whole
 
 
 def _completed(excerpt: Document, fields: Document) -> Document:

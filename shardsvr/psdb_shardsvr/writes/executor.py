@@ -18,7 +18,7 @@ from psdb_base.errors import MongoError, without_traceback
 from psdb_base.scheduling.pausing import LARGE_BYTES, Pause, TooLongError, pausable, within_slice
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
-from psdb_server.dispatch.operations import INTERRUPTION_CODES, Operation
+from psdb_server.dispatch.operations import COMMAND_ERROR_CODES, Operation
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
@@ -30,6 +30,7 @@ from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.results import Result, count_result
 from psdb_shardsvr.writes.selections import DocumentSelector
+from psdb_shardsvr.writes.shared_unit import SharedUnit
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
 from psdb_shardsvr.writes.statements import Statement
 from psdb_shardsvr.writes.storing import Outcome, store
@@ -64,10 +65,10 @@ class StatementExecutor(Struct):
             request.op,
             name,
             request.args,
+            request.generic,
             self.contexts,
             self.validators,
             self.new_documents,
-            api_strict=request.generic.api_strict,
         )
 
     def open(self, request: Request, name: str) -> tuple[Collection | None, Scope]:
@@ -136,7 +137,7 @@ class StatementRun:
                     results.append(statement)
             except MongoError as error:
                 results.append(error.copy())
-                if error.code in INTERRUPTION_CODES:
+                if error.code in COMMAND_ERROR_CODES:
                     raise
                 has_stopped = self._writer.failed(error) or self._request.args.get("ordered", True)
             finally:
@@ -209,14 +210,11 @@ class StatementRun:
         at, size, examined = len(self.results), 0, 0
         end = min(len(self._sources), at + units.DOCUMENTS_MAX)
         statement: Statement | Document | None = first
-        results, failure = [], None
+        failure = None
         with writer.unit() as unit:
+            shared = SharedUnit(unit, state, self._op.optimizations)
             try:
-                while isinstance(statement, Statement) and statement.run_now(unit, state, writer):
-                    statement.charge()
-                    results.append(result := statement.result)
-                    if writer.retryable:
-                        self._record(unit, at, result)
+                while isinstance(statement, Statement) and shared.run(statement):
                     at, size, examined = (
                         at + 1,
                         size + statement.size,
@@ -230,8 +228,14 @@ class StatementRun:
                 pass
             except MongoError as error:
                 failure = without_traceback(error)
+            if not shared.flush():
+                statement = failure = None
+            results = [each.result for each in shared.done]
+            for at, result in enumerate(results if writer.retryable else (), len(self.results)):
+                self._record(unit, at, result)
             writer.commit(unit)
-        for result in results:
+        for each, result in zip(shared.done, results, strict=True):
+            each.charge()
             self._finish(result)
         if results:
             self._op.optimizations.count("statementBatches")
@@ -276,7 +280,7 @@ class StatementRun:
                 timeseries.check_update(
                     c, statement.spec, update, multi=statement.multi, upsert=statement.upsert
                 )
-            target = statement.target(c, self._writer, is_new=False)
+            target = statement.target(c, is_new=False)
             if update is not None:
                 statement.evaluator = UpdateEvaluator(update, statement.context, target.update_env)
             change = partial(self._write, statement, target)
@@ -327,7 +331,7 @@ class StatementRun:
         while not statement.matched:  # only the insert is repeated, so it may become a duplicate
             c = await self._collections.for_write(op, db, name)
             scope.check()
-            target = statement.target(c, self._writer, is_new=True)
+            target = statement.target(c, is_new=True)
             batches, note = statement.batches(target, []), partial(self._note, statement)
             (await store(self._writer, target, batches, partial(resume, c), note)).raise_error()
 

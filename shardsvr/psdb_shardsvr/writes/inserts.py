@@ -15,7 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import pausable
 from psdb_server.dispatch.command import Request
-from psdb_server.dispatch.operations import INTERRUPTION_CODES
+from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
@@ -181,16 +181,13 @@ class InsertRun(Struct):
         return end
 
     def _note(self, unit: Unit, outcome: Outcome) -> None:
-        start = self.first + self.done
-        indexes, failed = range(start, start + outcome.done), dict(outcome.errors)
-        stored = [at for at in indexes if at - start not in failed] if failed else indexes
-        self.writer.record(unit, stored, {"n": 1})
+        self.writer.record(unit, outcome.stored(self.first + self.done), {"n": 1})
         for at, error in outcome.errors:
             self._fail(self.done + at, error)
         self.done += outcome.done
 
     def _fail(self, at: int, error: MongoError) -> None:
-        if error.code in INTERRUPTION_CODES:  # such as a write conflict, which drivers retry
+        if error.code in COMMAND_ERROR_CODES:  # such as a write conflict, which drivers retry
             raise error.copy()
         self.errors.append((at, error))
         self._has_stopped = self.writer.failed(error) or self.ordered

@@ -1,7 +1,9 @@
-"""Replies and counters, from the results of update and delete statements (`Statement.result`)."""
+"""Replies and counters, from the results of statements (`Statement.result`)."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import starmap
 from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
@@ -10,6 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.stages.meta import META
 from psdb_server.diagnostics.counters import Counters
+from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import document_elements, write_error
 from psdb_shardsvr.reads.metadata import match_meta
 from psdb_shardsvr.writes.shard_key_change import LEAVING
@@ -25,6 +28,20 @@ def count_result(counters: Counters, result: Document) -> None:
         counters.updated(result["nModified"], upserted="upserted" in result)
     else:
         counters.deleted(result["n"])
+
+
+def insert_reply(count: int, errors: Sequence[tuple[int, MongoError]]) -> Document:
+    """Return the reply to `insert`, given the errors with the positions of their documents."""
+    if not errors:
+        return {"n": count}
+    return {"n": count, "writeErrors": list(starmap(write_error, errors))}
+
+
+def execution_error(error: MongoError) -> MongoError:
+    """Return the error of `findAndModify`, given that of its statement."""
+    if error.code in COMMAND_ERROR_CODES:
+        return error.copy()
+    return error.with_context("Plan executor error during findAndModify")
 
 
 @pausable

@@ -10,53 +10,65 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import Struct
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern, cross_shard_upsert_error
 from psdb_shardsvr.sharding.scope import Scope
-from psdb_shardsvr.writes.writer import TransactionWriter, Writer
 
 LEAVING: Final = "leaving"
 """The reply field that holds the documents that the router must insert on other shards."""
 
 
-def leaves_shard(
-    scope: Scope, writer: Writer | None, old: Document | None, new: Document, *, multi: bool
-) -> bool:
-    """Return whether the result of an update, or of an upsert without `old`, belongs elsewhere.
+class KeyChanges(Struct, frozen=True):
+    """The rules by which one statement may set the shard key."""
 
-    Raises:
-        MongoError: InvalidOptions (72) for a multi-update, IllegalOperation (20) if the update is
-            neither retryable nor in a transaction, WouldChangeOwningShard (283) if it must be rerun
-            as a transaction, or NotSingleValueField (54) for an array in the new key.
-    """
-    owned = scope.ownership
-    assert owned is not None, "the collection is sharded"
-    stays = owned.ranges.contains(_new_key(owned.pattern, new))
-    if stays if old is None else owned.keeps_key(old, new):
-        return False
-    if old is None:
-        if multi or scope.supplied is not None or scope.routed is None:
+    scope: Scope
+    multi: bool
+    is_retryable: bool
+    in_transaction: bool
+
+    def leaves_shard(self, old: Document | None, new: Document) -> bool:
+        """Return whether the result of an update, or of an upsert without `old`, belongs elsewhere.
+
+        Raises:
+            MongoError: InvalidOptions (72) for a multi-update, IllegalOperation (20) if the update
+                is neither retryable nor in a transaction, WouldChangeOwningShard (283) if it must
+                be rerun as a transaction, or NotSingleValueField (54) for an array in the new key.
+        """
+        scope, owned = self.scope, self.scope.ownership
+        assert owned is not None, "the collection is sharded"
+        stays = owned.ranges.contains(_new_key(owned.pattern, new))
+        if stays if old is None else owned.keeps_key(old, new):
+            return False
+        by_router, may_change = scope.routed is not None, self.is_retryable or self.in_transaction
+        if old is None:
+            if self.multi or scope.supplied is not None or not by_router:
+                raise MongoError(
+                    Code.WOULD_CHANGE_OWNING_SHARD,
+                    f"the document that an upsert on {owned.ns} makes belongs to another shard",
+                )
+            if not may_change:
+                raise cross_shard_upsert_error()
+        elif self.multi:
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                "Multi-update operations are not allowed when updating the shard key field.",
+            )
+        elif not may_change:
+            raise MongoError(
+                Code.ILLEGAL_OPERATION,
+                "Must run update to shard key field in a multi-statement transaction or with "
+                "retryWrites: true.",
+            )
+        if not stays and not (self.in_transaction and by_router):
             raise MongoError(
                 Code.WOULD_CHANGE_OWNING_SHARD,
-                f"the document that an upsert on {owned.ns} makes belongs to another shard",
+                "This update would cause the doc to change owning shards",
+                extra={LEAVING: True} if by_router else {},
             )
-        if not _may_change_shard(writer):
-            raise cross_shard_upsert_error()
-    elif multi:
-        raise MongoError(
-            Code.INVALID_OPTIONS,
-            "Multi-update operations are not allowed when updating the shard key field.",
-        )
-    elif not _may_change_shard(writer):
-        raise MongoError(
-            Code.ILLEGAL_OPERATION,
-            "Must run update to shard key field in a multi-statement transaction or with "
-            "retryWrites: true.",
-        )
-    if not stays:
-        _require_transaction(scope, writer)
-    return not stays
+        return not stays
 
 
 def _new_key(pattern: KeyPattern, document: Document) -> bytes:
@@ -64,20 +76,3 @@ def _new_key(pattern: KeyPattern, document: Document) -> bytes:
         return pattern.key(document)
     except MongoError as error:  # an insert reports the array with another code
         raise MongoError(Code.NOT_SINGLE_VALUE_FIELD, error.message) from error
-
-
-def _may_change_shard(writer: Writer | None) -> bool:
-    """The fast path has no writer. It leaves a statement that fails to the handler."""
-    return writer is not None and (writer.retryable or isinstance(writer, TransactionWriter))
-
-
-def _require_transaction(scope: Scope, writer: Writer | None) -> None:
-    """Raise WouldChangeOwningShard (283) unless a router can insert the document elsewhere."""
-    by_router = scope.routed is not None
-    if isinstance(writer, TransactionWriter) and by_router:
-        return
-    raise MongoError(
-        Code.WOULD_CHANGE_OWNING_SHARD,
-        "This update would cause the doc to change owning shards",
-        extra={LEAVING: True} if by_router else {},
-    )

@@ -14,9 +14,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import CompileContext
-from psdb_query.filters.shapes import parameterize_simple
+from psdb_query.filters.shapes import id_key, parameterize_simple
+from psdb_query.stages.table import find_stage
 from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
+from psdb_server.arguments.generic_values import Generic
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import has_only_fields
@@ -51,15 +53,25 @@ class StatementCompiler:
         op: Operation,
         name: str,
         args: Document,
+        generic: Generic,
         contexts: QueryContexts,
         validators: Validators,
         new_documents: NewDocuments,
-        *,
-        api_strict: bool,
     ) -> None:
         enforced = None if args.get("bypassDocumentValidation") else validators
-        self.command = CommandContext(op, name, args.get("let"), contexts, enforced, new_documents)
-        self._args, self._api_strict = args, api_strict
+        in_transaction = generic.autocommit is not None
+        is_retryable = generic.txn_number is not None and not in_transaction
+        self.command = CommandContext(
+            op,
+            name,
+            args.get("let"),
+            contexts,
+            enforced,
+            new_documents,
+            is_retryable,
+            in_transaction,
+        )
+        self._args, self._api_strict = args, generic.api_strict
         self._context: CompileContext | None = None
         self._collation: Document | None = None
         self._latest: _Compiled | None = None
@@ -76,9 +88,8 @@ class StatementCompiler:
                 collation, self.command.let, api_strict=self._api_strict, scripts=True
             )
             self._collation = collation
-        statement = Statement(
-            self.command, c, scope, source["q"], context, Pause.count, source.get("hint")
-        )
+        spec, hint = source["q"], source.get("hint")
+        statement = Statement(self.command, c, scope, spec, context, Pause.count, hint)
         if constants := source.get("c"):
             statement.context, statement.constants = context.binding(*constants), constants
         if self.command.let:
@@ -86,6 +97,8 @@ class StatementCompiler:
         if sort := source.get("sort"):
             sort, statement.hint = split_natural(sort, statement.hint)
             statement.sorter = statement.compiler.sort(sort) if sort else None
+        if statement.hint is None:
+            statement.id_key = id_key(spec, context.collation)
         return statement
 
     @pausable
@@ -171,6 +184,9 @@ class StatementCompiler:
             check_available(statement.filter, statement.sorter, None)
         if spec := args.get("fields"):
             _add_projection(statement, spec, wants_new=args.get("new", False))
+        if statement.upsert and parameterize_simple(statement.spec) is None:
+            statement.check_filter()  # its errors are not those of the execution
+        statement.keeps_images = statement.keeps_images or self.command.is_retryable
         return statement
 
 
@@ -193,6 +209,18 @@ def _add_projection(statement: Statement, spec: Document, *, wants_new: bool) ->
     statement.projection, statement.keeps_images = projection, True
     if chosen is not None:  # it may have expressions
         statement.needs_env = statement.may_be_slow = True
+
+
+def check_stages(update: Any) -> None:
+    """Raise error 40324 if an update pipeline has an unknown stage.
+
+    MongoDB checks the stage names before it runs any statement, so the whole command fails.
+    """
+    if type(update) is not list:
+        return
+    for stage in update:
+        if type(stage) is dict and len(stage) == 1:
+            find_stage(next(iter(stage)))
 
 
 def check_retryable(source: Document) -> None:

@@ -8,12 +8,10 @@ open write unit. If one of them has to wait or pause, `executor` takes the same 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.wide_documents import WideDocument, fields_of
@@ -21,7 +19,6 @@ from psdb_base.scheduling.large_requests import is_large_request
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter
-from psdb_query.filters.shapes import is_by_id
 from psdb_query.projection import Projection
 from psdb_query.updates import Update
 from psdb_query.updates.upserts import check_filter
@@ -34,13 +31,13 @@ from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
-from psdb_shardsvr.writes.shard_key_change import LEAVING, leaves_shard
+from psdb_shardsvr.writes.shard_key_change import LEAVING, KeyChanges
 from psdb_shardsvr.writes.storing import Outcome, store_in, store_one
 from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.update_codecs import try_update_batch, updated
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.validation import Validators
-from psdb_shardsvr.writes.writer import Unit, Writer
+from psdb_shardsvr.writes.writer import Unit
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, pieces_of
 from psdb_store.records.states import State
@@ -59,6 +56,7 @@ class CommandContext(Struct):
 
     Attributes:
         validators: None with `bypassDocumentValidation`.
+        is_retryable: The command is a retryable write, outside a transaction.
     """
 
     op: Operation
@@ -67,6 +65,8 @@ class CommandContext(Struct):
     contexts: QueryContexts
     validators: Validators | None
     new_documents: NewDocuments
+    is_retryable: bool
+    in_transaction: bool
 
 
 class Statement(Struct):
@@ -76,6 +76,7 @@ class Statement(Struct):
         collection: Its collection when it was compiled, if that existed.
         spec: The filter.
         pauses: `Pause.count` at the start of its compilation.
+        id_key: The key of the only document that it can match, if it needs no plan.
         constants: The variables of a pipeline update, in addition to those of the command.
         update: None for a delete.
         wide: The replacement, if `update` replaces only `_id`.
@@ -97,6 +98,7 @@ class Statement(Struct):
     context: CompileContext
     pauses: int
     hint: Any = None
+    id_key: bytes | None = None
     multi: bool = False
     sorter: Any = None
     constants: Document | None = None
@@ -144,7 +146,7 @@ class Statement(Struct):
     @pausable
     def check_filter(self) -> None:
         """Raise the errors of the filter. A filter that has a lookup has none but `$expr`."""
-        if not is_by_id(self.spec):
+        if self.id_key is None:
             tree = self.filter.tree
             if self.upsert:
                 check_filter(tree)
@@ -161,8 +163,8 @@ class Statement(Struct):
         )
         if not (self.scope.shows_all and has_lookups(c)):
             return None
-        if self.hint is None and is_by_id(spec) and collation == c.collation:
-            record = state.by_id(order.key(spec["_id"], collation))
+        if self.id_key is not None and collation == c.collation:
+            record = state.by_id(self.id_key)
             self._uncharged = record is not None
             return [] if record is None else [record]
         if is_large_request() or (sorter is not None and sorter.needs_meta):
@@ -189,15 +191,18 @@ class Statement(Struct):
 
     # -- computing -------------------------------------------------------------------------------
 
-    def target(self, c: Collection, writer: Writer | None, *, is_new: bool) -> Target:
-        """Return the rules for its matches or its upsert. Only a `writer` can change shard keys."""
+    def target(self, c: Collection, *, is_new: bool) -> Target:
+        """Return the rules for its matches or its upsert."""
         if self.update is None:
             return Target(c, None)
         owned, names = self.scope.ownership, None if is_new else self.update.names
         env = self.env if self.needs_env or c.has_validator else None
         target = Target(c, self.command.validators, env, owned)
         if owned is not None and (names is None or not names.isdisjoint(target.key_fields[1:])):
-            target.leaves_shard = partial(leaves_shard, self.scope, writer, multi=self.multi)
+            command = self.command
+            target.leaves_shard = KeyChanges(
+                self.scope, self.multi, command.is_retryable, command.in_transaction
+            ).leaves_shard
         return target
 
     @pausable
@@ -260,10 +265,13 @@ class Statement(Struct):
 
     # -- storing ---------------------------------------------------------------------------------
 
-    def run_now(self, unit: Unit, state: State, writer: Writer | None = None) -> bool:
+    def run_now(self, unit: Unit, state: State, *, holds: bool = False) -> bool:
         """Do what needs no wait or pause in an open unit, and return whether that was all.
 
         The collection must not be busy. A statement that raises may have written some documents.
+
+        Args:
+            holds: Leave the write of its only document in `batch`, for `store_together`.
         """
         # Critical sections wait for a multi-document write to a sharded collection.
         if self.may_be_slow or (self.multi and self.scope.ownership is not None):
@@ -271,17 +279,15 @@ class Statement(Struct):
         if (records := self.look_up(state)) is None:
             return False
         if len(records) > 1:
-            return self._write_all_now(
-                unit, self.target(state.collection, writer, is_new=False), records
-            )
+            return self._write_all_now(unit, self.target(state.collection, is_new=False), records)
         record = records[0] if records else None
         if record is None:
             if not self.upsert:
                 return True
         elif len(record.raw) >= LARGE_BYTES or unit.has_written(record):
             return False
-        target = self.target(state.collection, writer, is_new=record is None)
-        if (batch := store_one(unit, target, self._batch, record)) is None:
+        target = self.target(state.collection, is_new=record is None)
+        if (batch := store_one(None if holds else unit, target, self._batch, record)) is None:
             return False
         self.size = len((batch.raws or [batch.records[0].raw])[0])
         self.batch, self.matched, self.modified = batch, 1, 1 if self.size else 0
@@ -296,7 +302,7 @@ class Statement(Struct):
         if size >= LARGE_BYTES or any(map(unit.has_written, records)):
             return False
         batches, optimizations = self.batches(target, records), self.command.op.optimizations
-        outcome = store_in(unit, target, batches, len(records), optimizations)
+        outcome = store_in(unit, target, batches, len(records), optimizations, True)
         self.note(outcome)
         outcome.raise_error()
         self.pending = records[outcome.done :]

@@ -7,10 +7,11 @@ a unit and continues in the same way.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import nullcontext
+from itertools import groupby
 from math import inf
-from typing import Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from msgspec import Struct
 
@@ -26,7 +27,7 @@ from psdb_base.scheduling.pausing import (
 from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
-from psdb_shardsvr.writes.batch import Batch
+from psdb_shardsvr.writes.batch import Batch, joined
 from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.writer import Computed, Unit, Writer
 from psdb_store.records.change_set import ATTEMPTS_MAX
@@ -62,6 +63,11 @@ class Outcome(Struct):
     size: int = 0
     errors: tuple[tuple[int, MongoError], ...] = ()
     conflict: IntentConflictError | None = None
+
+    def stored(self, first: int) -> Sequence[int]:
+        """Return the numbers of the documents without errors, counting from `first`."""
+        numbers, failed = range(first, first + self.done), dict(self.errors)
+        return [at for at in numbers if at - first not in failed] if failed else numbers
 
     def raise_error(self) -> None:
         if self.errors:
@@ -125,29 +131,55 @@ async def store(
 
 
 def store_in(
-    unit: Unit, target: Target, batches: Iterator[Batch], count: int, optimizations: Optimizations
+    unit: Unit,
+    target: Target,
+    batches: Iterator[Batch],
+    count: int,
+    optimizations: Optimizations,
+    ordered: bool,
 ) -> Outcome:
-    """Store up to `count` documents in an open unit, until one fails or needs a wait or a pause."""
+    """Store up to `count` documents in an open unit, until one needs a wait or a pause."""
     outcome = Outcome(_NO_BATCH)
-    _fill(unit, target, batches, count, outcome, optimizations, True)
+    _fill(unit, target, batches, count, outcome, optimizations, ordered)
     return outcome
 
 
 def store_one(
-    unit: Unit, target: Target, compute: Callable[[Target, T], Batch], argument: T
+    unit: Unit | None, target: Target, compute: Callable[[Target, T], Batch], argument: T
 ) -> Batch | None:
     """Like `store_in`, without its loops, for one document that a pausable function computes.
 
-    Return its batch, or None if it needs a wait or a pause. Raises its error.
+    Return its batch, or None if it needs a wait or a pause. Raises its error. Without a unit, the
+    batch is only checked.
     """
     try:
         batch = within_slice(_checked, target, compute, argument)
         if batch.raws and len(batch.raws[0]) >= LARGE_BYTES:
             return None
-        _put(unit, target.collection, batch)
+        if batch.errors:
+            raise batch.errors[0].copy()
+        if unit is not None:
+            _put(unit, target.collection, batch)
     except (IntentConflictError, TooLongError):
         return None
     return batch
+
+
+def store_together(
+    unit: Unit, c: Collection, batches: list[Batch | None], optimizations: Optimizations
+) -> int:
+    """Store the checked batches of `store_one`, which are of distinct documents or are None.
+
+    Return how many precede the first that fails or must wait.
+    """
+    done = 0
+    for form, group in groupby(batches, lambda batch: batch and batch.form):
+        alike: list[Any] = list(group)
+        outcome = Outcome(_NO_BATCH)
+        if form is not None and not _write(unit, c, joined(alike), outcome, optimizations, True):
+            return done + outcome.done - len(outcome.errors)
+        done += len(alike)
+    return done
 
 
 @pausable

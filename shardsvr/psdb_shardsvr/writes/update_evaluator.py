@@ -16,7 +16,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.updates import Update
-from psdb_server.dispatch.operations import INTERRUPTION_CODES, Operation
+from psdb_server.dispatch.operations import COMMAND_ERROR_CODES, Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_store.records.record import Record
 
@@ -64,7 +64,7 @@ class UpdateEvaluator:
             try:
                 made.append(self._update.apply(document, self._env))
             except MongoError as error:
-                if error.code in INTERRUPTION_CODES:
+                if error.code in COMMAND_ERROR_CODES:
                     raise
                 made.append(error)
                 break

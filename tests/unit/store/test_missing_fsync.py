@@ -36,7 +36,6 @@ OFTEN = (
     "durable.replace_file fsync_dir /1",
     "journal._append_synced fdatasync journal",
     "journal.work fdatasync journal",
-    "journal.write_through fdatasync journal",
     "journal.work fsync_dir journal/2",
     "recovery.sync fsync_dir journal/2",
 )

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError, error_context
+from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters.shapes import parameterize_simple
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
-from psdb_server.dispatch.operations import INTERRUPTION_CODES
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.executor import StatementRun
-from psdb_shardsvr.writes.results import find_and_modify_reply
-
-_EXECUTION: Final = "Plan executor error during findAndModify"
+from psdb_shardsvr.writes.results import execution_error, find_and_modify_reply
 
 
 @pausable
@@ -36,9 +31,10 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         )
     if statement.collection is not None and statement.collection.is_timeseries:
         timeseries.check_find_and_modify(args, retryable=writer.retryable)
-    statement.keeps_images = statement.keeps_images or writer.retryable
-    with error_context(_EXECUTION, but=INTERRUPTION_CODES):
+    try:
         await StatementRun(executor, request, compiler, writer).execute(statement)
+    except MongoError as error:
+        raise execution_error(error) from error
     return RawReply(find_and_modify_reply(statement, statement.result, wants_new=wants_new))
 
 

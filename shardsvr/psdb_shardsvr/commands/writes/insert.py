@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_server.arguments.writes import check_batch_size
 from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.writes.inserts import InsertRun
+from psdb_shardsvr.writes.results import insert_reply
 from psdb_store.records.collection import Collection
 
 _NULL = 0x0A
@@ -41,10 +40,7 @@ async def insert(request: Request[Member]) -> Reply:
     await run.run(raws)
     request.node.operations.counters.attempted("insert", run.done)
     request.node.operations.counters.inserted(run.count)
-    reply: Document = {"n": run.count}
-    if run.errors:
-        reply["writeErrors"] = [write_error(index, error) for index, error in run.errors]
-    return reply | run.writer.retried()
+    return insert_reply(run.count, run.errors) | run.writer.retried()
 
 
 async def _insert_buckets(request: Request[Member], collection: Collection) -> Reply:
@@ -59,7 +55,7 @@ async def _insert_buckets(request: Request[Member], collection: Collection) -> R
     request.node.operations.counters.attempted("insert", run.done)
     request.node.operations.counters.inserted(run.count)
     if run.errors:
-        return {"n": 0, "writeErrors": [write_error(0, run.errors[0][1])]}
+        return insert_reply(0, [(0, run.errors[0][1])])
     return {"n": len(raws)}
 
 

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.stages.table import find_stage
 from psdb_server.arguments.writes import check_batch_size, update_statements
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.profiling import profile
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.results import write_reply
+from psdb_shardsvr.writes.statement_compiler import check_stages
 
 
 @pausable
@@ -25,18 +23,6 @@ async def update(request: Request[Member]) -> Reply:
     writer = request.node.writers.for_request(request)
     results = await request.node.statements.run(request, name, statements, writer, profile=profile)
     return write_reply(results, is_update=True) | writer.retried()
-
-
-def check_stages(update: Any) -> None:
-    """Raise error 40324 if an update pipeline has an unknown stage.
-
-    MongoDB checks the stage names before it runs any statement, so the whole command fails.
-    """
-    if type(update) is not list:
-        return
-    for stage in update:
-        if type(stage) is dict and len(stage) == 1:
-            find_stage(next(iter(stage)))
 
 
 COMMANDS = (

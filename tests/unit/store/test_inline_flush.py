@@ -1,4 +1,4 @@
-"""The single-writer fast path: an entry is synced inline and acknowledged before bookkeeping."""
+"""A single writer's entry is flushed and committed without a yield."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from support.simdisk import SimDisk
-from support.store_kit import DBPATH, by_id, check_lines, open_engine, put, run, state_of
+from support.store_kit import DBPATH, check_lines, open_engine, put, run, state_of
 
 
 class QuickDisk(SimDisk):
@@ -20,17 +20,15 @@ class QuickDisk(SimDisk):
 
 
 def write(engine, c, document, writer=1):
-    """Write a document as the fast path does, and return whether it was acknowledged inline."""
-    times = []
+    """Write a document as the fast path does, and return whether it was committed at once."""
     engine.journal.hold(writer)
     try:
         with engine.unit() as unit:
             unit.put(c, document)
-            unit.commit_statement(None, engine.world.clock.now_ms(), times.append)
+            index = unit.commit()
     finally:
         engine.journal.release()
-    assert times in ([], [engine.versions.committed_at])
-    return bool(times)
+    return engine.commit_index == index
 
 
 async def ready(world, **options):
@@ -76,7 +74,7 @@ def test_the_log_continues_across_padding_markers_and_segments():
         engine, c = await ready(world, segment_bytes=150_000, recent_bytes=2000)
         first = engine.log_end
         at_once = [write(engine, c, {"_id": n, "text": "x" * 300}) for n in range(1, 700)]
-        assert 670 < sum(at_once) < 699
+        assert all(at_once)
         assert engine.commit_index == engine.log_end
         assert [one.size // 1000 for one in engine.journal.segments[:2]] == [150, 150]
         for after in range(first, engine.log_end, 97):
@@ -107,12 +105,13 @@ def test_views_keep_their_snapshot_and_waiters_resume():
     run(scenario, QuickDisk(1))
 
 
-def test_nothing_overtakes_an_entry_that_is_not_durable():
+def test_an_inline_flush_includes_the_earlier_entries():
     async def scenario(world):
         engine, c = await ready(world)
         earlier = asyncio.ensure_future(put(engine, c, {"_id": 1}))
         await asyncio.sleep(0)
-        assert not write(engine, c, {"_id": 2})
+        assert write(engine, c, {"_id": 2})
+        assert engine.journal.durable == engine.journal.end
         await earlier
 
     run(scenario, QuickDisk(1))
@@ -142,11 +141,11 @@ def test_a_failed_inline_write_is_not_acknowledged(failing):
 
     async def scenario(world):
         engine, c = await ready(world)
-        assert engine.journal.write_through_bytes > 0
         world.disk.before = fail
+        assert not write(engine, c, {"_id": 0, "n": "lost"})
         with pytest.raises(MongoError) as caught:
-            write(engine, c, {"_id": 0, "n": "lost"})
+            await engine.committed(engine.log_end)
         assert caught.value.code == engine.writer.refusal.code == Code.LOG_WRITE_FAILED
-        assert by_id(c, 0) == {"_id": 0, "n": 2}
+        assert engine.commit_index == engine.log_end - 1
 
     run(scenario, QuickDisk(1))
