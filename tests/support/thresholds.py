@@ -237,6 +237,7 @@ _BY_MODULE = {
         "_PULL_MAX": FEW,
         "_PULL_MIN": (1,),
     },
+    "psdb_shardsvr.commands.queries.find": {"_VECTORIZED_STEP_MAX": FEW},
     "psdb_shardsvr.planning.stages.column_sort": {"_ROWS_MIN": FEW},
     "psdb_shardsvr.planning.stages.combining": {"_EAGER_KEYS_THRESHOLD": FEW, "_TRIM_SLACK": (0,)},
     "psdb_shardsvr.planning.group_scan": {"RUN_MIN": (1, 2)},
@@ -246,15 +247,12 @@ _BY_MODULE = {
         "_WORK_MIN": FEW,
     },
     "psdb_shardsvr.planning.stages.scanning": {"_RESIDUAL_DOCUMENTS_MIN": FEW, "_CHUNK_MIN": FEW},
-    "psdb_shardsvr.reads.field_copying": {
+    "psdb_shardsvr.reads.projector": {
         "_BYTES_MAX": SIZES,
         "_DOTTED_BYTES_MIN": SIZES,
         "_LARGE_BYTES_MIN": SIZES,
         "_LARGE_RECORDS_MIN": FEW,
-        "_RECORDS_MAX": FEW,
         "_RECORDS_MIN": FEW,
-    },
-    "psdb_shardsvr.reads.projector": {
         "_BATCH_RECORDS_MIN": FEW,
         "_COPIED_FIELDS_MAX": FEW,
         "_SELECTED_FIELDS_MAX": FEW,

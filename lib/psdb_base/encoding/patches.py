@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
-from psdb_base.encoding.raw_fields import locate
+from psdb_base.encoding.raw_fields import Spans, locate
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.scheduling.pausing import pace
@@ -64,14 +64,20 @@ def _excerpt(raw: bytes, start: int, selection: Mapping[str, Any], levels: int) 
     return bson_codec.with_size(b"".join([element for _, element in sorted(elements)]) + b"\0")
 
 
-def patched(raw: bytes, old: Document, new: Document) -> bytes | None:
+def patched(raw: bytes, old: Document, new: Document, spans: Spans | None = None) -> bytes | None:
     """Return the BSON of `new`, given that of `old`, or None if it should be encoded whole.
 
     That includes a result with a value that cannot be encoded, or is nested too deeply.
+
+    Args:
+        spans: Those of the fields of `old`, if the caller has located them.
     """
+    known = {} if spans is None else dict(zip(old, spans, strict=True))
     parts: list[bytes | memoryview] = []
     try:
-        return b"".join(parts) if _patch(raw, 0, old, new, NESTING_STORED_MAX, parts) else None
+        return (
+            b"".join(parts) if _patch(raw, 0, old, new, NESTING_STORED_MAX, parts, known) else None
+        )
     except MongoError as error:
         if is_interruption(error):
             raise
@@ -79,7 +85,13 @@ def patched(raw: bytes, old: Document, new: Document) -> bytes | None:
 
 
 def _patch(
-    raw: bytes, start: int, old: Any, new: Any, levels: int, parts: list[bytes | memoryview]
+    raw: bytes,
+    start: int,
+    old: Any,
+    new: Any,
+    levels: int,
+    parts: list[bytes | memoryview],
+    known: Mapping[str, tuple[int, int]],
 ) -> int:
     """Append the new version of the container at `start` and return its size, or else return 0."""
     if type(old) is not type(new) or type(old) not in (dict, list):
@@ -96,12 +108,12 @@ def _patch(
     changed, added = changes
     for name, before, after in changed:
         encoded = name.encode() + b"\0"
-        span = locate(raw, encoded, at, end)
+        span = known.get(name) or locate(raw, encoded, at, end)
         assert span is not None
         first, last = span
         value = first + 1 + len(encoded)
         parts.append(view[at:value])
-        if inner := _patch(raw, value, before, after, levels - 1, parts):
+        if inner := _patch(raw, value, before, after, levels - 1, parts, {}):
             size += inner - (last - value)
         else:
             element = b"" if after is MISSING else _elements({name: after}, levels)

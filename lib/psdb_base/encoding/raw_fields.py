@@ -12,8 +12,6 @@ from collections.abc import Iterable
 from itertools import chain
 from typing import Final, TypeAlias
 
-from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
 from psdb_base.encoding.exact_codec import skip_value
 from psdb_base.encoding.short_elements import FIXED_SIZES, short_elements
 from psdb_base.scheduling.pausing import pace
@@ -54,7 +52,7 @@ def locate(raw: bytes, name: bytes, at: int, end: int) -> tuple[int, int] | None
 
 
 class FieldSelector:
-    """Extracts and replaces a fixed set of top-level fields."""
+    """Extracts a fixed set of top-level fields."""
 
     __slots__ = ("_names",)
 
@@ -108,24 +106,4 @@ def excerpt(raw: bytes, spans: Spans) -> bytes:
         elements = raw[spans[0][0] : spans[0][1]]
     else:
         elements = b"".join([raw[start:end] for start, end in spans])
-    return b"%b%b\0" % (_INT32.pack(len(elements) + 5), elements)
-
-
-def splice(raw: bytes, spans: Spans, old: Document, new: Document) -> bytes:
-    """Return a document in which the fields `old`, decoded from `spans`, have become `new`.
-
-    Fields that both have stay in place, and the other fields of `new` are appended.
-    """
-    parts, at = [], 4
-    for (start, end), (name, value) in zip(spans, old.items(), strict=True):
-        if name not in new:
-            parts.append(raw[at:start])
-            at = end
-        elif new[name] is not value:
-            parts += raw[at:start], bson_codec.encode({name: new[name]})[4:-1]
-            at = end
-    parts.append(raw[at:-1])
-    if added := {name: value for name, value in new.items() if name not in old}:
-        parts.append(bson_codec.encode(added)[4:-1])
-    elements = b"".join(parts)
     return b"%b%b\0" % (_INT32.pack(len(elements) + 5), elements)

@@ -101,17 +101,26 @@ def match_meta(
 
 
 def meta_projection(
-    plan: Plan, execution: Execution, projection: Projection, env: Env
+    plan: Plan,
+    execution: Execution,
+    projection: Projection | None,
+    env: Env,
+    *,
+    shows_record_id: bool = False,
 ) -> Callable[[Any], Document]:
     """Return a function that projects a record using its metadata."""
-    wanted = frozenset(projection.needs_meta)
+    wanted = frozenset(() if projection is None else projection.needs_meta)
     sorter = plan.query.sort
     meta_of = record_meta(plan, execution, wanted)
 
+    @pausable
     def project(record: Any) -> Document:
-        document, meta = record.document(), meta_of(record)
-        if "sortKey" in wanted and sorter is not None:
-            meta["sortKey"] = list(sorter.values(document, {**env, META: meta}))
-        return projection.apply(document, {**env, META: meta})
+        document = record.document()
+        if projection is not None:
+            meta = meta_of(record) if wanted else {}
+            if "sortKey" in wanted and sorter is not None:
+                meta["sortKey"] = list(sorter.values(document, {**env, META: meta}))
+            document = projection.apply(document, {**env, META: meta})
+        return {**document, "$recordId": Int64(record.rid)} if shows_record_id else document
 
     return project

@@ -17,7 +17,8 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
-from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_base.scheduling.pausing import LARGE_BYTES, PAUSE_STEPS, TooLongError
+from psdb_query import steps
 from psdb_query.context import DEFAULT_CONTEXT, Collation
 from psdb_query.filters.shapes import id_key
 from psdb_query.projection import compile_project
@@ -29,7 +30,6 @@ from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key
 from psdb_shardsvr.planning.lookups import Lookup, bind_lookup, order_of
 from psdb_shardsvr.planning.statement_cache import cache_of
-from psdb_shardsvr.reads.field_copying import copy_fields
 from psdb_shardsvr.reads.prepared_stages import (
     SOURCE_BYTES_MAX,
     SUPPORTED_STAGES,
@@ -88,7 +88,7 @@ class PreparedRead(Struct):
             key = id_key(spec, self.collation)
             if key and self.returns_matches and self.collation == state.collection.collation:
                 record = state.by_id(key)
-                raws = self._output(op, [] if record is None else [record], ownership)
+                raws = self._output(None, [] if record is None else [record], ownership)
                 if raws is not None:
                     op.looked_up(found=record is not None)
                 return raws
@@ -100,7 +100,9 @@ class PreparedRead(Struct):
             if self.counted:
                 raws = self._counted(lookup, ownership)
             else:
-                raws = self._listed(op, lookup, ownership)
+                raws = self._listed(
+                    state if op.optimizations.vectorizes else None, lookup, ownership
+                )
         except MongoError as error:
             without_traceback(error)
             return None
@@ -153,18 +155,19 @@ class PreparedRead(Struct):
         return raws
 
     def _listed(
-        self, op: Operation, lookup: Lookup, ownership: Ownership | None
+        self, state: State | None, lookup: Lookup, ownership: Ownership | None
     ) -> list[bytes] | None:
         records = lookup.records(self.skip + min(self.limit or self.batch_size, self.batch_size))
         if records is None or (len(records) - self.skip == self.batch_size and not self.closes):
             return None
         if self.skip and ownership is not None and not _are_owned(records, ownership):
             return None
-        return self._output(op, records[self.skip :] if self.skip else records, ownership)
+        return self._output(state, records[self.skip :] if self.skip else records, ownership)
 
     def _output(
-        self, op: Operation, records: list[Record], ownership: Ownership | None
+        self, state: State | None, records: list[Record], ownership: Ownership | None
     ) -> list[bytes] | None:
+        """Return the results for some matches. See `Projector.project` for `state`."""
         raws = [record.raw for record in records]
         is_stored = self.projector is None and self.stages is None
         if not (is_stored and ownership is None and len(raws) <= 1):
@@ -176,15 +179,23 @@ class PreparedRead(Struct):
             if ownership is not None and not _are_owned(records, ownership):
                 return None
         if self.projector is not None:
-            return _projected(op, self.projector, records)
+            return _projected(self.projector, state, records)
         return raws if self.stages is None else self.stages.output(records)
 
 
-def _projected(op: Operation, projector: Projector, records: list[Record]) -> list[bytes]:
-    if len(records) == 1:
-        return [projector(records[0])]
-    copied = copy_fields(projector.projection, records) if op.optimizations.vectorizes else None
-    return copied or projector.batch(records) or list(map(projector, records))
+def _projected(
+    projector: Projector, state: State | None, records: list[Record]
+) -> list[bytes] | None:
+    """Return all results, or None if they need a pause."""
+    if not projector.is_pruning:
+        try:
+            with steps.limited(PAUSE_STEPS):
+                raws = projector.project(None, records)
+        except TooLongError:
+            return None
+    else:
+        raws = projector.project(state, records)
+    return raws if len(raws) == len(records) else None
 
 
 def _are_owned(records: list[Record], ownership: Ownership) -> bool:
@@ -216,7 +227,7 @@ def prepare_find(
             read.projector = _projector(collection, spec)
             read.needed = read.projector.projection.paths
         elif spec:
-            read.stages = prepare_projection(contexts, collection, spec, collation)
+            read.projector = prepare_projection(contexts, collection, spec, collation)
     except (MongoError, ValueError):
         return None
     is_limited = read.limit is not None and read.limit <= read.batch_size

@@ -18,7 +18,6 @@ from psdb_base.scheduling.pausing import PAUSE_STEPS, TooLongError
 from psdb_query import steps
 from psdb_query.context import Collation, Env
 from psdb_query.filters.shapes import parameterize_simple
-from psdb_query.projection import Projection
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.model import Run, Stage, Transform
 from psdb_query.stages.parameters import parameterize_stages
@@ -28,6 +27,7 @@ from psdb_query.stages.table import STAGES
 from psdb_shardsvr.core.query_contexts import QueryContexts, runs_quickly
 from psdb_shardsvr.planning.cheap_filters import cheap_filter
 from psdb_shardsvr.planning.statement_cache import compiler_for
+from psdb_shardsvr.reads.projector import Projector
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
 
@@ -138,7 +138,7 @@ def prepare_pipeline(
 
 def prepare_projection(
     contexts: QueryContexts, collection: Collection, spec: Any, collation: Collation | None
-) -> PreparedStages:
+) -> Projector:
     """Prepare the projection of a `find` that has operators. Raises ValueError if unsupported."""
     if type(spec) is not dict or len(source := bson_codec.encode(spec)) > SOURCE_BYTES_MAX:
         raise ValueError
@@ -155,17 +155,9 @@ def prepare_projection(
     projection = compiler_for(contexts.optimizations, collection, context).projection(spec, None)
     if projection.needs_position or not runs_quickly(context):
         raise ValueError
-    return PreparedStages((_Projecting(projection),), values, None)
+    return Projector(projection, values)
 
 
 def _needs_operation(source: bytes) -> bool:
     """Return whether expressions may read metadata or system variables."""
     return any(name in source for name in (b"$meta", b"$$CLUSTER_TIME", b"$$NOW", b"$$USER_ROLES"))
-
-
-class _Projecting(Transform):
-    def __init__(self, projection: Projection) -> None:
-        self._apply_one = projection.apply
-
-    def transform(self, batch: Batch, env: Env) -> Batch:
-        return [self._apply_one(document, env) for document in batch]

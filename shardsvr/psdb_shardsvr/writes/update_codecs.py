@@ -6,11 +6,13 @@ read, and copy the others as bytes.
 
 from __future__ import annotations
 
+from typing import Any
+
 from psdb_base.documents.diff import diff
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec, raw_fields
-from psdb_base.encoding.patches import PATCHED_BYTES_MIN, decode_excerpt
-from psdb_base.encoding.raw_fields import FieldSelector
+from psdb_base.encoding import bson_codec
+from psdb_base.encoding.patches import PATCHED_BYTES_MIN, decode_excerpt, patched
+from psdb_base.encoding.raw_fields import FieldSelector, excerpt
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import Env
@@ -76,16 +78,22 @@ def try_update_batch(target: Target, records: list[Record], update: Update) -> B
     affected = [index for index in target.collection.secondary if index.depends_on(names)]
     keys = [name for index in affected for name in index.key_fields or ()]
     fields = [*target.key_fields, *keys, *sorted(names)]
-    selective = FieldSelector(fields)
-    selector = selective if selective.beats_decoding([record.raw for record in records]) else None
+    is_large = min([len(record.raw) for record in records]) >= PATCHED_BYTES_MIN
+    selector = FieldSelector(fields) if is_large else None
     try:
         (sample,), _, _ = _apply(update, records[:1], selector, env)
-        if len(sample) >= LARGE_BYTES or len(sample) * len(records) > units.BYTES_MAX:
+        if (
+            sample is None
+            or len(sample) >= LARGE_BYTES
+            or len(sample) * len(records) > units.BYTES_MAX
+        ):
             return None
         raws, documents, olds = _apply(update, records, selector, env)
     except MongoError as error:
         if is_interruption(error):
             raise
+        return None
+    if None in raws:
         return None
     raws = [b"" if new is old else raw for raw, new, old in zip(raws, documents, olds, strict=True)]
     decoded = None if selector is None else frozenset(fields)
@@ -95,14 +103,14 @@ def try_update_batch(target: Target, records: list[Record], update: Update) -> B
 @pausable
 def _apply(
     update: Update, records: list[Record], selector: FieldSelector | None, env: Env
-) -> tuple[list[bytes], list[Document], list[Document]]:
-    """Return the new BSON, the new and the old document of each record."""
+) -> tuple[list[Any], list[Document], list[Document]]:
+    """Return the new BSON (None unless `patched`), the new and the old document of each record."""
     if selector is None:
         old_docs = peek_all(records)
         docs = [update.apply(doc, env) for doc in old_docs]
         return bson_codec.encode_plain(docs), docs, old_docs
     old_raws = [record.raw for record in records]
     spans = list(map(selector.spans, old_raws))
-    old_docs = bson_codec.decode_all_plain(map(raw_fields.excerpt, old_raws, spans))
+    old_docs = bson_codec.decode_all_plain(map(excerpt, old_raws, spans))
     docs = [update.apply(doc, env) for doc in old_docs]
-    return list(map(raw_fields.splice, old_raws, spans, old_docs, docs)), docs, old_docs
+    return list(map(patched, old_raws, old_docs, docs, spans)), docs, old_docs

@@ -7,6 +7,7 @@ import random
 from bson import Binary, Code, DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Regex
 
 from psdb_base.encoding import bson_codec, raw_fields
+from psdb_base.encoding.patches import PATCHED_BYTES_MIN, patched
 from psdb_base.encoding.raw_fields import FieldSelector
 
 NAMES = ["a", "ba", "ab", "_id", "é", "\x10a", "0", ""]
@@ -43,7 +44,7 @@ def test_fields_are_replaced_in_place_removed_and_appended():
     rng = random.Random(2)
     for _ in range(500):
         whole, names = document(rng), rng.sample(NAMES, 3)
-        raw = bson_codec.encode(whole)
+        raw = bson_codec.encode(whole := whole | {"padding": "x" * PATCHED_BYTES_MIN})
         spans = FieldSelector(names).spans(raw)
         old = bson_codec.decode(raw_fields.excerpt(raw, spans))
         new = dict(old)
@@ -51,4 +52,4 @@ def test_fields_are_replaced_in_place_removed_and_appended():
         for changed in (whole, new):
             changed[names[0]] = replacement
             changed.pop(names[1], None)
-        assert raw_fields.splice(raw, spans, old, new) == bson_codec.encode(whole)
+        assert patched(raw, old, new, spans) == bson_codec.encode(whole)

@@ -54,8 +54,8 @@ def test_every_way_to_project_gives_the_same_bytes(thresholds):
             raws = list(map(encode, documents))
             expected = [encode(projection.apply(document, {})) for document in documents]
             projector, records = Projector(projection, {}), [Record(1, raw, 0) for raw in raws]
-            assert list(map(projector, records)) == expected, spec
-            assert projector.batch(records) in (None, expected), spec
+            assert [projector.project(None, [each])[0] for each in records] == expected, spec
+            assert projector.project(None, records) == expected, spec
             if (selection := selection_of(projection)) is not None:
                 copied = attempt(project, raws, selection, including=projection.kind == "inclusion")
                 assert copied in (None, expected), spec

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from bson.int64 import Int64
-
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
@@ -29,46 +25,45 @@ from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
 from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query
+from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import buckets
-from psdb_shardsvr.reads.field_copying import FieldCopier
 from psdb_shardsvr.reads.metadata import check_available, meta_projection
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.prepared_reads import FIND_OPTIONS, prepare_find
-from psdb_shardsvr.reads.projector import Projector
+from psdb_shardsvr.reads.projector import Project, Projector, project_each
 from psdb_shardsvr.reads.return_key import key_reader
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
-from psdb_store.records.collection import Collection
+from psdb_store.records.collection import Collection, Record
 
 SORT_MEMORY: Final = "internalQueryMaxBlockingSortMemoryUsageBytes"
+_VECTORIZED_STEP_MAX: Final = 2048
+"""Long steps spread the fixed cost of NumPy calls."""
 
 
 class FindSource:
-    """A cursor source over the execution of a query plan."""
+    """A cursor source over the execution of a query plan.
+
+    Args:
+        project: None returns the stored documents.
+        step: How many records to pass to it at a time.
+        spilled: The external sort that replaces the execution if its sort overflows.
+        scripts: The script engine, if the projection needs it.
+    """
 
     def __init__(
         self,
         execution: Any,
-        shape: Callable[[Document], Document] | None,
-        *,
-        show_record_id: bool,
-        meta: Callable[[Any], Document] | None = None,
-        spilled: Any = None,
-        scripts: Any = None,
-        copier: FieldCopier | None = None,
-        projector: Projector | None = None,
+        project: Project | None,
+        step: int,
+        spilled: SpilledSort | None,
+        scripts: Any,
     ) -> None:
-        self._projector = projector
-        self._copier = copier
-        self._scripts = scripts
-        self._execution = execution
-        self._spilled = spilled
-        self._meta = meta
-        self._shape = shape
-        self._show_record_id = show_record_id
-        self._held: list[Any] = []
+        self._execution, self._project, self._step = execution, project, step
+        self._spilled, self._scripts = spilled, scripts
+        self._held: list[Record] = []
         self.exhausted = False
 
     @pausable
@@ -78,18 +73,18 @@ class FindSource:
         result: list[bytes] = []
         size = 0
         while len(result) < wanted and size <= REPLY_BATCH_BYTES_MAX:
-            copier = self._copier
-            room = min(wanted - len(result), YIELD_DOCUMENTS if copier is None else copier.step)
+            room = min(wanted - len(result), self._step)
             records = self._held[:room] or await self._next(op, room)
-            self._held = self._held[room:]
-            if self._shape is None and not self._show_record_id:
-                result.extend([record.raw for record in records])
-            elif copier is not None and (copied := copier.copy(records)) is not None:
-                result += copied
-                size += sum(map(len, copied))
+            if self._project is None or not records:
+                result += [record.raw for record in records]
             else:
-                work = partial(self._project_some, records, result)
-                size += work() if self._scripts is None else await self._scripts.run(op, work)
+                work = partial(self._project, records)
+                raws = work() if self._scripts is None else await self._scripts.run(op, work)
+                result += raws
+                size += sum(map(len, raws))
+                self._held = (self._held or records)[len(raws) :]
+                if len(raws) < len(records):  # the codec cannot take so many
+                    self._step = min(self._step, YIELD_DOCUMENTS)
             if self._execution.done and not self._held:
                 self.exhausted = True
                 break
@@ -99,8 +94,8 @@ class FindSource:
     async def _next(self, op: Operation, count: int) -> list[Any]:
         """Return the next records, switching to an external sort if memory overflows."""
         execution = self._execution
-        if execution is self._spilled:
-            records: list[Any] = await execution.next_records(op, count)
+        if self._spilled is not None and execution is self._spilled:
+            records: list[Any] = await self._spilled.next_records(op, count)
             return records
         try:
             return await next_records(execution, op, count)
@@ -109,31 +104,6 @@ class FindSource:
                 raise
             self._execution = self._spilled
             return await self._next(op, count)
-
-    @pausable
-    def _project_some(self, records: list[Any], result: list[bytes]) -> int:
-        """Project records up to a size limit, buffer the rest, and return the projected bytes."""
-        if self._projector is not None and (raws := self._projector.batch(records)) is not None:
-            result += raws
-            return sum(map(len, raws))
-        size, project = 0, self._projector or self._project
-        for index, record in enumerate(records):
-            raw = project(record)
-            result.append(raw)
-            size += len(raw)
-            if size > YIELD_BYTES:
-                self._held = records[index + 1 :] + self._held
-                break
-        return size
-
-    @pausable
-    def _project(self, record: Any) -> bytes:
-        document = record.document()
-        if self._shape is not None:
-            document = self._shape(document) if self._meta is None else self._meta(record)
-        if self._show_record_id:
-            document = {**document, "$recordId": Int64(record.rid)}
-        return bson_codec.encode(document)
 
     async def close(self) -> None:
         self.exhausted = True
@@ -265,52 +235,48 @@ def make_plan(
 def open_find(request: Request[Member], collection: Collection) -> FindSource:
     """Plan a find and open its source."""
     plan, projection, env, scripts = make_plan(request, collection)
-    show_record_id = request.args.get("showRecordId", False)
-    if request.args.get("returnKey"):
-        # As in MongoDB, `returnKey` also overrides `showRecordId`.
-        return FindSource(_opened(request, plan), key_reader(plan), show_record_id=False)
-    shape = None if projection is None else partial(_projected, projection, env)
-    execution = _opened(request, plan)
-    meta = projector = None
-    if projection is not None and not (projection.added or projection.needs_meta or show_record_id):
-        projector = Projector(projection, env)
-    if projection is not None and projection.needs_meta:
-        meta = meta_projection(plan, execution, projection, env)
+    # As in MongoDB, `returnKey` also overrides `showRecordId`.
+    key_of = key_reader(plan) if request.args.get("returnKey") else None
+    request.op.ran(execution := plan.open())
+    project: Project | None = None
+    step = YIELD_DOCUMENTS
+    if key_of is not None:
+        project = partial(project_each, lambda record: key_of(record.document()))
+    elif (shows_id := request.args.get("showRecordId", False)) or (
+        projection and projection.needs_meta
+    ):
+        shape = meta_projection(plan, execution, projection, env, shows_record_id=shows_id)
+        project = partial(project_each, shape)
+    elif projection is not None:
+        project, step = _projecting(plan.query, Projector(projection, env))
     spilled = None
     chosen = plan.query.filter
     if (
         plan.query.sort is not None
         and not plan.sorted_by_index
         and not chosen.is_scripted
+        and key_of is None
         and _may_spill(request)
     ):
         spilled = SpilledSort(ports_for(request, plan.query.collection.name), plan.query)
-    return FindSource(
-        execution,
-        shape,
-        show_record_id=show_record_id,
-        meta=meta,
-        spilled=spilled,
-        scripts=scripts if scripts is not None and scripts.used else None,
-        copier=None if show_record_id else FieldCopier.of(plan.query),
-        projector=projector,
-    )
+    is_scripted = scripts is not None and scripts.used
+    return FindSource(execution, project, step, spilled, scripts if is_scripted else None)
+
+
+def _projecting(query: Query, projector: Projector) -> tuple[Project, int]:
+    """Return a projector's function for a query, and the number of records to pass at a time."""
+    collection = query.collection
+    size = collection.data_size_bytes
+    allows_numpy = query.filter.context.vectorized and not collection.virtual
+    if not (may_vectorize(query) or (allows_numpy and size >= projector.vectorized_bytes)):
+        return partial(projector.project, None), YIELD_DOCUMENTS
+    step = min(_VECTORIZED_STEP_MAX, YIELD_BYTES * collection.count // max(1, size))
+    return partial(projector.project, query.state), max(1, step)
 
 
 def _may_spill(request: Request[Member]) -> bool:
     default = request.node.parameters["allowDiskUseByDefault"]
     return bool(request.args.get("allowDiskUse", default))
-
-
-def _opened(request: Request[Member], plan: Any) -> Any:
-    execution = plan.open()
-    request.op.ran(execution)
-    return execution
-
-
-@pausable
-def _projected(projection: Projection, env: Env, document: Document) -> Document:
-    return projection.apply(document, env)
 
 
 def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
