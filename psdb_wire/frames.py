@@ -309,18 +309,14 @@ def _sequence(raw: bytes, start: int, end: int) -> tuple[str, list[bytes], int]:
     if stop - position >= _DOCUMENT_BYTES_MIN and _int32_at(raw, position)[0] == stop - position:
         return name, [raw[position:stop]], stop
     documents: list[bytes] = []
-    append = documents.append
-    last = stop - _DOCUMENT_BYTES_MIN
+    append, last = documents.append, stop - _DOCUMENT_BYTES_MIN
     for _ in range(SEQUENCE_COUNT_MAX):
-        if position > last:
+        if position > last or (size := _int32_at(raw, position)[0]) < _DOCUMENT_BYTES_MIN:
             break
-        document_end = position + _int32_at(raw, position)[0]
-        if document_end > stop or document_end - position < _DOCUMENT_BYTES_MIN:
-            break
-        append(raw[position:document_end])
-        position = document_end
+        append(raw[position : (position := position + size)])
     else:
-        return name, documents, stop
+        if position <= stop:
+            return name, documents, stop
     if position != stop:
         raise MongoError(Code.INVALID_BSON, f"malformed document in document sequence {name}")
     return name, documents, stop

@@ -24,7 +24,7 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.native_order import compare_natively, is_native
 from psdb_base.documents.paths import array_index
-from psdb_base.documents.values import MISSING, UNDEFINED, Document
+from psdb_base.documents.values import MISSING, SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import INDEX_FIELDS_MAX
 from psdb_base.scheduling.pausing import paced
@@ -147,6 +147,9 @@ class Sorter:
 
         `env` is needed only if `needs_meta` is true. Raises BadValue (2) for parallel arrays.
         """
+        if self.single is not None and type(value := doc.get(self.single)) in SCALAR_TYPES:
+            key = order.key(value, self.collation)
+            return key if self.parts[0].ascending else order.descending(key)
         return self.key_of_values(self.values(doc, env))
 
     def values(self, doc: Document, env: Env = _NO_ENV) -> tuple[Any, ...]:

@@ -16,9 +16,8 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
 from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.command import Request
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_server.sessions.cursors import Cursors
-from psdb_wire.frames import BODY_AT
 from psdb_world.ports import Clock
 
 
@@ -53,17 +52,17 @@ class CursorOwners:
 
     def limit(self, reply: bytes, request: Request) -> None:
         """Leave the rest of a request's time limit to the cursor that its reply keeps open."""
-        cursor, left = read_cursor(reply[BODY_AT:]), request.op.remaining_seconds()
-        if cursor is None or cursor[0] not in self._owners or left is None:
+        cursor, left = cursor_id_of(reply), request.op.remaining_seconds()
+        if cursor is None or cursor not in self._owners or left is None:
             return
-        if not request.body.get("awaitData") and not self.is_change_stream(cursor[0]):
-            self.seconds_left[cursor[0]] = left
+        if not request.body.get("awaitData") and not self.is_change_stream(cursor):
+            self.seconds_left[cursor] = left
 
     def mark_change_stream(self, reply: bytes | None, latest_moves: dict[str, str]) -> None:
         """Mark the cursor that a reply opens as a change stream on the cluster's only shard."""
-        cursor = None if reply is None else read_cursor(reply[BODY_AT:])
-        if cursor is not None and cursor[0]:
-            self._streams[cursor[0]] = latest_moves
+        cursor = None if reply is None else cursor_id_of(reply)
+        if cursor:
+            self._streams[cursor] = latest_moves
 
     def moves_before(self, cursor_id: int) -> dict[str, str]:
         """Return `RoutingTable.latest_moves` as of the opening of a change stream."""

@@ -16,7 +16,7 @@ from psdb_router.servers.shards import Shard
 from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message
 
@@ -51,9 +51,9 @@ class Forwarder:
         message.routed = routed
         reply = await deliver(request.op, request.connection, channel, message)
         if reply is not None and opens_cursor:
-            cursor = read_cursor(reply, BODY_AT + 4)
-            if cursor is not None and cursor[0]:
-                self._owners.remember(cursor[0], channel, request.generic.lsid)
+            cursor = cursor_id_of(reply)
+            if cursor:
+                self._owners.remember(cursor, channel, request.generic.lsid)
         return reply
 
     async def forward_and_rewrite(

@@ -14,10 +14,11 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_router.cursors import CursorDirectory
 from psdb_router.transactions.sessions import RoutedTransaction, RoutedTransactions
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT
 from psdb_world.background import BackgroundTasks
@@ -45,9 +46,10 @@ class Pins:
 
     def pin_cursor(self, connection: Connection, reply: bytes) -> None:
         """Pin the cursor that a reply opens, if any, and forget those that have closed."""
-        pinned, cursor = self._pinned(connection), read_cursor(reply[BODY_AT:])
-        if cursor is not None and cursor[0] and cursor[0] not in pinned.cursors:
-            pinned.cursors = dict([*self._still_open(pinned), cursor])
+        pinned, cursor = self._pinned(connection), cursor_id_of(reply)
+        if cursor and cursor not in pinned.cursors:
+            ns = bson_codec.decode(reply[BODY_AT:])["cursor"]["ns"]
+            pinned.cursors = dict([*self._still_open(pinned), (cursor, ns)])
 
     def pin_transaction(self, connection: Connection, transaction: RoutedTransaction) -> None:
         self._pinned(connection).transaction = transaction

@@ -103,10 +103,12 @@ _SHARED_FIELDS_MAX: Final = 1024
 _SHARED_ELEMENTS_MAX: Final = 100_000
 _IDENTICAL_IF_EQUAL: Final = frozenset((bool, DatetimeMS, int, Int64, ObjectId, str))
 _LEAD_BIAS: Final = 2
+_EXPONENT_BIAS: Final = 8192
 _EXACT_INT: Final = 1 << 53
 _INVERTED: Final = bytes(255 - byte for byte in range(256))
 _pack_double: Final = struct.Struct(">d").pack
 _pack_number: Final = struct.Struct(">Bdx").pack
+_pack_exponent: Final = struct.Struct(">H").pack
 _pack_date: Final = struct.Struct(">BQ").pack
 _pack_timestamp: Final = struct.Struct(">BII").pack
 _pack_binary: Final = struct.Struct(">BIB").pack
@@ -171,6 +173,8 @@ def keys(values: list[Any], collation: Collation | None = None) -> list[bytes]:
             else key(value)
             for value in values
         ]
+    if kind is ObjectId and set(map(type, values)) == {ObjectId}:
+        return [OBJECT_ID_LEAD + value.binary for value in values]
     if kind is DatetimeMS:
         return [
             _key_date(value, None) if type(value) is DatetimeMS else key(value, collation)
@@ -296,7 +300,7 @@ def _tail(negative: bool, coefficient: int, exponent: int) -> bytes:
     """Encode a number in decimal: order-preserving among numbers of one sign, self-delimiting."""
     digits = str(coefficient)
     adjusted = exponent + len(digits) - 1
-    body = b"%b%b\0" % ((adjusted + 8192).to_bytes(2, "big"), digits.rstrip("0").encode())
+    body = b"%b%b\0" % (_pack_exponent(adjusted + _EXPONENT_BIAS), digits.rstrip("0").encode())
     return b"\1" + (body.translate(_INVERTED) if negative else body)
 
 
@@ -315,7 +319,21 @@ def _key_float(value: float, _: Collation | None) -> bytes:
     return _key_double(value) + b"\0"
 
 
-def _key_inexact(value: int | Decimal128, _: Collation | None) -> bytes:
+def _key_integer(value: int, _: Collation | None) -> bytes:
+    """Like `_key_inexact` in fewer steps, since every hashed key is such an integer."""
+    floor = float(value)
+    if floor == value:
+        return _key_float(floor, None)
+    if floor > value:
+        floor = math.nextafter(floor, -math.inf)
+    digits = b"%d" % abs(value)
+    body = b"%b%b\0" % (_pack_exponent(len(digits) - 1 + _EXPONENT_BIAS), digits.rstrip(b"0"))
+    if value > 0:
+        return b"%b%b\1%b" % (_NUMBER, _pack_double(-floor), body)
+    return _NUMBER + (b"%b\xfe%b" % (_pack_double(floor), body)).translate(_INVERTED)
+
+
+def _key_inexact(value: Decimal128, _: Collation | None) -> bytes:
     floor, tail = _floor_double(value)
     return _key_double(floor) + tail
 
@@ -403,8 +421,8 @@ _KEYS: Final[dict[type, Callable[[Any, Collation | None], bytes]]] = {
     Decimal128: _key_inexact,
     dict: _key_object,
     float: _key_float,
-    int: _key_inexact,
-    Int64: _key_inexact,
+    int: _key_integer,
+    Int64: _key_integer,
     list: _key_array,
     MaxKey: lambda _value, _: b"\x81",
     MinKey: lambda _value, _: b"\x01",

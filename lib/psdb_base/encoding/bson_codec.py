@@ -255,12 +255,12 @@ def encode_plain(docs: list[Document]) -> list[bytes]:
 
 def documents_in(array: bytes) -> list[bytes]:
     """Split a BSON array of documents. Raises InvalidBSON (22) if it is anything else."""
-    raws, end, last = [], 4, len(array) - 1
-    with suppress(ValueError, struct.error):
-        while end < last and array[end] == 0x03:
-            start = array.index(0, end) + 1  # skip the element's key
-            end = start + _size_at(array, start)[0]
-            raws.append(array[start:end])
+    raws: list[bytes] = []
+    end, last, append, find = 4, len(array) - 1, raws.append, array.index
+    with suppress(IndexError, ValueError, struct.error):
+        while array[end] == 0x03:
+            start = find(0, end) + 1  # skip the element's key
+            append(array[start : (end := start + _size_at(array, start)[0])])
     if end != last:
         raise MongoError(Code.INVALID_BSON, "an array of documents was expected")
     return raws

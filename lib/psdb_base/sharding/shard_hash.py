@@ -35,11 +35,14 @@ _RANKS: Final = {
     13: 60, 14: 15, 15: 65, 16: 10, 17: 47, 18: 10, 19: 10, 127: 127, 255: -1,
 }  # fmt: skip
 _NESTED: Final = (3, 4)
+_SMALL_TYPES: Final = frozenset((int, Int64, ObjectId))
+_SHORT_CHARACTERS_MAX: Final = 128
 _LONG_MIN: Final = -(1 << 63)
 _LONG_MAX: Final = (1 << 63) - 1
 _int32: Final = struct.Struct("<i").pack
 _seeded_number: Final = struct.Struct("<iiq").pack
 _seeded_object_id: Final = struct.Struct("<ii12s").pack
+_seeded_string: Final = struct.Struct("<iii").pack
 _int64: Final = struct.Struct("<q")
 _double: Final = struct.Struct("<d")
 
@@ -49,32 +52,38 @@ def hash64(value: Any) -> int:
 
     Raises BSONObjectTooLarge (10334) if the value does not fit in a document.
     """
-    seeded = _seeded(value)
-    return _hash_encoded(value) if seeded is None else _digest(seeded)
+    kind = type(value)
+    if (kind is int or kind is Int64) and _LONG_MIN <= value <= _LONG_MAX:
+        seeded = _seeded_number(0, _RANKS[18], value)
+    elif kind is ObjectId:
+        seeded = _seeded_object_id(0, _RANKS[7], value.binary)
+    elif kind is str and len(value) <= _SHORT_CHARACTERS_MAX:
+        text = value.encode()
+        seeded = b"%b%b\0" % (_seeded_string(0, _RANKS[2], len(text) + 1), text)
+    else:
+        return _hash_encoded(value)
+    return _int64.unpack_from(md5(seeded, usedforsecurity=False).digest())[0]  # type: ignore[no-any-return]
 
 
 def hashed_key(value: Any) -> bytes:
     """Return the sortable key of a value's hash, for a hashed index or shard key."""
-    seeded = _seeded(value)
-    return order.key(_hash_encoded(value)) if seeded is None else _key_of_digest(seeded)
-
-
-def _seeded(value: Any) -> bytes | None:
-    """Return the input of the digest for an integer or an ObjectId, and None for other values."""
     kind = type(value)
-    if (kind is int or kind is Int64) and _LONG_MIN <= value <= _LONG_MAX:
-        return _seeded_number(0, _RANKS[18], value)
-    return _seeded_object_id(0, _RANKS[7], value.binary) if kind is ObjectId else None
+    if kind in _SMALL_TYPES or (kind is str and len(value) <= _SHORT_CHARACTERS_MAX):
+        return _cached_key(value)
+    return order.key(hash64(value))
 
 
-def _digest(seeded: bytes) -> int:
-    return int(_int64.unpack_from(md5(seeded, usedforsecurity=False).digest())[0])
+def hashed_keys(values: list[Any]) -> list[bytes]:
+    """Return the `hashed_key` of each value."""
+    return list(
+        map(_cached_key if _SMALL_TYPES.issuperset(map(type, values)) else hashed_key, values)
+    )
 
 
 @lru_cache(maxsize=1024)
-def _key_of_digest(seeded: bytes) -> bytes:
+def _cached_key(value: Any) -> bytes:
     """Cached, because a shard needs each key twice: to check its ownership, and for the index."""
-    return order.key(_digest(seeded))
+    return order.key(hash64(value))
 
 
 def _hash_encoded(value: Any) -> int:

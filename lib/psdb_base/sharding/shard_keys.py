@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from itertools import repeat
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -20,7 +21,7 @@ from bson.min_key import MinKey
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.sharding.shard_hash import hash64, hashed_key
+from psdb_base.sharding.shard_hash import hash64, hashed_key, hashed_keys
 
 HASHED: Final = "hashed"
 _PAST_ALL_KEYS: Final = b"\xff"
@@ -110,6 +111,14 @@ class KeyPattern:
             encode = hashed_key if hashed else order.key
             pieces.append(encode(None if value is MISSING else value))
         return b"".join(pieces)
+
+    def keys(self, documents: list[Document]) -> list[bytes]:
+        """Return the `key` of each document, in one pass if the pattern has one field."""
+        if self._single is not None:
+            values: list[Any] = list(map(dict.get, documents, repeat(self._single)))
+            if list not in set(map(type, values)):
+                return order.keys(values) if self.hashed is None else hashed_keys(values)
+        return list(map(self.key, documents))
 
     def bound_key(self, bound: Document) -> bytes:
         """Return the encoded key of a chunk bound, whose hashed field is already a hash.
@@ -271,7 +280,7 @@ def check_pattern(spec: Any) -> KeyPattern:
 class Ranges:
     """A set of keys, stored as sorted, disjoint ranges with adjacent ranges merged."""
 
-    __slots__ = ("_highs", "_lows", "pairs")
+    __slots__ = ("_edges", "_highs", "_lows", "pairs")
 
     def __init__(self, pairs: Iterable[Range] = ()) -> None:
         joined: list[Range] = []
@@ -284,6 +293,7 @@ class Ranges:
         self.pairs: Sequence[Range] = joined
         self._lows = [low for low, _ in joined]
         self._highs = [high for _, high in joined]
+        self._edges = [edge for pair in joined for edge in pair]
 
     def __bool__(self) -> bool:
         return bool(self.pairs)
@@ -292,6 +302,11 @@ class Ranges:
         """Return whether a key lies in one of the ranges."""
         position = bisect_right(self._lows, key) - 1
         return position >= 0 and key < self._highs[position]
+
+    def contains_all(self, keys: list[bytes]) -> bool:
+        """Return whether all of some keys lie in the ranges."""
+        # Adjacent ranges are merged, so a key is inside if an odd number of edges precede it.
+        return all(at & 1 for at in set(map(bisect_right, repeat(self._edges), keys)))
 
     def covers(self, low: bytes, high: bytes) -> bool:
         """Return whether the set contains an entire range."""

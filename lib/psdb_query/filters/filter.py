@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from copy import copy
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -59,6 +60,7 @@ class Filter:
         "_fields",
         "_paths",
         "_position",
+        "_unguarded",
         "cached_bytes",
         "guard",
         "has_expression",
@@ -79,6 +81,7 @@ class Filter:
         self._ctx = ctx
         self._conditions: list[Match] | None = None
         self._position: Position | None = None
+        self._unguarded: Filter | None = None
         self._paths: frozenset[str] | None = None
         self._fields: frozenset[str] | None = None
         self.is_trivial = _is_trivial(node)
@@ -183,7 +186,22 @@ class Filter:
         """Return the conjunction of this filter and a server-imposed condition."""
         node = self.tree
         parts = node.children if isinstance(node, tree.And) and node.all_of is None else (node,)
-        return Filter(self.spec, tree.And((*parts, tree.Guard(rule))), self._ctx)
+        both = copy(self)  # a guard is new for each request, but the compiled conditions are not
+        both._add_guard(self, rule, tree.And((*parts, tree.Guard(rule))))  # noqa: SLF001
+        return both
+
+    def _add_guard(self, unguarded: Filter, rule: tree.GuardRule, node: tree.Node) -> None:
+        own, is_visible = unguarded.matches, rule.matches
+        self.tree, self.guard, self._unguarded = node, rule, unguarded
+        self.matches = lambda document, env: own(document, env) and is_visible(document)
+        self.is_trivial, self.cached_bytes = False, 0
+        self._paths = self._fields = self._position = None
+
+    def for_now(self) -> Filter:
+        """Return an equivalent for the documents read so far: without a guard that hides none."""
+        if self._unguarded is not None and self.guard is not None and self.guard.passes_all():
+            return self._unguarded
+        return self
 
     def explain_failure(self, document: Document, env: Env) -> Document:
         """Return the `errInfo` of a document that fails this filter as a validator."""

@@ -196,6 +196,8 @@ def _stmt_ids(generic: Generic, value: Any, _command: Command) -> None:
 
 
 def parse_statement_ids(value: Any) -> list[int]:
+    if type(value) is list and set(map(type, value)) == {int}:
+        return value
     return [CHECKS["int"](item, "stmtIds") for item in CHECKS["array"](value, "stmtIds")]
 
 

@@ -124,11 +124,12 @@ def with_whole(body: Document, *names: str) -> Document:
 
     Non-numeric values are kept so that the shard rejects them.
     """
-    return {
-        name: clamp_to_long(value) if name in names and is_number(value) else value
-        for name, value in body.items()
-        if value is not None or name not in names
-    }
+    for name in names:
+        if (value := body.get(name, 0)) is None:
+            body = {other: field for other, field in body.items() if other != name}
+        elif type(value) is not int and is_number(value):
+            body = {**body, name: clamp_to_long(value)}
+    return body
 
 
 def shortest(number: int) -> int | Int64:

@@ -18,9 +18,8 @@ from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER
 from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import INTERNAL, PUBLIC, Check, not_authorized
 from psdb_server.dispatch.command import Command, RawReply, Request
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_server.parameters import Parameters
-from psdb_wire.frames import BODY_AT
 from psdb_wire.states import PeerKind
 
 if TYPE_CHECKING:
@@ -144,11 +143,9 @@ async def _record_cursor(request: Request, run: _Run) -> Any:
 def _cursor_id(reply: Any) -> int:
     if type(reply) is dict:
         return int(reply["cursor"]["id"]) if "cursor" in reply else 0
-    if type(reply) is RawReply:
-        cursor = read_cursor(reply.elements, 0)
-    else:
-        cursor = read_cursor(reply, BODY_AT + 4)
-    return 0 if cursor is None else cursor[0]
+    return (
+        cursor_id_of(reply.elements, 0) if type(reply) is RawReply else cursor_id_of(reply)
+    ) or 0
 
 
 async def _authorize_batch(request: Request, run: _Run) -> Any:

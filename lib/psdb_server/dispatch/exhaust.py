@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.connection import Connection
-from psdb_wire.frames import BODY_AT, EXHAUST_ALLOWED, MORE_TO_COME, Message
+from psdb_wire.frames import EXHAUST_ALLOWED, MORE_TO_COME, Message
 
 _FLAGS_AT: Final = 16
 _UINT32: Final = struct.Struct("<I")
@@ -46,8 +46,7 @@ async def batches(
             reply = await next_batch()
             if not reply:  # the connection was closed
                 return
-            cursor = read_cursor(reply[BODY_AT:])
-            open_id = cursor[0] if cursor is not None else 0
+            open_id = cursor_id_of(reply) or 0
             if not open_id:
                 yield reply
                 return

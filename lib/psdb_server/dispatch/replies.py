@@ -22,6 +22,8 @@ OK_ELEMENT: Final = b"\x01ok\x00" + struct.pack("<d", 1.0)
 _HEAD = struct.Struct("<iiii5xi")
 _INT32 = struct.Struct("<i")
 _INT64 = struct.Struct("<q")
+_ARRAY: Final = 0x04
+_ID_ELEMENT: Final = struct.Struct("<4sq")
 _TIMESTAMP = struct.Struct("<II")
 _BEFORE_TIME: Final = b"\x03$clusterTime\0\x58\0\0\0\x11clusterTime\0"
 _BEFORE_HASH: Final = b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0"
@@ -82,31 +84,20 @@ def _token_element(token: str) -> bytes:
     return b"\x03postBatchResumeToken\x00" + _INT32.pack(len(value) + 5) + value + b"\x00"
 
 
-def read_cursor(reply_body: bytes, first: int = 4) -> tuple[int, str] | None:
-    """Return the cursor id and namespace of a reply whose first element is `cursor`, else None.
+def cursor_id_of(reply: bytes, first: int = BODY_AT + 4) -> int | None:
+    """Return the cursor id of a reply whose first element is `cursor`, or else None.
 
-    The layout must be that of `cursor_elements`: the batch, which is skipped by its length, then
-    the id and the namespace.
+    The layout must be that of `cursor_elements`: the batch, which is skipped by its length, and
+    then the id.
 
     Args:
-        first: The offset of the first element.
-
+        first: The offset of the first element; by default, that in a whole message.
     """
-    if reply_body[first : first + 8] != b"\x03cursor\x00":
+    if not reply.startswith(b"\x03cursor\0", first) or reply[first + 12] != _ARRAY:
         return None
-    name_end = reply_body.find(b"\x00", first + 13)
-    if name_end < 0 or reply_body[first + 12] != 0x04:
-        return None
-    start = name_end + 1
-    at = start + _INT32.unpack_from(reply_body, start)[0]
-    if reply_body[at : at + 4] != b"\x12id\x00":
-        return None
-    cursor_id: int = _INT64.unpack_from(reply_body, at + 4)[0]
-    at += 12
-    if reply_body[at : at + 4] != b"\x02ns\x00":
-        return None
-    size = _INT32.unpack_from(reply_body, at + 4)[0]
-    return cursor_id, reply_body[at + 8 : at + 7 + size].decode()
+    at = reply.index(0, first + 13) + 1
+    name, cursor_id = _ID_ELEMENT.unpack_from(reply, at + _INT32.unpack_from(reply, at)[0])
+    return cursor_id if name == b"\x12id\0" else None
 
 
 def time_elements(cluster_time: int, operation_time: int, proof: Proof) -> bytes:

@@ -12,7 +12,8 @@ from typing import Any, Final
 from psdb_base.documents import order
 from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import UNDEFINED, Document
-from psdb_store.indexes.keys import MultikeyPaths, component, is_descending
+from psdb_base.sharding.shard_hash import hashed_keys
+from psdb_store.indexes.keys import MultikeyPaths, is_descending
 
 _NO_FIELDS: Final[Document] = {}
 _ONLY_OBJECTS: Final[set[type]] = {dict}
@@ -77,6 +78,6 @@ def _components(
     values: list[Any], direction: Any, collation: order.Collation | None
 ) -> list[bytes]:
     if direction == "hashed":
-        return [component(value, direction, collation) for value in values]
+        return hashed_keys(values if collation is None else order.keys(values, collation))
     keys = order.keys(values, collation)
     return list(map(order.descending, keys)) if is_descending(direction) else keys

@@ -32,6 +32,7 @@ from psdb_store.pages.tree import PagedTree
 _RID_BYTES: Final = 8
 _pack_rid: Final = struct.Struct(">Q").pack
 _rid_bytes: Final = itemgetter(slice(-_RID_BYTES, None))
+_key_bytes: Final = itemgetter(slice(-_RID_BYTES))
 _ID_BYTES: Final = 100
 _DATE_LOW: Final = order.bracket(order.RANK_DATE)[0]
 
@@ -41,8 +42,10 @@ _RECENT_ENTRIES_MAX: Final = 16_384
 
 def _pairs(entries: Iterable[bytes]) -> list[tuple[bytes, int]]:
     """Split entries into their keys and record ids."""
-    to_int = int.from_bytes
-    return [(entry[:-8], to_int(entry[-8:])) for entry in entries]
+    found = list(entries)
+    return list(
+        zip(map(_key_bytes, found), map(int.from_bytes, map(_rid_bytes, found)), strict=True)
+    )
 
 
 def _key_fields(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None:

@@ -74,7 +74,10 @@ class IndexChange:
         if old is None or new is None:
             return False
         self._note_paths(new[1])
-        self.note(old[0], new[0])
+        if (old[0] and new[0]) or self.removed or self.added:
+            self.note(old[0], new[0])
+        else:  # nothing can cancel out
+            self.removed, self.added = dict.fromkeys(old[0]), dict.fromkeys(new[0])
         return True
 
     @pausable

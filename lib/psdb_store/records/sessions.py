@@ -158,16 +158,14 @@ def pack_statements(statements: dict[int, Document]) -> list[Run]:
         if all(map(is_, statements.values(), repeat(result))) and all(map(eq, statements, numbers)):
             return [(first, numbers[-1], encode(result))]
     runs: list[Run] = []
-    first = last = 0
-    same: Document | None = None
+    previous, raw = None, b""
     for number, result in statements.items():
-        if result is not same or number != last + 1:
-            if same is not None:
-                add_run(runs, (first, last, encode(same)))
-            first, same = number, result
-        last = number
-    if same is not None:
-        add_run(runs, (first, last, encode(same)))
+        if result is not previous:
+            previous, raw = result, encode(result)
+        if runs and (last := runs[-1])[1] + 1 == number and last[2] == raw:
+            runs[-1] = last[0], number, raw
+        else:
+            runs.append((number, number, raw))
     return runs
 
 
@@ -184,10 +182,12 @@ def runs_json(runs: list[Run]) -> bytes:
     if len(runs) == 1:
         ((first, last, raw),) = runs
         return b"[[%d,%d,%b]]" % (first, last, _LINES.get(raw) or _result_line(raw))
-    raws = [raw for _, _, raw in runs]
-    plain = plain_lines(raws, b"".join(raws), NESTING_STORED_MAX) if raws else None
-    rows = zip(runs, map(_result_line, raws) if plain is None else plain[1], strict=True)
-    return b"[%b]" % b",".join([b"[%d,%d,%b]" % (run[0], run[1], line) for run, line in rows])
+    raws = list({raw: None for _, _, raw in runs})
+    plain = plain_lines(raws, b"".join(raws), NESTING_STORED_MAX) if len(raws) > 1 else None
+    lines = dict(zip(raws, map(_result_line, raws) if plain is None else plain[1], strict=True))
+    return b"[%b]" % b",".join(
+        [b"[%d,%d,%b]" % (first, last, lines[raw]) for first, last, raw in runs]
+    )
 
 
 def _result_line(raw: bytes) -> bytes:

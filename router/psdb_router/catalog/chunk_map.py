@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
+from itertools import repeat
 from typing import Any
 
 from bson.timestamp import Timestamp
@@ -97,6 +98,13 @@ class ChunkMap:
         """Return the encoded shard key that a document has once it is inserted."""
         options = self.row.get("timeseriesFields")
         return self.pattern.key(with_sorted_metadata(document, options) if options else document)
+
+    def shards_for_inserts(self, documents: list[Document]) -> list[str]:
+        """Return the shard of each document's `insert_key`."""
+        if options := self.row.get("timeseriesFields"):
+            documents = [with_sorted_metadata(document, options) for document in documents]
+        ends = map(bisect_right, repeat(self.lows), self.pattern.keys(documents), repeat(1))
+        return [self.shards[end - 1] for end in ends]
 
     def shard_of(self, key: bytes) -> str:
         """Return the shard that owns a key."""

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import repeat, starmap
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -71,8 +72,7 @@ class ShardCursor:
 
     def take(self, count: int) -> list[bytes]:
         """Remove up to `count` documents from the buffer."""
-        take = self.batch.popleft
-        return [take() for _ in range(min(count, len(self.batch)))]
+        return list(starmap(self.batch.popleft, repeat((), min(count, len(self.batch)))))
 
     def prefetch(self, wanted: int = 0) -> None:
         """Request the next batch, unless the cursor is exhausted or a request is outstanding.

@@ -7,7 +7,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.channel import check_reply, error_of
 from psdb_wire.frames import Message, append_fields
 
@@ -75,10 +75,10 @@ def read_batch(body: bytes) -> tuple[int, list[bytes]]:
     """Return the cursor id and raw documents of a reply body; raise its error if it is one."""
     if is_error(body):
         raise error_of(bson_codec.decode(body))
-    if (known := read_cursor(body)) is not None:  # PSDB's layout, which begins with the batch
+    if (known := cursor_id_of(body, 4)) is not None:  # PSDB's layout, which begins with the batch
         start = body.index(0, _BATCH_NAME_AT) + 1
         end = start + int.from_bytes(body[start : start + 4], "little")
-        return known[0], bson_codec.documents_in(body[start:end])
+        return known, bson_codec.documents_in(body[start:end])
     cursor = next((value for name, _, value in bson_codec.fields(body) if name == "cursor"), None)
     if cursor is None:
         raise MongoError(Code.PROTOCOL_ERROR, "a cursor was expected")

@@ -12,9 +12,8 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_server.sessions.transactions import ENDING
-from psdb_wire.frames import BODY_AT
 from psdb_wire.pool import Priority
 
 _CONTROL: Final = ENDING | {
@@ -63,15 +62,15 @@ class RequestPriorities:
         name = next(iter(body), "")
         if name == "getMore" and type(body[name]) is Int64:
             if body[name] in self._long_polls:
-                cursor = read_cursor(reply[BODY_AT:])
-                if cursor is None or not cursor[0]:
+                cursor = cursor_id_of(reply)
+                if not cursor:
                     del self._long_polls[body[name]]
         elif _opens_long_poll(name, body):
-            cursor = read_cursor(reply[BODY_AT:])
-            if cursor is not None and cursor[0]:
+            cursor = cursor_id_of(reply)
+            if cursor:
                 if len(self._long_polls) >= _CURSORS_MAX:
                     del self._long_polls[next(iter(self._long_polls))]
-                self._long_polls[Int64(cursor[0])] = None
+                self._long_polls[Int64(cursor)] = None
 
 
 def _opens_long_poll(name: str, body: Document) -> bool:

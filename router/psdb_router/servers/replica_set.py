@@ -39,7 +39,7 @@ from psdb_router.servers.selection import (
 )
 from psdb_router.servers.topology import ReplicaSet, Server
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_server.dispatch.replies import read_cursor
+from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.channel import check_reply
 from psdb_wire.connection import Connection
 from psdb_wire.connectors import addresses
@@ -314,11 +314,11 @@ class ReplicaSetShard:
         self, address: str, cursor_id: int | None, body: Document, reply: bytes
     ) -> None:
         """Record which member holds a cursor, for as long as the cursor is open."""
-        cursor = read_cursor(reply, BODY_AT + 4)
-        if cursor is not None and cursor[0]:
+        cursor = cursor_id_of(reply)
+        if cursor:
             if len(self._cursors) >= CURSORS_MAX:
                 del self._cursors[next(iter(self._cursors))]
-            self._cursors[cursor[0]] = address
+            self._cursors[cursor] = address
         elif cursor_id is not None and (cursor is not None or "killCursors" in body):
             self._cursors.pop(cursor_id, None)  # other errors, such as CursorInUse, leave it open
 

@@ -18,7 +18,8 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from functools import partial
-from itertools import islice
+from itertools import compress, islice
+from operator import attrgetter
 from typing import Any, Final
 
 from msgspec import Struct
@@ -26,8 +27,8 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import pace, paced, pausable
+from psdb_base.errors import Code, MongoError, is_interruption
+from psdb_base.scheduling.pausing import chunks, pace, paced, pausable
 from psdb_base.sharding.shard_keys import cross_shard_upsert_error
 from psdb_base.sharding.shard_versions import RoutingMetadata, original_uuid
 from psdb_router.catalog import targeting
@@ -59,6 +60,7 @@ from psdb_world.futures import gather
 
 ROUND_STATEMENTS: Final = 8192
 """The most statements that are sent at once. This bounds the work on each request and reply."""
+_INDEX: Final = attrgetter("index")
 
 
 class ShardedWriter(Struct, frozen=True):
@@ -131,7 +133,9 @@ class WriteBatch:
         taken, retries, stale = await self._run_next(placement, pending)
         if stale is not None and stale.code in STALE_CODES and len(retries) == taken:
             raise stale
-        for _ in range(taken):
+        if taken == len(pending):
+            pending.clear()
+        for _ in range(taken if pending else 0):
             pending.popleft()
         pending.extendleft(reversed(retries))
 
@@ -151,8 +155,8 @@ class WriteBatch:
         """Run the next statements; return their count, those to retry, and any stale error."""
         if pending[0].remaining is not None and isinstance(placement, Target) and placement.moved:
             placement = placement.moved  # the collection was unsharded during a multi-write
-        planned: dict[str, list[Write]] = {}
-        for write in islice(pending, ROUND_STATEMENTS):
+        planned = self._plan_inserts(placement, pending)
+        for write in () if planned else islice(pending, ROUND_STATEMENTS):
             try:
                 shards = self._shards(placement, write)
             except MongoError as error:
@@ -177,7 +181,32 @@ class WriteBatch:
         stale = next((error for _left, error in done if error is not None), None)
         retries = {write.index for rejected, _error in done for write in rejected}
         taken = sum(map(len, planned.values()))
-        return taken, [write for write in islice(pending, taken) if write.index in retries], stale
+        again = (
+            [write for write in islice(pending, taken) if write.index in retries] if retries else []
+        )
+        return taken, again, stale
+
+    @pausable
+    def _plan_inserts(
+        self, placement: ChunkMap | Target, pending: deque[Write]
+    ) -> dict[str, list[Write]]:
+        """Divide the next unordered inserts among the shards, computing their keys together.
+
+        The result is empty for other statements, and if a key is invalid.
+        """
+        planned: dict[str, list[Write]] = {}
+        if self.ordered or pending[0].kind != "insert" or isinstance(placement, Target):
+            return planned
+        for writes in chunks(list(islice(pending, ROUND_STATEMENTS))):
+            try:
+                shards = placement.shards_for_inserts([write.document for write in writes])
+            except MongoError as error:
+                if is_interruption(error):
+                    raise
+                break
+            for shard in dict.fromkeys(shards):
+                planned.setdefault(shard, []).extend(compress(writes, map(shard.__eq__, shards)))
+        return planned
 
     @pausable
     def _shards(self, placement: ChunkMap | Target, write: Write) -> list[str]:
@@ -237,7 +266,8 @@ class WriteBatch:
         """Build the command for some statements, which travel separately as a sequence."""
         command = {kind: self.name, **self.options, **self.passthrough.for_write()}
         if "txnNumber" in command:
-            command["stmtIds"] = [self._statement_id(write) for write in writes]
+            number = self._statement_id if self.statement_ids else _INDEX
+            command["stmtIds"] = list(map(number, writes))
         return command
 
     def _statement_id(self, write: Write) -> int:
@@ -309,9 +339,10 @@ class WriteBatch:
             if stale:
                 stale = writes[first:]
             writes = writes[:first]
-        for at, write in enumerate(writes):
-            if at not in failed:
-                self.result.done.add(write.index)
+        succeeded = (
+            [write for at, write in enumerate(writes) if at not in failed] if failed else writes
+        )
+        self.result.done.update(map(_INDEX, succeeded))
         if "writeConcernError" in body:
             self.result.concern_error = body["writeConcernError"]
         return stale, stale_error

@@ -79,7 +79,13 @@ def _selector(query: Query, *, needed: bool = True) -> Selector | None:
 
 @pausable
 def _selector_of(part: tree.Node, query: Query) -> Selector:
-    return fetch_selector(query, Filter(query.filter.spec, part, query.filter.context))
+    whole, parts = query.filter, part.children if isinstance(part, tree.And) else (part,)
+    own = tuple(each for each in paced(parts) if not isinstance(each, tree.Guard))
+    if whole.guard is None or len(own) == len(parts):
+        return fetch_selector(query, Filter(whole.spec, part, whole.context))
+    return fetch_selector(
+        query, Filter(whole.spec, tree.And(own), whole.context).guarded(whole.guard)
+    )
 
 
 @pausable
@@ -232,8 +238,11 @@ class Fetch(Node, Struct, frozen=True):
         if self.unanswered is None:
             trusted = () if self.checked else self.indexes
             return scanning.Fetch(child, query.state, selector, trusted, None, self.array_state)
-        residual = partial(_selector_of, self.unanswered, query)
-        return scanning.Fetch(child, query.state, selector, self.indexes, residual)
+        compiled = partial(_selector_of, self.unanswered, query)
+        residual = compiled() if isinstance(self.unanswered, tree.Guard) else compiled
+        return scanning.Fetch(
+            child, query.state, selector, self.indexes, residual, self.array_state
+        )
 
 
 class Covered(Node, Struct, frozen=True):

@@ -40,7 +40,7 @@ from psdb_shardsvr.reads.prepared_stages import (
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
 FIND_OPTIONS: Final = frozenset(
@@ -200,7 +200,7 @@ def _projected(
 
 def _are_owned(records: list[Record], ownership: Ownership) -> bool:
     """Return whether none of the records is an orphan."""
-    return all(ownership.owns(record.document()) for record in records)
+    return ownership.owns_all(documents_of(records))
 
 
 def _amount(value: Any, minimum: int) -> int:

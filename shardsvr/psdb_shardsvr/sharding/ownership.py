@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
+from psdb_base.errors import MongoError, without_traceback
 from psdb_base.sharding.shard_keys import KeyPattern, Range, Ranges
 from psdb_base.sharding.shard_versions import ShardVersion
 
@@ -55,6 +56,14 @@ class Ownership:
         As in MongoDB, another numeric type is a change, although the document stays in its chunk.
         """
         return order.identical(self.pattern.bound(new), self.pattern.bound(old))
+
+    def owns_all(self, documents: list[Document]) -> bool:
+        """Return whether it `owns` each document. An invalid shard key is not owned."""
+        try:
+            return self.ranges.contains_all(self.pattern.keys(documents))
+        except MongoError as error:
+            without_traceback(error)
+            return False
 
     def owns(self, document: Document) -> bool:
         """Return whether a document's shard key is in an owned range."""

@@ -59,6 +59,13 @@ class Target(Struct):
             if not batch.fields.issuperset(self.validated_fields):
                 batch.decode()
         olds = batch.olds
+        if (
+            owned is not None
+            and len(batch.raws) > 1
+            and not olds
+            and owned.owns_all(batch.documents)
+        ):
+            owned = None
         for at, raw in enumerate(batch.raws):
             if not raw:
                 continue

@@ -165,7 +165,10 @@ class RetryableWriter(Writer):
         assert type(unit) is WriteUnit, "made by `unit`"
         if self._request.args.get("new"):  # the oplog shows which image a findAndModify returned
             result = {**result, "new": True}
-        unit.statements(indexes if self._numbers is None else map(self._number, indexes), result)
+        numbers = self._numbers
+        if numbers is not None and indexes:
+            self._number(indexes[-1])  # raises if there are too few
+        unit.statements(indexes if numbers is None else map(numbers.__getitem__, indexes), result)
         self._fresh = self._fresh or bool(indexes)
 
     def is_first_attempt(self, end: int) -> bool:

@@ -65,8 +65,8 @@ async def get_more(request: Request[Router]) -> Any:
     if reply is not None and router.owners.is_change_stream(cursor_id):
         reply = await routed.change_streams.check_single_shard(router, cursor_id, body, reply)
     if reply is not None:
-        cursor = replies.read_cursor(reply[BODY_AT:])
-        if cursor is None or not cursor[0]:
+        cursor = replies.cursor_id_of(reply)
+        if not cursor:
             # Of the errors, only CursorNotFound (43) proves that the cursor is closed.
             if cursor is not None or _is_gone(reply):
                 router.owners.forget(cursor_id)

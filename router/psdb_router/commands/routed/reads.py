@@ -68,10 +68,11 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
 
 def _well_formed(body: Document) -> bool:
     """Return whether the fields that the router uses are valid; a shard reports errors."""
-    for name in ("skip", "limit", "batchSize"):
-        if type(body.get(name, 0)) is not int or body.get(name, 0) < 0:
-            return False
-    return all(type(body.get(name, {})) is dict for name in ("filter", "sort", "projection"))
+    amounts = body.get("skip", 0), body.get("limit", 0), body.get("batchSize", 0)
+    specs = body.get("filter", {}), body.get("sort", {}), body.get("projection", {})
+    return (
+        set(map(type, amounts)) == {int} and min(amounts) >= 0 and set(map(type, specs)) == {dict}
+    )
 
 
 async def count_unsharded(request: Request[Router]) -> Any:

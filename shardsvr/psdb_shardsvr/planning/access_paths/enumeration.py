@@ -145,6 +145,9 @@ def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     rest = [
         n for at, n in enumerate(paced(predicates.conjuncts)) if at not in access.bounds.answered
     ]
+    if access.index.kind == "btree" and [type(node) for node in rest] == [tree.Guard]:
+        if not access.index.multikey or access.array_state is not None:
+            return nodes.Fetch(scan, rest[0], (access.index,), True, rest[0], access.array_state)
     is_partly_answered = access.bounds.answered and access.index.kind == "btree"
     unanswered = conjunction(rest) if is_partly_answered and not access.index.multikey else None
     if type(scan) is nodes.IndexScan and not access.is_unique_lookup:

@@ -175,15 +175,15 @@ class _ColumnSelector(Selector):
         self._undecoded = 0
 
     @pausable
-    def select(self, records: list[Record]) -> list[Record]:
+    def _select(self, chosen: Filter, records: list[Record]) -> list[Record]:
         undecoded = [type(record.doc) for record in records].count(NoneType)
         self._undecoded += undecoded
         is_large = undecoded >= _FETCHED_MIN and self._undecoded > _DECODED_MAX
         if not is_large or "" in self._filter.paths or not has_numpy():
-            return super().select(records)
+            return super()._select(chosen, records)
         batch = columns.reader.ColumnReader(self._query.state).batch_of(records)
         matches = columnar.fallback.attempt(self._select_columns, records, batch)
-        return super().select(records) if matches is None else matches
+        return super()._select(chosen, records) if matches is None else matches
 
     @pausable
     def _select_columns(self, records: list[Record], batch: Column) -> list[Record]:

@@ -29,11 +29,12 @@ from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State
 
 rid_of_entry: Final = itemgetter(1)
+_key_of_entry: Final = itemgetter(0)
 _AFTER_ALL_KEYS: Final = b"\xff" * 8
 _CHUNK_MIN: Final = 8
+"""The entries that an index scan reads at least, unless it has just met nothing but a gap."""
 _SHORT_GAP_KEYS: Final = 3
 """Reading through a gap of fewer keys costs less than a seek."""
-"""The entries that an index scan reads at least, unless it has just met nothing but a gap."""
 _RESIDUAL_DOCUMENTS_MIN: Final = 200
 
 
@@ -195,12 +196,18 @@ class Selector:
     @pausable
     def select(self, records: list[Record]) -> list[Record]:
         """Return the matching records in order."""
+        if (chosen := self._filter.for_now()).is_trivial:
+            return records
+        return self._select(chosen, records)
+
+    @pausable
+    def _select(self, chosen: Filter, records: list[Record]) -> list[Record]:
         if len(records) < 4:
             return [record for record in records if self.matches(record)]
         if LargeDocuments.seen and any(len(record.raw) >= LARGE_BYTES for record in records):
             return [record for record in paced(records) if self.matches(record)]
         docs = documents_of(records)
-        kept = self._filter.batch(docs, self._env)
+        kept = chosen.batch(docs, self._env)
         if len(kept) == len(docs):
             return records
         if not kept:
@@ -412,7 +419,7 @@ class IndexScan(Stage):
         """Filter a chunk, and seek past a gap at its end."""
         reverse = self._reverse
         run_of = self._ranges.behind if reverse else self._ranges.ahead
-        keys = [key for key, _ in pairs]
+        keys = list(map(_key_of_entry, pairs))
         kept: list[tuple[bytes, int]] = []
         end, count, gaps = 0, len(keys), 0
         while end < count:
@@ -460,19 +467,12 @@ class Fetch(Stage):
         filter_: The filter to apply.
         trusted: Indexes whose bounds enforce the filter, apart from any residual, while none of
             them is multikey. If this is empty, the whole filter is always applied.
-        residual: Compiles the rest of the filter. That pays only after some documents.
+        residual: The rest of the filter, or a function that compiles it, which pays only after
+            some documents.
         array_state: A multikey index is trusted too, while this is its `array_state`.
     """
 
-    __slots__ = (
-        "_array_state",
-        "_child",
-        "_compile_residual",
-        "_filter",
-        "_residual",
-        "_state",
-        "_trusted",
-    )
+    __slots__ = ("_array_state", "_child", "_filter", "_residual", "_state", "_trusted")
 
     def __init__(
         self,
@@ -480,7 +480,7 @@ class Fetch(Stage):
         collection: State,
         filter_: Selector | None,
         trusted: tuple[Index, ...] = (),
-        residual: Callable[[], Selector] | None = None,
+        residual: Selector | Callable[[], Selector] | None = None,
         array_state: tuple[int, ...] | None = None,
     ) -> None:
         super().__init__(child)
@@ -489,8 +489,7 @@ class Fetch(Stage):
         self._state = collection
         self._filter = filter_
         self._trusted = trusted
-        self._compile_residual = residual
-        self._residual: Selector | None = None
+        self._residual = residual
 
     @pausable
     def pull(self, want: int) -> list[Record]:
@@ -513,10 +512,10 @@ class Fetch(Stage):
             index.multikey and index.array_state != self._array_state for index in self._trusted
         ):
             return self._filter
-        if self._compile_residual is not None and self._residual is None:
+        if callable(self._residual):
             if self.docs_examined < _RESIDUAL_DOCUMENTS_MIN:
                 return self._filter
-            self._residual = self._compile_residual()
+            self._residual = self._residual()
         return self._residual
 
     def counters(self) -> Document:
