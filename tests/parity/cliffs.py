@@ -26,6 +26,8 @@ POSTS = 30_000
 WARM_RUNS, RUNS = 2, 3
 SHOWN = 20
 _SCHEDULER_CLOCK = 2
+_SETTLE_SECONDS = 0.0005
+"""The clock of another process omits its current run, so let it finish the request and block."""
 
 
 @dataclass(frozen=True)
@@ -72,16 +74,17 @@ class Meter:
 
     def measure(self, db, shape):
         """Return the median CPU time of a request, and the sizes of the results."""
-        seconds, sizes = [], []
+        seconds, sizes, before = [], [], self._seconds()
         for number in range(WARM_RUNS + RUNS):
-            command, before = shape.command(Random(f"{shape.name} {number}")), self._seconds()
-            reply = db.command(command)
-            seconds.append(self._seconds() - before)
+            reply = db.command(shape.command(Random(f"{shape.name} {number}")))
+            seconds.append((after := self._seconds()) - before)
+            before = after
             found = reply.get("cursor", {}).get("firstBatch", reply.get("values"))
             sizes.append(reply.get("n") if found is None else len(found))
         return sorted(seconds[WARM_RUNS:])[RUNS // 2], sizes
 
     def _seconds(self):
+        time.sleep(_SETTLE_SECONDS)
         return sum(time.clock_gettime(~pid << 3 | _SCHEDULER_CLOCK) for pid in self._pids)
 
 

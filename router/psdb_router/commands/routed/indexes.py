@@ -64,11 +64,14 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
                 "cannot create index with 'unique' or 'prepareUnique' option over",
             )
     names = [spec["name"] for spec in specs if type(spec.get("name")) is str]
-    # A failure must leave an index in which the shards already differed, unless a drop is why.
+    # A failure must leave an index in which the shards already differed, unless a drop or another
+    # build is why.
     if uneven := await _uneven(router, chunk_map, names):
         await router.run_ddl({"_configsvrJoinAlterations": chunk_map.ns})
         uneven = await _uneven(router, chunk_map, uneven)
-    new = [name for name in names if name not in uneven]
+    building = {name for ns, built in router.new_indexes if ns == chunk_map.ns for name in built}
+    new = [name for name in names if name not in uneven or name in building]
+    router.new_indexes.append((chunk_map.ns, new))
     try:
         reply = await retry_on_stale(
             router.routing, chunk_map.ns, lambda: _build(request, chunk_map)
@@ -79,6 +82,8 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
             if request.op.killed is None and not request.connection.closed:
                 await shield(taken_back)
         raise
+    finally:
+        router.new_indexes.remove((chunk_map.ns, new))
     if reply is None:
         raise _stale(chunk_map)
     return reply
