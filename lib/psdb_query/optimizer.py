@@ -305,7 +305,9 @@ def _match_into_union(
     )
     spec: Document = {"coll": union.collection} if union.collection else {}
     spec["pipeline"] = list(pipeline.spec)
-    return [match, UnionWithStage(spec, union.database, union.collection, pipeline)]
+    # A statement cache takes a `$match` that keeps its filter for the only user of its constants.
+    own = make_match(dict(match.spec), context)
+    return [own, UnionWithStage(spec, union.database, union.collection, pipeline)]
 
 
 # Joins

@@ -24,6 +24,7 @@ from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.table import STAGES, find_stage, stage_name
 
 if TYPE_CHECKING:
+    from psdb_query.stages.grouping.facet import FacetStage
     from psdb_query.stages.search import SearchStage
 
 _PLACE_ERRORS: Final = {
@@ -45,6 +46,7 @@ _PLACE_ERRORS: Final = {
 _import_module: Final = cache(importlib.import_module)
 _METADATA_OF: Final = {"$sample": ("randVal", "sortKey"), "$sort": ("sortKey",)}
 
+_SELECTING: Final = ("$limit", "$match", "$skip", "$sort")
 _SHALLOW_STAGES_MAX: Final = 100
 _STAGE_FRAMES: Final = 3
 """The stack frames of a running stage."""
@@ -126,6 +128,9 @@ def _enable_expansion_checks(stages: list[Stage], depth: int) -> None:
     if len(shaping) > GUARDED_STAGES or depth:
         for stage in shaping:
             stage.checks_expansion = stage.may_expand
+    first = next((stage for stage in stages if stage.name not in _SELECTING), None)
+    if first is not None and first.name == "$facet" and not depth:
+        cast("FacetStage", first).checks_expansion = False
 
 
 def _enable_metadata(stages: list[Stage], elements: list[Document]) -> None:

@@ -10,6 +10,7 @@ router, because shards do not route requests. Shards omit the fields that the ro
 | `$sort` | sort (and limit) | merge by sort key (and limit) |
 | `$sort`, `$group` of `$first` | the first of each group, sorted | merge by sort key |
 | `$limit` | limit | limit |
+| `$facet` of pages and counts | the page or count | merge for each sub-pipeline |
 | `$sample` | sample with random keys | select by random key |
 | `$geoNear` | sort by distance | merge by distance |
 | a search stage | search, without orphans | merge the hits by score, and add up counts and facets |
@@ -31,10 +32,12 @@ from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.emulation import sbe
 from psdb_query.stages.geo_near import GeoNearStage, RestoreDistanceStage
+from psdb_query.stages.grouping.facet import FacetStage
+from psdb_query.stages.grouping.facet_split import split_facet
 from psdb_query.stages.grouping.group import GroupStage, make_group
 from psdb_query.stages.meta import SCORE_FIELD, asks_for, asks_for_score
 from psdb_query.stages.model import Stage, close
-from psdb_query.stages.pipeline import Pipeline, needed_paths
+from psdb_query.stages.pipeline import Pipeline, needed_paths, pipeline_of
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.search import SearchStage
 from psdb_query.stages.search_merge import MERGE_ORDER, split_search
@@ -113,7 +116,8 @@ def _with_stages(split: SplitPipeline, replacements: dict[int, Stage]) -> SplitP
         if (new := replacements.pop(id(stage), None)) is not None:
             stages[at], specs[at] = new, new.wire()
     if replacements:
-        merger = _merger([replacements.get(id(each), each) for each in merger.stages], merger)
+        replaced = [replacements.get(id(each), each) for each in merger.stages]
+        merger = pipeline_of(replaced, merger.context)
     return SplitPipeline(tuple(stages), merger, split.sort, tuple(specs), split.is_plain)
 
 
@@ -129,6 +133,8 @@ def _split(pipeline: Pipeline) -> SplitPipeline:
         )
         return _make_split(pipeline, [stages[0], *score_stages], stages[1:], None)
     for at, stage in enumerate(stages):
+        if (split := _split_at_facet(pipeline, at)) is not None:
+            return split
         if isinstance(stage, (GroupStage, SampleStage)):
             shard, merge = stage.split_for_shards()
             return _make_split(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
@@ -151,6 +157,20 @@ def _split(pipeline: Pipeline) -> SplitPipeline:
                 rest.insert(0, RestoreDistanceStage(stage.distance_parts))
             return _make_split(pipeline, stages[: at + 1], rest, sorter)
     return _make_split(pipeline, stages, [], None)
+
+
+def _split_at_facet(pipeline: Pipeline, at: int) -> SplitPipeline | None:
+    """Split within the `$facet` at a position, or within one that follows a `$sort` there."""
+    stages, order = pipeline.stages, None
+    if type(sort := stages[at]) is SortStage and sort.limit is None and at + 1 < len(stages):
+        order, at = sort, at + 1
+    if type(facet := stages[at]) is not FacetStage:
+        return None
+    if order is not None and order.sorter.needs_meta:
+        return None
+    if (parts := split_facet(facet, order, pipeline.context)) is None:
+        return None
+    return _make_split(pipeline, [*stages[:at], *parts[0]], [parts[1], *stages[at + 1 :]], None)
 
 
 def _first_of_each_group(pipeline: Pipeline, sort: SortStage, rest: list[Stage]) -> list[Stage]:
@@ -199,12 +219,7 @@ def _make_split(
     pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: Sorter | None
 ) -> SplitPipeline:
     sbe.revert(merge)
-    return SplitPipeline(tuple(shard), _merger(merge, pipeline), sort)
-
-
-def _merger(stages: Sequence[Stage], whole: Pipeline) -> Pipeline:
-    spec = tuple(spec for stage in stages for spec in stage.wire())
-    return Pipeline(tuple(stages), spec, needed_paths(stages), whole.context)
+    return SplitPipeline(tuple(shard), pipeline_of(merge, pipeline.context), sort)
 
 
 async def merge_streams(

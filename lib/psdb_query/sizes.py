@@ -6,14 +6,18 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
+from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.scheduling.pausing import CHUNK, pace, paced
 
-_FIXED: Final = {bool: 3, float: 10, int: 7, type(None): 3, Decimal128: 18}
+_FIXED: Final = {
+    bool: 3, float: 10, int: 7, type(None): 3, DatetimeMS: 16, Decimal128: 18, ObjectId: 16,
+}  # fmt: skip
 _SAMPLE: Final = 3
 _SUMMARIZING: Final = frozenset(
     """
@@ -28,16 +32,17 @@ _SUMMARIZING: Final = frozenset(
 def size_of(value: Any) -> int:
     """Estimate the encoded size of a value with a short field name."""
     kind = type(value)
-    if kind is str:
-        return 8 + len(value)
-    if kind in _FIXED:
-        return _FIXED[kind]
     if kind is dict:
-        items = value.items() if len(value) <= CHUNK else paced(value.items())
-        return 8 + sum(2 + len(name) + size_of(field) for name, field in items)
-    if kind is list:
-        return 8 + sum(map(size_of, value if len(value) <= CHUNK else paced(value)))
-    return 16 + (len(value) if isinstance(value, (bytes, str)) else 0)
+        size, parts = 8 + 2 * len(value) + sum(map(len, value)), value.values()
+    elif kind is list:
+        size, parts = 8, value
+    elif kind is str:
+        return 8 + len(value)
+    else:
+        return _FIXED.get(kind) or 16 + (len(value) if isinstance(value, (bytes, str)) else 0)
+    for part in parts if len(value) <= CHUNK else paced(parts):
+        size += _FIXED.get(type(part)) or size_of(part)
+    return size
 
 
 def sizes_of(values: list[Any]) -> int:
@@ -126,6 +131,23 @@ def _text_bytes(parts: Iterable[Any]) -> int:
     return sum([len(part) for part in paced(parts) if isinstance(part, (bytes, str))])
 
 
+def _count_if_small(value: Any) -> int | None:
+    """Count every occurrence of each node, or return None if a value has many or large ones."""
+    nodes, text = [value], 0
+    for node in nodes:
+        kind = type(node)
+        if kind in _FIXED:
+            continue
+        if kind is dict or kind is list:
+            if len(nodes) + len(node) > CHUNK:
+                return None
+            nodes += node.values() if kind is dict else node
+        elif isinstance(node, (bytes, str)):
+            text += len(node)
+    pace(len(nodes) // 8)
+    return len(nodes) if text <= EXPANDED_BYTES_MAX else None
+
+
 def check_expanded(value: Any, operator: str) -> int:
     """Count the nodes of an array or object as encoded, or raise ExceededMemoryLimit (146).
 
@@ -134,6 +156,8 @@ def check_expanded(value: Any, operator: str) -> int:
     is memoized, so the check's cost is proportional to the size in memory. Raises Location13548 if
     the strings alone, which can be shared too, would exceed `EXPANDED_BYTES_MAX`.
     """
+    if (nodes := _count_if_small(value)) is not None:
+        return nodes
     sizes: dict[int, tuple[int, int]] = {}  # nodes and bytes of text
     pending = [value]
     while pending:

@@ -230,9 +230,13 @@ class Sorter:
         """Return a column of natively comparable values for each key, or None."""
         columns = []
         for part in self.parts:
-            if len(part.parts) != 1:
+            if not part.parts:
                 return None
-            values = column_of(docs, part.path)
+            values = column_of(docs, part.parts[0])
+            for name in part.parts[1:]:
+                if set(map(type, values)) != {dict}:
+                    return None
+                values = column_of(values, name)
             plain = comparable(values, self.collation)
             if plain is None:
                 return None

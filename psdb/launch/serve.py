@@ -220,6 +220,8 @@ async def _serve(
     stopped = _handle_signals(front, output, supervised=options.supervised)
     log.info(23285, "PSDB starting", role=options.command, dbPath=getattr(options, "dbpath", None))
     log.info(23403, "Build Info", buildInfo=build_info())
+    # The loop would track each stage of each pipeline, only to close those left at exit.
+    sys.set_asyncgen_hooks(firstiter=None)
     collector.keep_pauses_short()
     Pause.maintain = collector.freeze_huge
     LargeDocuments.building = collector.freezing

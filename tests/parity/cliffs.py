@@ -81,6 +81,8 @@ class Meter:
             before = after
             found = reply.get("cursor", {}).get("firstBatch", reply.get("values"))
             sizes.append(reply.get("n") if found is None else len(found))
+        if shape.writes:  # otherwise, their checkpoint would count for a later shape
+            db.client.admin.command("fsync")
         return sorted(seconds[WARM_RUNS:])[RUNS // 2], sizes
 
     def _seconds(self):

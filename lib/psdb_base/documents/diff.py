@@ -40,6 +40,8 @@ POSITION: Final = "$"
 _NOT_WRITTEN: Final[Any] = object()
 _PLAIN_SCALARS: Final = (int, str)
 """The types whose values are identical if they are equal."""
+_SAME_IN_OPLOG: Final = frozenset(("i", "u"))
+_CONTAINERS: Final = frozenset((dict, list))
 _COUNTED_CONTAINERS: Final = 32
 _CONTAINER_BYTES: Final = 5
 _ELEMENT_BYTES_MIN: Final = 2
@@ -133,6 +135,8 @@ def _reapply_value(old: Any, delta: Document) -> Any:
 
 def oplog_form(delta: Document) -> Document:
     """Return a diff in the form of MongoDB's delta oplog entries."""
+    if _SAME_IN_OPLOG.issuperset(delta):
+        return delta
     if "a" in delta:
         changed: Document = delta.get("u", {})
         inner: Document = delta.get("s", {})
@@ -166,15 +170,12 @@ def oplog_size(delta: Document) -> int:
 def _is_larger(container: Any, size: int) -> bool:
     """Return whether the BSON of an object or array exceeds a size, if possible by counting."""
     pending, least = [container], 0
-    for _ in range(_COUNTED_CONTAINERS):
-        if not pending:
-            break
-        part = pending.pop()
+    for part in islice(pending, _COUNTED_CONTAINERS):
         least += _CONTAINER_BYTES + _ELEMENT_BYTES_MIN * len(part)
         if least > size:
             return True
-        values = islice(part.values() if type(part) is dict else part, _COUNTED_CONTAINERS)
-        pending += [value for value in values if type(value) is dict or type(value) is list]
+        values = [*islice(part.values() if type(part) is dict else part, _COUNTED_CONTAINERS)]
+        pending += compress(values, map(_CONTAINERS.__contains__, map(type, values)))
     return len(encode({"": container})) - _WRAPPER_BYTES > size
 
 

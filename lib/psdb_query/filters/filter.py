@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.large_requests import retain
-from psdb_base.scheduling.pausing import paced
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query import geo, regex
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.filters import tree
@@ -155,7 +155,7 @@ class Filter:
     def paths(self) -> frozenset[str]:
         """The dotted paths that it reads; `""` stands for the whole document."""
         if self._paths is None:
-            self._paths = frozenset(_paths(self.tree))
+            self._paths = _paths(self.tree)
         return self._paths
 
     @property
@@ -341,23 +341,29 @@ def _replaced(node: tree.Node, kinds: Any, make: Callable[[Any], tree.Node]) -> 
     return node
 
 
-def _paths(node: tree.Node, *, in_schemas: bool = False) -> Iterator[str]:
-    if isinstance(node, (tree.And, tree.Or, tree.Nor)):
-        for child in paced(node.children):
-            yield from _paths(child, in_schemas=in_schemas)
-    elif isinstance(node, tree.Not):
-        yield from _paths(node.child, in_schemas=in_schemas)
-    elif isinstance(node, tree.ExprNode):
-        yield from sorted(node.expression.paths)
-    elif in_schemas and isinstance(node, tree.JsonSchema) and node.spec.keys() <= _BY_NAME:
-        yield from node.spec.get("required", ())
-        yield from node.spec.get("properties", ())
-    elif isinstance(node, (tree.JsonSchema, tree.Text, tree.Where)):
-        yield ""
-    elif isinstance(node, tree.Guard):
-        yield from sorted(node.rule.paths)
-    elif not isinstance(node, (tree.Always, tree.SampleRate)):
-        yield node.path
+def _paths(root: tree.Node, *, in_schemas: bool = False) -> frozenset[str]:
+    found: set[str] = set()
+    pending: list[Any] = [root]
+    for node in pending:
+        kind = type(node)
+        if kind is tree.Compare:
+            found.add(node.path)
+        elif kind in (tree.And, tree.Or, tree.Nor):
+            pace(len(node.children))
+            pending += node.children
+        elif kind is tree.Not:
+            pending.append(node.child)
+        elif kind is tree.ExprNode:
+            found |= node.expression.paths
+        elif in_schemas and kind is tree.JsonSchema and node.spec.keys() <= _BY_NAME:
+            found.update(node.spec.get("required", ()), node.spec.get("properties", ()))
+        elif kind in (tree.JsonSchema, tree.Text, tree.Where):
+            found.add("")
+        elif kind is tree.Guard:
+            found.update(node.rule.paths)
+        elif kind not in (tree.Always, tree.SampleRate):
+            found.add(node.path)
+    return frozenset(found)
 
 
 def _is_trivial(node: tree.Node) -> bool:

@@ -21,6 +21,7 @@ _GROWTH: Final = 8
 _SAMPLED_FIELDS: Final = 32
 _SAMPLED_DEPTH: Final = 5
 _VALUE_BYTES: Final = 40
+_SIZED: Final = (dict, list, str, bytes)
 
 _NOT_BUILDING: Final = frozenset(
     """
@@ -63,7 +64,10 @@ def memory_of(value: Any, depth: int = _SAMPLED_DEPTH) -> int:
         return _VALUE_BYTES + len(value) if isinstance(value, (str, bytes)) else _VALUE_BYTES
     if not depth or not parts:
         return _VALUE_BYTES * (1 + len(value))
-    sampled = sum([memory_of(part, depth - 1) for part in parts])
+    sampled = _VALUE_BYTES * len(parts)
+    for part in parts:
+        if isinstance(part, _SIZED):
+            sampled += memory_of(part, depth - 1) - _VALUE_BYTES
     return _VALUE_BYTES + sampled * len(value) // len(parts)
 
 

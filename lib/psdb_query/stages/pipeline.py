@@ -98,6 +98,12 @@ class Pipeline(Struct, frozen=True):
         return _leading(self.stages)
 
 
+def pipeline_of(stages: Sequence[Stage], context: StageContext) -> Pipeline:
+    """Return the pipeline that consists of some compiled stages."""
+    spec = tuple(spec for stage in stages for spec in stage.wire())
+    return Pipeline(tuple(stages), spec, needed_paths(stages), context)
+
+
 class LeadingStages(Struct, frozen=True):
     """The leading stages of a pipeline, which the planner can push down into the source query.
 

@@ -10,8 +10,8 @@ message for the general path, which then authorizes and runs it like any other.
 
 Invariants: a template establishes only what the bytes mean and that this account may run them. The
 fast path is responsible for every other condition that the middleware checks. It either replies
-exactly as the general path would, or declines without side effects and leaves the request,
-including any error, to the general path.
+exactly as the general path would, or declines without side effects and leaves the request to the
+general path.
 """
 
 from __future__ import annotations

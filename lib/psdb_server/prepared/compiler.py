@@ -1,8 +1,8 @@
 """Compilation of the parts of a statement through the statement cache.
 
 A sort, a projection and the stages of a pipeline belong to a statement's shape. The operands and
-array filters of an update, the constants of a pipeline update and those of a simple `$match` are
-parameters. Any other filter is cached with its constants, once it has been repeated.
+array filters of an update, the constants of a pipeline update, a leading `$match` and the constants
+of a simple one are parameters. A filter is cached with its constants, once it has been repeated.
 """
 
 from __future__ import annotations
@@ -17,13 +17,14 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, is_interruption, without_traceback
 from psdb_base.scheduling.large_requests import is_large_request
-from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
+from psdb_base.scheduling.pausing import LARGE_BYTES, paced, pausable
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext
 from psdb_query.filters import Filter, compile_filter
 from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter, compile_sort
+from psdb_query.stages.emulation.sbe import supports_filter
 from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.streaming.match import MatchStage
@@ -37,16 +38,18 @@ T = TypeVar("T")
 
 _SHARED_STAGES: Final = frozenset(
     (
-        "$addFields", "$count", "$group", "$limit", "$lookup", "$match", "$project", "$replaceRoot",
-        "$replaceWith", "$set", "$skip", "$sort", "$sortByCount", "$unset", "$unwind",
+        "$addFields", "$count", "$facet", "$group", "$limit", "$lookup", "$match",
+        "$project", "$replaceRoot", "$replaceWith", "$set", "$skip", "$sort", "$sortByCount",
+        "$unionWith", "$unset", "$unwind",
     )
 )  # fmt: skip
-"""The stages that are compiled in full before they run, if they have no sub-pipeline."""
+"""The stages that are compiled in full before they run."""
 _FLAG_TYPES: Final = frozenset((bool, float, int, Int64))
 _PROJECTED_FIELDS_MAX: Final = 256
 _TEMPLATE_BYTES_MAX: Final = 16 * 1024
 """Parameterizing a pipeline update has no pause points."""
 _STAGES_MAX: Final = 32
+_DEPTH_MAX: Final = 3
 
 
 class Compiler:
@@ -180,15 +183,18 @@ class Compiler:
 
     @pausable
     def pipeline(self, spec: list[Any], db: str, name: str | None, place: str) -> Pipeline:
-        """Compile a pipeline. The constants of its simple `$match` stages are parameters."""
+        """Compile a pipeline, of which a leading `$match` and the simple ones are parameters."""
 
         def build() -> Pipeline:
             return compile_pipeline(spec, self.context, database=db, collection=name, place=place)
 
-        cache, kind = self._cache, ("pipeline", name, place)
-        if cache is None or len(spec) > _STAGES_MAX or not all(map(_is_shared, spec)):
+        cache, kind = self._cache, ("pipeline", db, name, place)
+        if cache is None or not _are_shared(spec):
             return build()
         shapes = {at: shape for at, stage in enumerate(spec) if (shape := _match_shape(stage))}
+        leading = None if 0 in shapes else self._leading_filter(spec)
+        if leading is not None:
+            shapes = {0: (leading.paths, supports_filter(leading.spec, leading.tree)), **shapes}
         # The optimizer may merge or split a `$match`. The earlier ones can still have parameters.
         while shapes:
             rest = bson_codec.encode({"": [s for at, s in enumerate(spec) if at not in shapes]})
@@ -205,10 +211,26 @@ class Compiler:
             if template:
                 stages = list(template.pipeline.stages)
                 for position, at in template.matches.items():
-                    stages[position] = MatchStage(self.filter(spec[at]["$match"]))
+                    known = None if at else leading
+                    stages[position] = MatchStage(known or self.filter(spec[at]["$match"]))
                 return replace(template.pipeline, stages=tuple(stages), spec=tuple(spec))
             shapes.popitem()
         return self._part(kind, spec, build, has_constants=True)
+
+    @pausable
+    def _leading_filter(self, spec: list[Any]) -> Filter | None:
+        """Return the filter of a leading `$match`, if only its paths matter to later stages."""
+        if not spec or len(spec[0]) != 1 or type(spec[0].get("$match")) is not dict:
+            return None
+        try:
+            found = self.filter(spec[0]["$match"])
+        except MongoError as error:  # as a stage, it may have another error
+            if is_interruption(error):
+                raise
+            without_traceback(error)
+            return None
+        is_special = found.is_trivial or found.is_costly or found.is_scripted
+        return None if is_special or found.near or found.text else found
 
 
 class _PipelineTemplate(NamedTuple):
@@ -229,11 +251,19 @@ def _template_of(pipeline: Pipeline, parameterized: list[int]) -> _PipelineTempl
     return _PipelineTemplate(pipeline, matches) if len(matches) == len(parameterized) else None
 
 
-def _is_shared(stage: Any) -> bool:
-    """Return whether a stage is compiled in full before it runs."""
-    if type(stage) is not dict or not _SHARED_STAGES.issuperset(stage):
+def _are_shared(stages: Any, depth: int = 0) -> bool:
+    """Return whether a short pipeline, with its sub-pipelines, is compiled before it runs."""
+    if type(stages) is not list or len(stages) > _STAGES_MAX or depth > _DEPTH_MAX:
         return False
-    return not (type(join := stage.get("$lookup")) is dict and "pipeline" in join)
+    nested: list[Any] = []
+    for stage in stages:
+        if type(stage) is not dict or not _SHARED_STAGES.issuperset(stage):
+            return False
+        if type(facet := stage.get("$facet")) is dict:
+            nested += facet.values()
+        elif type(join := stage.get("$lookup") or stage.get("$unionWith")) is dict:
+            nested.append(join.get("pipeline", []))
+    return all(_are_shared(each, depth + 1) for each in paced(nested, 8))
 
 
 def _match_shape(stage: Document) -> Hashable | None:

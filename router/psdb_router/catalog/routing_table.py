@@ -19,6 +19,7 @@ from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMe
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.servers.shards import Shard
 from psdb_server.auth.client_login import unconfirmed
+from psdb_server.prepared.parts import PreparedParts
 from psdb_wire.connectors import Connectors
 from psdb_wire.pool import ConnectionPool
 from psdb_world.hybrid_clock import HybridClock
@@ -96,6 +97,7 @@ class RoutingTable:
         returned_databases: For each database that has moved back from another engine, the resume
             token from which this cluster has its change events.
         sharded_views: Views known to be defined on sharded collections.
+        pipelines: The statement cache for pipelines, which do not depend on a placement.
         events_lost_up_to: The resume token below which removed shards may have had events.
     """
 
@@ -121,6 +123,7 @@ class RoutingTable:
         self._databases: dict[str, Target] = {}
         self._known: dict[str, Target | ChunkMap] = {}
         self.sharded_views: dict[str, bool] = {}
+        self.pipelines = PreparedParts()
         self._last_maps: dict[str, ChunkMap] = {}
         self.events_lost_up_to = ""
 

@@ -18,10 +18,9 @@ from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import columnar
 from psdb_query.collation.spec import Collation as Compiled
-from psdb_query.context import COLLATABLE_TYPES, Collation, Env
-from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.context import COLLATABLE_TYPES, Collation, CompileContext, Env
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
-from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.meta import SEARCH_META, with_scores
 from psdb_query.stages.model import Run
@@ -45,6 +44,7 @@ from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_server.execution.spill import Spill
+from psdb_server.prepared.compiler import Compiler
 from psdb_server.sessions.cursors import BatchSource
 from psdb_world.ports import World
 
@@ -123,7 +123,7 @@ class RouterPorts(RowPorts):
 class RouterForeign:
     """The `ForeignSource` through which `$lookup` and similar stages read from the shards."""
 
-    query_cost = 6
+    query_cost = 2
 
     def __init__(self, ports: RouterPorts, db: str, name: str) -> None:
         self._ports = ports
@@ -131,43 +131,51 @@ class RouterForeign:
         self._name = name
 
     async def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a pipeline on the collection.
+        """Run a pipeline on the collection, split like any other.
 
-        It is split like any other if the collection is sharded. Otherwise, only a leading `$match`
-        without variables is pushed down, because the namespace may be a view or on another engine.
+        A view or a collection of another engine receives only a leading `$match` without variables.
         """
-        leading = pipeline.leading()
-        is_text = leading.match is not None and leading.match.is_text
-        source_stage = pipeline.source_stage
-        if (
-            is_text
-            or (source_stage is not None and STAGES[source_stage.name].on_shard)
-            or any(stage.name == "$geoNear" for stage in pipeline.stages)
-            or (source_stage is None and pipeline.stages and await self._is_sharded())
-        ):
-            async for batch in self._split(pipeline, env):
-                yield batch
-            return
-        spec: Document = {}
-        if leading.match is not None and not _has_variables(leading.match.spec):
-            spec = leading.match.spec
-        source = read_all(self._ports, self._db, self._name, spec)
-        async for batch in pipeline.run(source, Run(self._ports, env)):
+        if await self._may_split(pipeline):
+            batches = _run_split(self._ports, await self._command(pipeline, env), pipeline, env)
+        else:
+            match = pipeline.leading().match
+            spec = {} if match is None or _has_variables(match.spec) else match.spec
+            source = read_all(self._ports, self._db, self._name, spec)
+            batches = pipeline.run(source, Run(self._ports, env))
+        async for batch in batches:
             yield batch
 
-    def _split(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-        """Run a pipeline as a separate aggregate, whose first stages the shards execute."""
-        let = {
-            name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
-            for name in sorted(pipeline.context.expressions.variables - {SEARCH_META})
-        }
-        return self._aggregate(list(pipeline.spec), let)
+    async def _may_split(self, pipeline: Pipeline) -> bool:
+        if pipeline.source_stage is not None:
+            return STAGES[pipeline.source_stage.name].on_shard
+        match = pipeline.leading().match
+        if (match and match.is_text) or any(each.name == "$geoNear" for each in pipeline.stages):
+            return True  # only a shard can run these
+        return bool(pipeline.stages) and await self._is_collection()
 
-    def _aggregate(self, stages: list[Any], let: Document) -> AsyncIterator[Batch]:
-        body: Document = {"aggregate": self._name, "pipeline": stages, "let": let, "$db": self._db}
-        # The pipeline's collation overrides the collection's default.
-        body["collation"] = self._ports.passthrough.body.get("collation") or {"locale": "simple"}
-        return run_pipeline(self._ports, body | self._ports.passthrough.for_read("allowDiskUse"))
+    async def _is_collection(self) -> bool:
+        placement = await self._ports.routing.find(self._db, self._name)
+        if isinstance(placement, ChunkMap):
+            return True
+        return not placement.is_foreign and bool(await self._ports.indexes.of(self._db, self._name))
+
+    async def _command(self, pipeline: Pipeline, env: Env) -> Document:
+        """Return the `aggregate` command that is equivalent to a sub-pipeline."""
+        body: Document = {"aggregate": self._name, "pipeline": pipeline.spec, "$db": self._db}
+        if variables := pipeline.context.expressions.variables - {SEARCH_META}:
+            body["let"] = {
+                name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
+                for name in sorted(variables)
+            }
+        return body | await self._options()
+
+    async def _options(self) -> Document:
+        """Return the options of a subquery, whose collation overrides the collection's default."""
+        options = self._ports.passthrough.for_read("allowDiskUse", "collation")
+        placement = await self._ports.routing.find(self._db, self._name)
+        if not options.get("collation") and not _has_no_collation(placement):
+            options["collation"] = {"locale": "simple"}
+        return options
 
     async def lookup(
         self, path: str, values: list[Any], collation: Collation | None
@@ -184,17 +192,24 @@ class RouterForeign:
     async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None
     ) -> int | None:
-        """Count the matches of some values in a sharded collection, if an index supports that."""
-        if not values or not await self._is_sharded():
+        """Count the matches of some values in a collection, if an index supports that."""
+        if not values or not await self._is_collection():
             return None
         specs = await self._ports.indexes.of(self._db, self._name)
         if not any(_serves(spec, path, values, collation) for spec in specs):
             return None
-        stages = [{"$match": {path: {"$in": values}}}, {"$count": "n"}]
-        return sum([int(row["n"]) async for batch in self._aggregate(stages, {}) for row in batch])
+        body: Document = {
+            "aggregate": self._name,
+            "pipeline": [{"$match": {path: {"$in": values}}}, {"$count": "n"}],
+            "$db": self._db,
+            **await self._options(),
+        }
+        batches = run_pipeline(self._ports, body)
+        return sum([int(row["n"]) async for batch in batches for row in batch])
 
-    async def _is_sharded(self) -> bool:
-        return isinstance(await self._ports.routing.find(self._db, self._name), ChunkMap)
+
+def _has_no_collation(placement: ChunkMap | Target) -> bool:
+    return isinstance(placement, ChunkMap) and not placement.collation
 
 
 def _serves(spec: Document, path: str, values: list[Any], collation: Collation | None) -> bool:
@@ -289,9 +304,27 @@ async def _read_view(
 
 async def run_pipeline(ports: RouterPorts, body: Document) -> AsyncIterator[Batch]:
     """Run the pipeline of an `aggregate` command body on the shards that it targets."""
-    db, name = body["$db"], body["aggregate"]
     context, env = ports.contexts.for_command(body, ports.op)
-    compiled = compile_pipeline(body["pipeline"], context, database=db, collection=name)
+    compiled = compile_request(ports.contexts, ports.routing, context, body)
+    async for batch in _run_split(ports, body, compiled, env):
+        yield batch
+
+
+def compile_request(
+    contexts: QueryContexts, routing: RoutingTable, context: CompileContext, body: Document
+) -> Pipeline:
+    """Compile the pipeline of an `aggregate` command body, or take it from the router's cache."""
+    name = body["aggregate"]
+    compiler = Compiler(contexts.optimizations, routing.pipelines, context)
+    return compiler.pipeline(
+        body["pipeline"], body["$db"], name if type(name) is str else None, "top"
+    )
+
+
+async def _run_split(
+    ports: RouterPorts, body: Document, compiled: Pipeline, env: Env
+) -> AsyncIterator[Batch]:
+    db, name = body["$db"], body["aggregate"]
 
     async def attempt() -> AsyncIterator[Batch]:
         placement = await ports.routing.find(db, name)
@@ -348,8 +381,12 @@ async def open_pipeline(
     shards: list[str],
     split: SplitPipeline,
     env: Env,
+    shape_hash: str | None = None,
 ) -> AsyncIterator[Batch]:
-    """Open cursors for the shards' part of a pipeline and feed them to the merging part."""
+    """Open cursors for the shards' part of a pipeline and feed them to the merging part.
+
+    With the `shape_hash` of the client's command, the shards apply its query settings.
+    """
     run = Run(
         ports,
         env,
@@ -367,7 +404,7 @@ async def open_pipeline(
         "pipeline": split.shard_pipeline,
         "cursor": {"batchSize": _BATCH_DOCUMENTS},
         "fromRouter": True,
-        ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, body["$db"])),
+        **({} if shape_hash is None else {ORIGINAL_SHAPE_HASH: shape_hash}),
         **ports.passthrough.for_read(),
     } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
     targets: list[tuple[Shard, RoutingMetadata | None]]

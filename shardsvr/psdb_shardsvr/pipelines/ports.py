@@ -131,6 +131,11 @@ class Ports:
         self._source_rows = source_rows
         self._open_search = open_search
 
+    @cached_property
+    def view_scripts(self) -> Any:
+        """The script engine for the joined views of a pipeline that has no scripts of its own."""
+        return self.runner.contexts.context(scripts=True).javascript
+
     def start(self, pipeline: Pipeline, env: Env, *, allow_disk_use: bool) -> Run:
         """Return the context for one execution of a pipeline."""
         engine = pipeline.context.expressions.javascript
@@ -245,9 +250,13 @@ class Foreign:
             ):
                 raise view_collation_error(collection)
             collection = ports.runner.collections.get(ports.op, self._db, name)
+            context = pipeline.context.expressions
+            if context.javascript is not None and not context.javascript.used:
+                # A cached pipeline has the script engine of the operation that compiled it.
+                context = replace(context, javascript=ports.view_scripts)
             pipeline = compile_pipeline(
                 [*prefix, *pipeline.spec],
-                pipeline.context.expressions,
+                context,
                 database=self._db,
                 collection=name,
                 place=pipeline.context.place,

@@ -35,19 +35,20 @@ def cheap_filter(spec: Document, collation: Collation | None) -> Filter | None:
 
 def _is_short(spec: Document) -> bool:
     """Return whether a filter has few values, and any `$expr` only compares them to fields."""
-    pending: list[Any] = [spec]
+    level: list[Any] = [spec]
+    expressions: list[Any] = []
     left = _VALUES_MAX
-    for value in pending:
-        left -= len(value)
-        if left < 0:
+    while level:
+        if (left := left - sum(map(len, level))) < 0:
             return False
-        values = value.values() if type(value) is dict else value
-        pending += [each for each in values if type(each) in (dict, list)]
-    return all(_only_compares(each["$expr"]) for each in pending if _has_expression(each))
-
-
-def _has_expression(value: Any) -> bool:
-    return type(value) is dict and "$expr" in value
+        expressions += [each["$expr"] for each in level if type(each) is dict and "$expr" in each]
+        level = [
+            value
+            for each in level
+            for value in (each.values() if type(each) is dict else each)
+            if type(value) in (dict, list)
+        ]
+    return _only_compares(expressions)
 
 
 def _only_compares(expression: Any) -> bool:

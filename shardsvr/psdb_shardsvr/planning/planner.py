@@ -214,6 +214,12 @@ def _candidates(
     for candidate in found:
         if candidate.access is not None and candidate.access.is_unique_lookup:
             return [candidate], False
+        if (
+            query.count
+            and candidate.access
+            and index_only.answers_own_filter(query, candidate.access)
+        ):
+            return [candidate], False  # without orphans, a lookup counts its entries
     if not found and _never_matches(query):
         return [Candidate(nodes.Eof(), sorted=True)], False
     if not found:

@@ -126,3 +126,38 @@ def test_a_retried_batch_returns_its_first_results(db):
         assert reply["upserted"] == [{"index": n, "_id": n} for n in range(300, 310)]
         assert [one["n"] for one in db.c.find()] == [2] * 10 + [1] * 300
     raw.close()
+
+
+@pytest.mark.parametrize("ordered", [True, False])
+@pytest.mark.parametrize("failing", [1, 2, 9, 16, 39])
+def test_a_duplicate_key_among_held_writes_fails_only_its_statement(db, ordered, failing):
+    db.c.create_index("u", unique=True)
+    values = [0 if n == failing else n for n in range(40)]
+    updates = [
+        {"q": {"_id": n}, "u": {"$set": {"u": u}}, "upsert": True} for n, u in enumerate(values)
+    ]
+    reply = db.command("update", "c", updates=updates, ordered=ordered)
+    stored = [n for n in range(failing if ordered else 40) if n != failing]
+    assert [(each["index"], each["code"]) for each in reply["writeErrors"]] == [(failing, 11000)]
+    assert [each["index"] for each in reply["upserted"]] == stored
+    assert list(db.c.find()) == [{"_id": n, "u": n} for n in stored]
+    assert db.command("validate", "c")["valid"]
+
+
+def test_held_writes_pass_a_unique_value_along(db):
+    db.c.create_index("u", unique=True)
+    db.c.insert_many({"_id": n, "u": n} for n in range(1, 40))
+    downward = [UpdateOne({"_id": n}, {"$inc": {"u": -1}}) for n in range(1, 40)]
+    assert db.c.bulk_write(downward).modified_count == 39
+    upward = [{"q": {"_id": n}, "u": {"$inc": {"u": 1}}} for n in range(1, 40)]
+    reply = db.command("update", "c", updates=upward, ordered=False)
+    assert [each["index"] for each in reply["writeErrors"]] == list(range(38))
+    assert db.command("validate", "c")["valid"]
+
+
+def test_statements_on_equal_ids_see_each_other(db):
+    things = db.create_collection("c", collation={"locale": "en", "strength": 1})
+    ids = ["x", "y", "z", "w", "a", "A", 1, 1.0, "á", Int64(1)]
+    result = things.bulk_write([UpdateOne({"_id": n}, {"$inc": {"n": 1}}, True) for n in ids])
+    assert (result.upserted_count, result.modified_count) == (6, 4)
+    assert list(things.find({"n": 3})) == [{"_id": "a", "n": 3}, {"_id": 1, "n": 3}]

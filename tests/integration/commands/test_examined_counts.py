@@ -163,3 +163,10 @@ def test_a_top_k_sort_moves_ahead_of_added_fields(blog):
     assert max(keys, docs) <= 4
     results, _, _ = run(blog.posts, [{"$set": {"at": "$cat"}}, *LATEST[:2]])
     assert [row["at"] for row in results] == [5, 5]
+
+
+def test_a_page_sorts_by_nested_fields(member_db):
+    values = [{"x": 2}, {"x": None}, {}, {"x": 1.5}, {"x": "a"}, {"x": 2}]
+    member_db.c.insert_many({"_id": n, "s": value} for n, value in enumerate(values))
+    stages = [{"$set": {"t": "$s"}}, {"$sort": {"t.x": -1, "_id": -1}}]
+    assert [row["_id"] for row in member_db.c.aggregate(stages)] == [4, 5, 0, 3, 2, 1]

@@ -412,3 +412,40 @@ def test_each_execution_needs_the_privileges_of_its_own_options(tmp_path):
                 root.d.command("revokePrivilegesFromRole", "editor", privileges=editing)
                 assert code_of(things.update_one, {"_id": 1}, change) == 13
             assert list(root.d.c.find()) == [{"_id": 1, "n": 40}]
+
+
+def test_cached_pipelines_use_the_constants_of_each_request(server):
+    with MongoClient(server.uri) as client:
+        db = client.cached_pipelines
+        db.c.insert_many({"_id": n, "k": n % 3, "tags": [n]} for n in range(9))
+        own = [{"$project": {"_id": 1}}]
+        join = {"from": "c", "localField": "k", "foreignField": "k", "pipeline": own, "as": "j"}
+        for k in (0, 1, 2, 0):
+            ids, count = [k, k + 3, k + 6], {"$count": "n"}
+            union = [{"$unionWith": "c"}, {"$match": {"k": k}}]
+            assert [row["_id"] for row in db.c.aggregate(union)] == ids * 2
+            leading = {"$match": {"$or": [{"k": k}, {"tags": {"$size": 0}}]}}
+            facet = {"$facet": {"rows": own, "total": [count]}}
+            assert list(db.c.aggregate([leading, facet])) == [
+                {"rows": [{"_id": n} for n in ids], "total": [{"n": 3}]}
+            ]
+            rows = db.c.aggregate([leading, {"$limit": 1}, {"$lookup": join}])
+            assert [row["j"] for row in rows] == [[{"_id": n} for n in ids]]
+        near = {"$match": {"k": {"$near": "nowhere"}}}
+        assert code_of(db.c.aggregate, [near, facet]) == 5626500
+        assert code_of(db.c.aggregate, [{"$match": {"$where": "true"}}, facet]) == 2
+
+
+def test_an_error_of_a_statement_is_final_on_the_fast_path(server):
+    with MongoClient(server.uri, maxPoolSize=1) as client:
+        things = client.final_errors.c
+        things.insert_one({"_id": 1, "n": "text"})
+        for number in range(2, 30):  # a template is learned from successful requests
+            things.insert_one({"_id": number})
+            things.update_one({"_id": number}, {"$inc": {"n": 1}})
+        before = uses(client)["fastPath"]
+        for _ in range(10):
+            assert code_of(things.insert_one, {"_id": 1}) == 11000
+            assert code_of(things.update_one, {"_id": 1}, {"$inc": {"n": 1}}) == 14
+        assert uses(client)["fastPath"] >= before + 20
+        assert things.find_one({"_id": 1}) == {"_id": 1, "n": "text"}

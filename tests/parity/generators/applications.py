@@ -190,6 +190,7 @@ class Shape:
 
     name: str
     command: object
+    writes: bool = False
 
 
 def shape(seed):
@@ -198,7 +199,7 @@ def shape(seed):
     name, command = kind(random, *random.choice(list(SORTS.items())))
     if kind is not _write and random.random() < 0.1:
         return Shape(f"{name} collation", lambda r: command(r) | {"collation": COLLATION})
-    return Shape(name, command)
+    return Shape(name, command, writes=kind is _write)
 
 
 def _aggregate(collection, pipeline):

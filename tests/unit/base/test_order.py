@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 from decimal import Decimal, localcontext
 from fractions import Fraction
 from functools import cmp_to_key
@@ -312,3 +313,11 @@ def test_deep_values_do_not_recurse_too_far() -> None:
         assert beneath(300, lambda a=a, b=b: order.compare(a, b)) == -1
         assert beneath(300, lambda a=a, b=b: order.key(a) < order.key(b))
         assert beneath(300, lambda a=a: order.equal(a, a))
+
+
+def test_a_large_integer_has_the_key_of_the_equal_decimal():
+    rng = random.Random(1)
+    edges = [sign * (2**bits + step) for sign in (1, -1) for bits in (53, 62) for step in (-1, 1)]
+    values = [*edges, 10**18 + 100, *(rng.randrange(-(2**63), 2**63) for _ in range(2000))]
+    assert [order.key(Int64(n)) for n in values] == [order.key(Decimal128(str(n))) for n in values]
+    assert sorted(values, key=order.key) == sorted(values)

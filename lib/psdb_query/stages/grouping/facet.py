@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final, Protocol
 
@@ -27,13 +28,22 @@ class SubPipeline(Protocol):
 
 
 class FacetStage(Stage):
-    """Outputs one document with an array of results for each sub-pipeline."""
+    """Outputs one document with an array of results for each sub-pipeline.
+
+    `is_limited` is false for a shard's part, of which the client receives only a selection.
+
+    Attributes:
+        checks_expansion: Whether its input may hold one value very many times, unlike a stored
+            document. The stages of its sub-pipelines check their own output.
+    """
 
     name = "$facet"
     reads_exhaustive = True
+    checks_expansion = True
 
-    def __init__(self, pipelines: dict[str, Pipeline]) -> None:
+    def __init__(self, pipelines: dict[str, Pipeline], *, is_limited: bool = True) -> None:
         self.pipelines = pipelines
+        self.bytes_max = OUTPUT_BYTES_MAX if is_limited else sys.maxsize
         paths: set[str] = set()
         for pipeline in pipelines.values():
             paths |= {""} if pipeline.paths is None else pipeline.paths
@@ -46,13 +56,12 @@ class FacetStage(Stage):
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         yield [await self.gather(source, run, self.pipelines)]
 
-    @staticmethod
     async def gather(
-        source: AsyncIterator[Any], run: Run, pipelines: Mapping[str, SubPipeline]
+        self, source: AsyncIterator[Any], run: Run, pipelines: Mapping[str, SubPipeline]
     ) -> Document:
         """Run sub-pipelines concurrently over the same batches, and return all their results."""
         tee = _Tee(source)
-        outputs = [_Output(pipeline, tee, run) for pipeline in pipelines.values()]
+        outputs = [_Output(pipeline, tee, run, self) for pipeline in pipelines.values()]
         failure: BaseException | None = None
         try:
             async with asyncio.TaskGroup() as group:
@@ -62,7 +71,7 @@ class FacetStage(Stage):
             failure = _first(errors)
         if failure is not None:
             raise failure
-        _check_size(sum(output.size_bytes for output in outputs))
+        _check_size(sum(output.size_bytes for output in outputs), self.bytes_max)
         return {name: output.documents for name, output in zip(pipelines, outputs, strict=True)}
 
     def modified(self) -> ModifiedPaths:
@@ -95,19 +104,20 @@ def _first(errors: BaseExceptionGroup[BaseException]) -> BaseException:
     return found
 
 
-def _check_size(size_bytes: int) -> None:
-    if size_bytes > OUTPUT_BYTES_MAX:
+def _check_size(size_bytes: int, bytes_max: int) -> None:
+    if size_bytes > bytes_max:
         raise MongoError(
             4031700,
             f"document constructed by $facet is {size_bytes} bytes, which exceeds the limit of "
-            f"{OUTPUT_BYTES_MAX} bytes",
+            f"{bytes_max} bytes",
         )
 
 
 class _Output:
     """Collects the results of one sub-pipeline."""
 
-    def __init__(self, pipeline: SubPipeline, tee: _Tee, run: Run) -> None:
+    def __init__(self, pipeline: SubPipeline, tee: _Tee, run: Run, stage: FacetStage) -> None:
+        self._stage = stage
         self.documents: Batch = []
         self.size_bytes = 0
         self._turn = _Turn(tee.lock)
@@ -119,12 +129,13 @@ class _Output:
             await self._turn.begin()
             async for batch in self._stream:
                 self.documents += batch
-                parts = sum(check_expanded(document, "$facet") for document in batch)
+                checked = batch if self._stage.checks_expansion else ()
+                parts = sum(check_expanded(document, "$facet") for document in checked)
                 if parts > _PARTS_COUNTED:
                     self.size_bytes += parts * _PART_BYTES
                 else:
                     self.size_bytes += sizes_of(batch)
-                _check_size(self.size_bytes)
+                _check_size(self.size_bytes, self._stage.bytes_max)
         finally:
             self._turn.end()
             await close(self._source)
@@ -249,7 +260,7 @@ def _parse_facet(spec: Any, context: StageContext) -> list[Stage]:
             place="$facet",
             depth=context.depth + 1,
         )
-    return [FacetStage(pipelines)]
+    return [FacetStage(pipelines, is_limited=context.place != "internal")]
 
 
 PARSERS: Final = {"$facet": _parse_facet}

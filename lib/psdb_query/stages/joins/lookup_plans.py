@@ -149,8 +149,7 @@ async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) 
     try:
         async for batch in source:
             found += batch
-            size += sizes_of(batch)
-            if limit_bytes is not None and size > limit_bytes:
+            if limit_bytes is not None and (size := size + sizes_of(batch)) > limit_bytes:
                 return None
     finally:
         await close(source)
@@ -328,7 +327,7 @@ class EqualityPipelineJoin(Join):
         found = await collect(self._foreign.run(query, env)) or []
         if self._is_repeatable and self._results_bytes < min(_CACHE_BYTES, self._run.memory_bytes):
             self._results[key] = found
-            self._results_bytes += len(key) + sizes_of(found)
+            self._results_bytes += len(key) + sizes_of(found[:1]) * len(found)
         return found
 
 

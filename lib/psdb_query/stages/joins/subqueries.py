@@ -61,4 +61,5 @@ def restricted(pipeline: Pipeline, path: str, values: list[Any]) -> Pipeline:
         stages=(match, *pipeline.stages[leading.after_match :]),
         spec=({"$match": condition}, *pipeline.spec),
         paths=None if pipeline.paths is None else pipeline.paths | match.reads,
+        derived=pipeline.derived.setdefault("restricted", {}),
     )

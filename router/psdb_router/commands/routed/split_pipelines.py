@@ -17,6 +17,7 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.execution import (
     RoutedSource,
     check_view_collations,
+    compile_request,
     open_pipeline,
     target_shards,
 )
@@ -26,7 +27,6 @@ from psdb_router.server import Router
 from psdb_router.servers.messages import without_times
 from psdb_server.dispatch.command import Request
 from psdb_server.execution.scripting import Scripts
-from psdb_server.prepared.compiler import Compiler
 from psdb_server.sessions.cursors import batch_size_of
 
 
@@ -37,10 +37,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     context, env = router.contexts.for_command(body, request.op)
     name = body["aggregate"]
     ns = f"{request.db}.{name if type(name) is str else '$cmd.aggregate'}"
-    cache = placement.statements if isinstance(placement, ChunkMap) else None
-    compiled = Compiler(router.optimizations, cache, context).pipeline(
-        pipeline, body["$db"], name if type(name) is str else None, "top"
-    )
+    compiled = compile_request(router.contexts, router.routing, context, body)
     shards = target_shards(router.contexts, placement, compiled, body)
     is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
     if isinstance(placement, ChunkMap) and is_local:
@@ -61,7 +58,8 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     scripts = context.javascript
     if isinstance(scripts, Scripts) and scripts.used and _calls_scripts(split.merger.spec):
         ports.scripts = scripts
-    batches = await open_pipeline(ports, body, placement, shards, split, env)
+    shape_hash = hash_of(shape_of_command(body, body["$db"]))
+    batches = await open_pipeline(ports, body, placement, shards, split, env, shape_hash)
     source = RoutedSource(ports, batches)
     if compiled.writes is not None:
         check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)

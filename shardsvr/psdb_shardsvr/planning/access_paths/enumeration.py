@@ -219,6 +219,8 @@ def or_candidates(
         rest = [
             node for position, node in enumerate(paced(predicates.conjuncts)) if position != number
         ]
+        is_rooted = not rest and isinstance(conjunct, tree.Or)
+        rest = [node for node in rest if type(node) is not tree.Guard]
         choices = []
         preferred: dict[Shape, list[Index]] = {}
         for child in paced(branches, 100):
@@ -231,7 +233,6 @@ def or_candidates(
                 preferred[shape] = _preferred_indexes(query.sort, accesses)
             choices.append(accesses)
         else:
-            is_rooted = not rest and isinstance(conjunct, tree.Or)
             return _unions(query, choices, predicates, rooted=is_rooted)
     return []
 
@@ -330,10 +331,12 @@ def _fetch_union(
     entries: Node, branches: list[Access], predicates: Predicates, *, rooted: bool
 ) -> Node:
     indexes = tuple(branch.index for branch in branches)
-    exact = all(branch.exact for branch in branches)
-    residual = None if exact else residual_of(predicates, frozenset())
-    checked = not exact or any(index.multikey for index in indexes)
-    union: Node = nodes.Fetch(entries, residual, indexes, checked=checked)
+    exact = all(branch.exact for branch in branches)  # but for a shard filter
+    guard = next((node for node in predicates.conjuncts if type(node) is tree.Guard), None)
+    residual = guard if exact else residual_of(predicates, frozenset())
+    is_trusted = exact and not any(index.multikey for index in indexes)
+    checked, unanswered = guard is not None or not is_trusted, guard if is_trusted else None
+    union: Node = nodes.Fetch(entries, residual, indexes, checked, unanswered)
     return nodes.Subplan(union) if rooted else union
 
 

@@ -71,12 +71,19 @@ def _has_every_value(query: Query, index: Index) -> bool:
     return is_leading and index.sparse and index.kind == "btree" and not query.filter.spec
 
 
+def answers_own_filter(query: Query, access: Access) -> bool:
+    """Return whether the bounds enforce every condition of a filter but its shard filter."""
+    if query.filter.guard is None:
+        return False
+    return len(access.bounds.answered) == len(conjuncts(query.filter.tree)) - 1
+
+
 def of_access(query: Query, access: Access) -> Candidate | None:
     """Return a count or distinct scan over one index if its bounds enforce the whole filter."""
     is_exact = access.exact
     if query.distinct is not None and query.filter.guard is not None:
         # A distinct scan applies the shard filter itself.
-        is_exact = len(access.bounds.answered) == len(conjuncts(query.filter.tree)) - 1
+        is_exact = answers_own_filter(query, access)
     if not is_exact or not (access.same_collation or query.count):
         return None
     if query.count:

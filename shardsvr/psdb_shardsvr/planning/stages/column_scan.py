@@ -10,7 +10,8 @@ from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query import columnar
-from psdb_query.filters import Filter
+from psdb_query.filters import Filter, tree
+from psdb_query.filters.filter import conjuncts
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, check_collection
 from psdb_store import columns
@@ -27,6 +28,7 @@ _LARGE_DOCUMENTS_BYTES: Final = 256 * 1024
 """Columns serve collections of `_DOCUMENTS_MIN` documents, or of fewer that total this size."""
 _PULL_MIN: Final = 256
 """A smaller pull belongs to a query that may need only the first few documents."""
+_COMPARISONS_MAX: Final = 8
 _FETCHED_MIN: Final = 64
 _DECODED_MAX: Final = 256
 """After decoding this many fetched records, batches of `_FETCHED_MIN` are filtered as columns."""
@@ -182,19 +184,31 @@ class _ColumnSelector(Selector):
         if not is_large or "" in self._filter.paths or not has_numpy():
             return super()._select(chosen, records)
         batch = columns.reader.ColumnReader(self._query.state).batch_of(records)
-        matches = columnar.fallback.attempt(self._select_columns, records, batch)
+        matches = columnar.fallback.attempt(self._select_columns, batch)
         return super()._select(chosen, records) if matches is None else matches
 
     @pausable
-    def _select_columns(self, records: list[Record], batch: Column) -> list[Record]:
+    def _select_columns(self, batch: Column) -> list[Record]:
         chosen = self._filter
-        if self._columns is None and not chosen.is_long:
-            self._columns = columnar.filters.ColumnFilter(chosen)
-        if self._columns is not None and self._columns.rest is None:
-            found = self._columns.visible(self._columns.select(batch, self._env))
-            matches: list[Record] = columns.reader.records_of(found).tolist()
+        if self._columns is None:
+            self._columns = columnar.filters.ColumnFilter(_short_part(chosen))
+        batch = self._columns.select(batch, self._env)
+        if self._columns.rest is None and not chosen.is_long:
+            matches: list[Record] = columns.reader.records_of(self._columns.visible(batch)).tolist()
             return matches
+        if not len(batch):
+            return []
+        records = columns.reader.records_of(batch).tolist()
         pairs = zip(
             paced(records), columnar.nested.pruned(batch, chosen.paths)[0].values(), strict=True
         )
         return [record for record, fields in pairs if chosen.matches(fields, self._env)]
+
+
+@pausable
+def _short_part(chosen: Filter) -> Filter:
+    """Return a filter, or some of its comparisons if it is too long to compile for a batch."""
+    if not chosen.is_long:
+        return chosen
+    simple = [node for node in conjuncts(chosen.tree) if type(node) is tree.Compare]
+    return Filter(chosen.spec, tree.And(tuple(simple[:_COMPARISONS_MAX])), chosen.context)

@@ -525,17 +525,17 @@ class Fetch(Stage):
 class Covered(Stage):
     """Returns the records of a covered query, without filtering or counting them as examined."""
 
-    __slots__ = ("_child", "_get")
+    __slots__ = ("_child", "_state")
 
     def __init__(self, child: Stage, collection: State) -> None:
         super().__init__(child)
         self._child = child
-        self._get = collection.get
+        self._state = collection
 
     def pull(self, want: int) -> list[Record]:
-        found = [self._get(rid) for _key, rid in self._child.pull(want)]
+        found = self._child.pull(want)
         self.done = self._child.done
         self.works += len(found)
-        records = [record for record in found if record is not None]
+        records = self._state.get_all(list(map(rid_of_entry, found)))
         self.advanced += len(records)
         return records

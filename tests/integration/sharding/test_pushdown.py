@@ -1,0 +1,115 @@
+"""What reaches the shards of a `$facet` or a join, checked by the documents that they handle."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from pymongo import MongoClient
+
+from psdb.testing import ShardedCluster
+
+POSTS, AUTHORS = 1200, 6
+COUNT = [{"$count": "n"}]
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with ShardedCluster(2) as running, MongoClient(running.uri) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def blog(cluster):
+    """`posts` is sharded, and `plain` has the same documents on one shard."""
+    db = cluster.pushdown
+    db.client.admin.command("shardCollection", db.posts.full_name, key={"author": "hashed"})
+    db.client.admin.command("shardCollection", db.users.full_name, key={"_id": "hashed"})
+    db.users.insert_many({"_id": n} for n in range(AUTHORS))
+    for collection in (db.posts, db.plain):
+        collection.insert_many(
+            {"_id": n, "author": n % AUTHORS, "at": n * 7 % POSTS, "t": "aAbB"[n % 4]}
+            for n in range(POSTS)
+        )
+        collection.create_index([("author", 1), ("at", -1)])
+    return db
+
+
+@pytest.fixture(scope="module")
+def work(blog):
+    """A function that runs a pipeline, and also returns what the shards examined and sent."""
+    hosts = [row["host"].rpartition("/")[2] for row in blog.client.config.shards.find()]
+    shards = [MongoClient(host, directConnection=True) for host in hosts]
+
+    def totals():
+        metrics = [shard.admin.command("serverStatus")["metrics"] for shard in shards]
+        examined = sum(each["queryExecutor"]["scannedObjects"] for each in metrics)
+        return examined, sum(each["document"]["returned"] for each in metrics)
+
+    def run(collection, pipeline):
+        list(collection.aggregate(pipeline))  # chooses the plans
+        before, results = totals(), list(collection.aggregate(pipeline))
+        return results, *(new - old for old, new in zip(before, totals(), strict=True))
+
+    yield run
+    for shard in shards:
+        shard.close()
+
+
+@pytest.mark.parametrize("is_sorted_before", [False, True])
+def test_the_shards_send_only_a_page_and_a_count_to_a_facet(blog, work, is_sorted_before):
+    sort, page = [{"$sort": {"at": -1}}], [{"$skip": 2}, {"$limit": 3}]
+    facet = {"$facet": {"rows": page if is_sorted_before else sort + page, "total": COUNT}}
+    (result,), _, sent = work(blog.posts, [*sort, facet] if is_sorted_before else [facet])
+    assert [row["at"] for row in result["rows"]] == [POSTS - 3, POSTS - 4, POSTS - 5]
+    assert result["total"] == [{"n": POSTS}]
+    assert sent <= 2 * 6
+
+
+def drawn_branch(rng):
+    match = rng.choice([[], [], [{"$match": {"t": "a"}}], [{"$match": {"at": -1}}]])
+    sort = {"$sort": {rng.choice(["t", "author"]): rng.choice([1, -1]), "_id": 1}}
+    start = rng.choice(
+        [
+            COUNT,
+            [{"$group": {"_id": {"k": "one"}, "a": {"$sum": 2}, "b": {"$sum": 1}}}],
+            [sort, {"$skip": rng.randrange(30)}, {"$limit": 4}],
+            [sort, {"$limit": 9}, {"$group": {"_id": None, "ids": {"$push": "$_id"}}}],
+            [{"$skip": rng.randrange(30)}, {"$limit": 4}, {"$project": {"t": 1}}],
+            [{"$limit": 5}, {"$match": {"t": "b"}}],
+        ]
+    )
+    return [*match, *start]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_split_facet_equals_one_on_a_single_shard(blog, seed):
+    rng = random.Random(seed)
+    facet = {name: drawn_branch(rng) for name in rng.sample("aAbc", rng.randint(1, 4))}
+    options = rng.choice([{}, {"collation": {"locale": "en", "strength": 1}}])
+    for least in (0, 700, POSTS):
+        match = {"$match": {"at": {"$gte": least}}}
+        stages = [match, {"$sort": {"at": rng.choice([1, -1])}}, {"$facet": facet}]
+        expected = list(blog.plain.aggregate(stages, **options))
+        assert repr(list(blog.posts.aggregate(stages, **options))) == repr(expected)
+
+
+@pytest.mark.parametrize("name", ["posts", "plain"])
+@pytest.mark.parametrize("is_correlated", [False, True])
+def test_the_limit_of_a_join_reaches_the_foreign_shard(blog, work, name, is_correlated):
+    latest = [{"$sort": {"at": -1}}, {"$limit": 2}]
+    join = {"localField": "_id", "foreignField": "author", "pipeline": latest}
+    if is_correlated:
+        match = {"$match": {"$expr": {"$eq": ["$author", "$$id"]}}}
+        join = {"let": {"id": "$_id"}, "pipeline": [match, *latest]}
+    stages = [{"$sort": {"_id": 1}}, {"$lookup": {"from": name, "as": "p", **join}}]
+    rows, examined, sent = work(blog.users, stages)
+    assert [[post["at"] for post in row["p"]] for row in rows] == [
+        [POSTS - 6 + n, POSTS - 12 + n] for n in range(AUTHORS)
+    ]
+    assert max(examined, sent) <= 12 * AUTHORS
+
+
+def test_a_count_prefers_an_exact_index_to_the_hashed_one(blog, work):
+    stages = [{"$match": {"author": {"$in": [1, 2, 3]}}}, *COUNT]
+    assert work(blog.posts, stages)[:2] == ([{"n": POSTS // 2}], 0)
