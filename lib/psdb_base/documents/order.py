@@ -319,8 +319,8 @@ def _key_float(value: float, _: Collation | None) -> bytes:
     return _key_double(value) + b"\0"
 
 
-def _key_integer(value: int, _: Collation | None) -> bytes:
-    """Like `_key_inexact` in fewer steps, since every hashed key is such an integer."""
+def integer_key(value: int, _: Collation | None = None) -> bytes:
+    """Return the `key` of an integer. It suits those that no double equals, such as hashes."""
     floor = float(value)
     if floor == value:
         return _key_float(floor, None)
@@ -421,8 +421,8 @@ _KEYS: Final[dict[type, Callable[[Any, Collation | None], bytes]]] = {
     Decimal128: _key_inexact,
     dict: _key_object,
     float: _key_float,
-    int: _key_integer,
-    Int64: _key_integer,
+    int: integer_key,
+    Int64: integer_key,
     list: _key_array,
     MaxKey: lambda _value, _: b"\x81",
     MinKey: lambda _value, _: b"\x01",

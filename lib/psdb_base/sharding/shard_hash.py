@@ -83,7 +83,7 @@ def hashed_keys(values: list[Any]) -> list[bytes]:
 @lru_cache(maxsize=1024)
 def _cached_key(value: Any) -> bytes:
     """Cached, because a shard needs each key twice: to check its ownership, and for the index."""
-    return order.key(hash64(value))
+    return order.integer_key(hash64(value))
 
 
 def _hash_encoded(value: Any) -> int:

@@ -89,6 +89,14 @@ class FieldBounds(Struct, frozen=True):
         return type(parts) is _Points or all(part.low[0] == part.high[0] for part in paced(parts))
 
     @property
+    def may_hold_text(self) -> bool:
+        """Whether the bounds include a string, object or array, whose order a collation changes."""
+        low, high = order.bracket(order.RANK_STRING)[0], order.bracket(order.RANK_ARRAY)[1]
+        return any(
+            part.low[0] < high and part.high > (low + b"\0\0", 0) for part in paced(self.intervals)
+        )
+
+    @property
     def is_open(self) -> bool:
         """Whether the bounds extend to the first or the last value of a type."""
         parts = self.intervals

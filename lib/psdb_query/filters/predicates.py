@@ -59,8 +59,8 @@ def comparison(op: CompareOp, operand: Any, collation: Any = None) -> Test:
         return _plain_number(op, operand if kind is float else int(operand))
     if kind is Decimal128 or kind is float:
         return _number(op, operand)
-    if kind is str and collation is None:
-        return _string(op, operand)
+    if kind is str:
+        return _string(op, operand) if collation is None else _collated(op, operand, collation)
     if operand is None:
         return _null(op)
     if kind is MinKey or kind is MaxKey:
@@ -118,6 +118,19 @@ def _string(op: CompareOp, operand: str) -> Test:
         if kind is str:
             return relation(value, operand)
         return kind is Symbol and relation(value.name, operand)
+
+    return test
+
+
+def _collated(op: CompareOp, operand: str, collation: Any) -> Test:
+    relation, sort_key = RELATIONS[op], collation.sort_key
+    key = sort_key(operand)
+
+    def test(value: Any) -> bool:
+        kind = value.__class__
+        if kind is str:
+            return relation(sort_key(value), key)
+        return kind is Symbol and relation(sort_key(value.name), key)
 
     return test
 

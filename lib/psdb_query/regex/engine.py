@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import lru_cache
+from functools import cache, lru_cache, partial
 from typing import Any, Final, Protocol, TypeAlias, cast
 
 from psdb_base import libraries
@@ -94,7 +94,9 @@ class CompiledRegex:
         """The literal text of a pattern without operators, otherwise None."""
         self.is_bounded = literal is not None or repetitions(pattern, options) in (0, 1)
         """Whether matching is cheap for inputs of ordinary length. If not, it may time out."""
-        search = _compile_find(pattern, options, literal)
+        make = partial(_compile_find, pattern, options, literal)
+        is_text = literal is not None or (self.prefix and self.prefix_is_all)
+        search = _on_first_use(make) if is_text else make()
         self._find = _with_turkish_mapping(search) if "i" in options and literal is None else search
         self.test: Callable[[str], bool] = self._tester(literal, search)
         """Return whether the pattern occurs in a string."""
@@ -179,6 +181,16 @@ def _with_turkish_mapping(search: Search) -> Search:
     return find
 
 
+def _on_first_use(make: Callable[[], Search]) -> Search:
+    """Defer the compilation of a pattern that is certain to be valid. It may never be needed."""
+    compiled = cache(make)
+
+    def find(text: str, start: int) -> Match | None:
+        return compiled()(text, start)
+
+    return find
+
+
 def _compile_find(
     pattern: str, options: str, literal: str | None
 ) -> Callable[[str, int], Match | None]:
@@ -186,7 +198,9 @@ def _compile_find(
         return _searcher(re.compile(re.escape(literal)))
     if "i" in options:
         pattern = pattern.translate(_TURKISH)
-    limited = _compile_limited(pattern, options)
+    make = partial(_compile_limited, pattern, options)
+    is_text = literal_text(pattern.removeprefix("^"), options.replace("i", "")) is not None
+    limited = _on_first_use(make) if is_text else make()
     found = _compile_quick(pattern, options)
     if found is None:
         return limited

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from itertools import repeat
+from itertools import compress, repeat
 from math import inf
-from operator import eq, is_
+from operator import is_, sub
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
@@ -152,11 +152,12 @@ def pack_statements(statements: dict[int, Document]) -> list[Run]:
     if len(statements) == 1:
         ((first, result),) = statements.items()
         return [(first, first, encode(result))]
-    if statements:  # a bulk insert is one run, which needs no loop in Python
-        first, result = next(iter(statements.items()))
-        numbers = range(first, first + len(statements))
-        if all(map(is_, statements.values(), repeat(result))) and all(map(eq, statements, numbers)):
-            return [(first, numbers[-1], encode(result))]
+    result = next(iter(statements.values()), {})
+    if statements and all(map(is_, statements.values(), repeat(result))):
+        numbers = list(statements)  # those of a bulk insert, which need no loop in Python
+        gaps = list(map((1).__ne__, map(sub, numbers[1:], numbers)))
+        firsts, lasts = compress(numbers, [True, *gaps]), compress(numbers, [*gaps, True])
+        return list(zip(firsts, lasts, repeat(encode(result))))
     runs: list[Run] = []
     previous, raw = None, b""
     for number, result in statements.items():

@@ -170,3 +170,24 @@ def test_a_page_sorts_by_nested_fields(member_db):
     member_db.c.insert_many({"_id": n, "s": value} for n, value in enumerate(values))
     stages = [{"$set": {"t": "$s"}}, {"$sort": {"t.x": -1, "_id": -1}}]
     assert [row["_id"] for row in member_db.c.aggregate(stages)] == [4, 5, 0, 3, 2, 1]
+
+
+def test_an_index_of_another_collation_provides_the_order_of_numbers(blog):
+    stages = [{"$match": {"at": {"$gte": 5}}}, {"$sort": {"at": -1}}, {"$limit": 2}]
+    found, keys, docs = run(blog.posts, stages, collation=ENGLISH)
+    assert [post["at"] for post in found] == [POSTS - 1, POSTS - 2]
+    assert max(keys, docs) <= 8
+
+
+@pytest.mark.parametrize("condition", [{"$ne": 1}, {"$gte": ""}, {"$type": ["string", "int"]}])
+def test_an_index_of_another_collation_does_not_order_strings(member_db, condition):
+    member_db.c.create_index("a")
+    member_db.c.insert_many({"a": text} for text in "aBcD")
+    found = member_db.c.find({"a": condition}, sort=[("a", 1)], collation=ENGLISH)
+    assert [row["a"] for row in found] == list("aBcD")
+
+
+def test_a_collation_keeps_distinct_on_columns_for_arrays_of_numbers(member_db):
+    member_db.c.insert_many({"n": [n % 3, 7.0], "t": ["b", "B"]} for n in range(POSTS))
+    assert member_db.c.distinct("n", collation=ENGLISH) == [0, 1, 2, 7.0]
+    assert member_db.c.distinct("t", collation=ENGLISH) == ["B"]

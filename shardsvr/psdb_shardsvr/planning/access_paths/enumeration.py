@@ -13,7 +13,7 @@ from msgspec.structs import astuple, replace
 
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.index import Predicates, conjuncts
-from psdb_query.bounds.intervals import FieldBounds, looseness
+from psdb_query.bounds.intervals import UNBOUNDED, FieldBounds, looseness
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
 from psdb_query.sorting import Sorter
@@ -346,7 +346,7 @@ def _fetch_union(
 def sort_direction(sort: Sorter, access: Access) -> str | None:
     """Return the scan direction that produces the sort order, or None if neither does."""
     sort_keys = _sort_keys(sort)
-    if sort_keys is None or not access.same_collation or not _preserves_order(access):
+    if sort_keys is None or not _preserves_order(access, sort):
         return None
     fixed = _fixed_fields(access, points_max=1)
     return _direction(sort_keys, access, fixed)
@@ -358,9 +358,16 @@ def _sort_keys(sort: Sorter) -> list[tuple[str, bool]] | None:
     return [(part.path, part.ascending) for part in sort.parts]
 
 
-def _preserves_order(access: Access) -> bool:
-    if access.index.kind in GEO_KINDS:
+def _preserves_order(access: Access, sort: Sorter) -> bool:
+    index = access.index
+    if index.kind in GEO_KINDS:
         return False
+    if not access.same_collation:
+        bounds = dict(zip(index.key_pattern, access.bounds.fields, strict=False))
+        if index.kind != "btree" or any(
+            bounds.get(path, UNBOUNDED).may_hold_text for path in sort.paths
+        ):
+            return False
     return all(column.point_key is None for column in access.columns)
 
 
@@ -429,7 +436,7 @@ def merge_sort_plan(sort: Sorter, access: Access) -> nodes.SortMerge | None:
 def _ordered_scans(sort: Sorter, access: Access) -> nodes.SortMerge | None:
     """Split an access into scans that each fix the fields before those of the sort."""
     sort_keys = _sort_keys(sort)
-    if sort_keys is None or not access.same_collation or not _preserves_order(access):
+    if sort_keys is None or not _preserves_order(access, sort):
         return None
     names, paths = list(access.index.key_pattern), [path for path, _ in sort_keys]
     if access.index.kind == "wildcard" or paths[0] not in names:
