@@ -24,7 +24,6 @@ from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter, compile_sort
-from psdb_query.stages.emulation.sbe import supports_filter
 from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.streaming.match import MatchStage
@@ -194,6 +193,9 @@ class Compiler:
         shapes = {at: shape for at, stage in enumerate(spec) if (shape := _match_shape(stage))}
         leading = None if 0 in shapes else self._leading_filter(spec)
         if leading is not None:
+            # Imported lazily, like the optimizer: it needs many stage modules.
+            from psdb_query.stages.emulation.sbe import supports_filter  # noqa: PLC0415
+
             shapes = {0: (leading.paths, supports_filter(leading.spec, leading.tree)), **shapes}
         # The optimizer may merge or split a `$match`. The earlier ones can still have parameters.
         while shapes:

@@ -19,6 +19,7 @@ from psdb_server.dispatch.templates import MODIFY_FIELDS, RequestTemplate
 from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes import results
+from psdb_shardsvr.writes.inserts import insert_reply
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable, check_stages
 from psdb_shardsvr.writes.statements import MODIFIED, ONE, Statement
 from psdb_shardsvr.writes.storing import store_in, store_one
@@ -221,10 +222,10 @@ class Insert(_Write):
         if outcome.done < count and not (self._ordered and outcome.errors):
             return None
         self.result, self.written, self._skipped = ONE, outcome.stored(0), count - outcome.done
-        return document_elements(results.insert_reply(outcome.modified, outcome.errors))
+        return document_elements(insert_reply(outcome.modified, outcome.errors))
 
     def failed(self, error: MongoError) -> bytes:
-        return document_elements(results.insert_reply(0, [(0, error)]))
+        return document_elements(insert_reply(0, [(0, error)]))
 
     def count_documents(self, counters: Counters) -> None:
         counters.inserted(len(self.written))

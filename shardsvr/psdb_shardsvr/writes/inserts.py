@@ -5,7 +5,8 @@ Between write units, the command yields to the event loop and looks the collecti
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import starmap
 from typing import Final
 
 from msgspec import Struct
@@ -16,6 +17,7 @@ from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import pausable
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
+from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
@@ -37,6 +39,13 @@ _PER_DOCUMENT_ERRORS: Final = frozenset(
     }
 )
 """Collection-level errors that MongoDB reports as a write error for each document."""
+
+
+def insert_reply(count: int, errors: Sequence[tuple[int, MongoError]]) -> Document:
+    """Return the reply to `insert`, given the errors with the positions of their documents."""
+    if not errors:
+        return {"n": count}
+    return {"n": count, "writeErrors": list(starmap(write_error, errors))}
 
 
 class InsertExecutor(Struct):

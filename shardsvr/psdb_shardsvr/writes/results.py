@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import starmap
 from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
@@ -28,13 +26,6 @@ def count_result(counters: Counters, result: Document) -> None:
         counters.updated(result["nModified"], upserted="upserted" in result)
     else:
         counters.deleted(result["n"])
-
-
-def insert_reply(count: int, errors: Sequence[tuple[int, MongoError]]) -> Document:
-    """Return the reply to `insert`, given the errors with the positions of their documents."""
-    if not errors:
-        return {"n": count}
-    return {"n": count, "writeErrors": list(starmap(write_error, errors))}
 
 
 def execution_error(error: MongoError) -> MongoError:

@@ -8,8 +8,7 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads import buckets
-from psdb_shardsvr.writes.inserts import InsertRun
-from psdb_shardsvr.writes.results import insert_reply
+from psdb_shardsvr.writes.inserts import InsertRun, insert_reply
 from psdb_store.records.collection import Collection
 
 _NULL = 0x0A
