@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from psdb_world.platforms import system
 
-TRIM_BYTES_MIN: Final = 32 * 2**20
+TRIM_BYTES_MIN: Final = 12 * 2**20
 """Trim only when this much is free. That blocks allocation in other threads for about 10 ms."""
 _SETTINGS: Final = {
     # M_ARENA_MAX. `malloc_trim` cannot shrink the arenas of other threads, and the interpreter lock
