@@ -45,9 +45,11 @@ class IndexCache:
         ns = f"{db}.{name}"
         if ns not in self._indexes:
             placement = await self._routing.find(db, name)
-            # All shards of a collection have the same indexes.
-            shard = placement.owners[0] if isinstance(placement, ChunkMap) else placement.shard
-            self._indexes[ns] = await list_indexes(await self._routing.shard(shard), db, name)
+            if isinstance(placement, ChunkMap):  # all its shards have the same indexes
+                channel = await self._routing.shard(placement.owners[0])
+            else:
+                channel = placement.channel
+            self._indexes[ns] = await list_indexes(channel, db, name)
         return self._indexes[ns]
 
 

@@ -113,3 +113,12 @@ def test_the_limit_of_a_join_reaches_the_foreign_shard(blog, work, name, is_corr
 def test_a_count_prefers_an_exact_index_to_the_hashed_one(blog, work):
     stages = [{"$match": {"author": {"$in": [1, 2, 3]}}}, *COUNT]
     assert work(blog.posts, stages)[:2] == ([{"n": POSTS // 2}], 0)
+
+
+@pytest.mark.parametrize(
+    ("source", "count"), [({"db": "config", "coll": "collections"}, 1), ("missing", 0)]
+)
+def test_a_join_reads_the_catalog_or_a_missing_collection(blog, source, count):
+    stages = [{"$match": {"_id": blog.posts.full_name}}, {"$project": {"key": 1}}]
+    rows = blog.users.aggregate([{"$lookup": {"from": source, "pipeline": stages, "as": "c"}}])
+    assert [len(row["c"]) for row in rows] == [count] * AUTHORS

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final, Protocol
 
@@ -19,6 +18,8 @@ from psdb_query.stages.ports import Batch
 
 OUTPUT_BYTES_MAX: Final = 100 * 1024 * 1024
 """The limit on the total size of the output arrays (MongoDB's default)."""
+_SHARD_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX
+"""The limit on a shard's part, which includes the documents that the router will skip."""
 
 
 class SubPipeline(Protocol):
@@ -30,8 +31,6 @@ class SubPipeline(Protocol):
 class FacetStage(Stage):
     """Outputs one document with an array of results for each sub-pipeline.
 
-    `is_limited` is false for a shard's part, of which the client receives only a selection.
-
     Attributes:
         checks_expansion: Whether its input may hold one value very many times, unlike a stored
             document. The stages of its sub-pipelines check their own output.
@@ -41,9 +40,9 @@ class FacetStage(Stage):
     reads_exhaustive = True
     checks_expansion = True
 
-    def __init__(self, pipelines: dict[str, Pipeline], *, is_limited: bool = True) -> None:
+    def __init__(self, pipelines: dict[str, Pipeline], bytes_max: int = OUTPUT_BYTES_MAX) -> None:
         self.pipelines = pipelines
-        self.bytes_max = OUTPUT_BYTES_MAX if is_limited else sys.maxsize
+        self.bytes_max = bytes_max
         paths: set[str] = set()
         for pipeline in pipelines.values():
             paths |= {""} if pipeline.paths is None else pipeline.paths
@@ -260,7 +259,8 @@ def _parse_facet(spec: Any, context: StageContext) -> list[Stage]:
             place="$facet",
             depth=context.depth + 1,
         )
-    return [FacetStage(pipelines, is_limited=context.place != "internal")]
+    is_shard_part = context.place == "internal"
+    return [FacetStage(pipelines, _SHARD_BYTES_MAX if is_shard_part else OUTPUT_BYTES_MAX)]
 
 
 PARSERS: Final = {"$facet": _parse_facet}
