@@ -83,7 +83,7 @@ def _large(results: Results) -> list[str]:
         "system's cache, and memory is anonymous memory."
     )
     larger = (
-        "With ten million events and the same cache, PSDB's memory peaked at "
+        "With ten million events and the same cache, the memory of PSDB 0.3.0 peaked at "
         f"{cell(tenfold['Peak memory, MB'])} MB. A restart took "
         f"{cell(tenfold['Restart, s'])} s, after which it used "
         f"{cell(tenfold['Memory after the restart, MB'])} MB."
