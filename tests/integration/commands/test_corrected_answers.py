@@ -120,3 +120,11 @@ def test_an_unwound_empty_array_keeps_its_position(db, before, after):
     unwind = {"path": "$os", "preserveNullAndEmptyArrays": True, "includeArrayIndex": "i"}
     (row,) = db.c.aggregate([*before, {"$unwind": unwind}, *after])
     assert list(row) == ["_id", "os", "z", "i"]
+
+
+@pytest.mark.parametrize(("diff", "code"), [(5, 4772601), ([], 4772601), ({"sa": 5}, 4770507)])
+def test_apply_ops_rejects_a_malformed_diff(member_db, diff, code):
+    member_db.c.insert_one({"_id": 1, "a": {"b": 1}})
+    entry = {"op": "u", "ns": member_db.c.full_name, "o2": {"_id": 1}, "o": {"$v": 2, "diff": diff}}
+    assert member_db.client.admin.command("applyOps", [entry], check=False)["code"] == code
+    assert member_db.c.find_one() == {"_id": 1, "a": {"b": 1}}

@@ -206,6 +206,11 @@ async def _update(request: Request[Member], operation: Document) -> None:
         change = {name: value for name, value in change.items() if name != "$v"}
         await _put(request, operation["ns"], query, change)
         return
+    if type(change["diff"]) is not dict:
+        kind = type_name(change["diff"])
+        raise MongoError(
+            4772601, f"Expected 'diff' field to be an object, instead got type: {kind}"
+        )
     db, _, name = operation["ns"].partition(".")
     while True:  # compare and swap, retried after a concurrent change
         collection = request.node.collections.latest(request.op, db, name)
@@ -294,6 +299,9 @@ def apply_delta(old: Any, delta: Document) -> Any:
     """Return a document or an array with an oplog `diff` applied."""
     if delta.get("a"):
         return _apply_to_array(old if type(old) is list else [], delta)
+    for name, section in delta.items():
+        if name[:1] in ("d", "i", "s", "u") and type(section) is not dict:
+            raise MongoError(4770507, f"Expected {name[0]} section to be type object")
     new = dict(old) if type(old) is dict else {}
     for name in delta.get("d", {}):
         new.pop(name, None)
