@@ -327,7 +327,7 @@ class EqualityPipelineJoin(Join):
         found = await collect(self._foreign.run(query, env)) or []
         if self._is_repeatable and self._results_bytes < min(_CACHE_BYTES, self._run.memory_bytes):
             self._results[key] = found
-            self._results_bytes += len(key) + sizes_of(found[:1]) * len(found)
+            self._results_bytes += len(key) + sizes_of(found)
         return found
 
 
