@@ -274,10 +274,11 @@ class _Supervisor:
     async def _monitor(self, process: Process) -> None:
         """Run a server, restarting it until the cluster stops."""
         loop = asyncio.get_running_loop()
-        backoff = BACKOFF_SECONDS
+        backoff, is_first = BACKOFF_SECONDS, True
         while not self._stopping.is_set():
             started = loop.time()
-            code = await self._run(process)
+            code = await self._run(process, is_first=is_first)
+            is_first = False
             if self._stopping.is_set():
                 return
             if code in _FATAL_EXIT_CODES and not self._ready:
@@ -293,11 +294,13 @@ class _Supervisor:
             await asyncio.sleep(backoff)
             backoff = min(2 * backoff, BACKOFF_SECONDS_MAX)
 
-    async def _run(self, process: Process) -> int:
+    async def _run(self, process: Process, *, is_first: bool) -> int:
         """Run a process once; return its exit code."""
         arguments = command_line(self._options, self._layout, process)
         child = await self._fork_server.spawn(process.name, arguments, self._layout.log(process))
         self._running[process.name] = child
+        if is_first:  # the fork server reports no progress while it imports; a restart is none
+            self._patience.renew()
         if self._stopping.is_set():
             child.terminate()
         try:

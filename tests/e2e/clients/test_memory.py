@@ -86,7 +86,7 @@ BOUNDED = {
     "RecentLines.recent": "the last 1024 lines of getLog",
     "RecentLines.warnings": "the last 1024 warnings of getLog",
     "Operation": "the one that set a timer, which has its context",
-    "PipelineCache._pipelines": "256 pipelines of at most 8 KiB",
+    "PreparedParts._prepared": "a router's pipelines, within 32 MiB",
     "RequestTemplate": "64 requests of each open connection",
     "RequestTemplate.body": "as RequestTemplate",
     "Record.doc": "as Collection.dirty",

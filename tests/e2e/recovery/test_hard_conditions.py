@@ -82,11 +82,11 @@ from psdb.cli import program
 from psdb.launch import supervisor
 from psdb_store.engine import Engine
 
-supervisor.READY_SECONDS_MAX = supervisor.STOP_SECONDS_MAX = 3.0
+supervisor.READY_SECONDS_MAX = supervisor.STOP_SECONDS_MAX = 5.0
 
 def slowed(method):
     async def slow(*arguments, **options):
-        end = time.monotonic() + 6
+        end = time.monotonic() + 8
         while time.monotonic() < end:
             pass
         return await method(*arguments, **options)
@@ -103,7 +103,7 @@ def test_a_working_server_is_awaited_beyond_the_time_limits(tmp_path, monkeypatc
     cluster = Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "1")
     cluster.program = ("-B", *cluster.program)  # a new interpreter, which reads the file
     with cluster:
-        assert cluster.ready_seconds > 6
+        assert cluster.ready_seconds > 8
         cluster.client().shop.o.insert_one({})
     log = (tmp_path / "data/rs0-0.log").read_text()
     assert "still starting" in log
