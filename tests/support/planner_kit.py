@@ -65,9 +65,7 @@ class Kit:
         old = record.document()
         document = {"_id": old["_id"], **document}
         raws = [bson_codec.encode(document)]
-        return self._write(
-            updates(self.collection, [record], raws, [document], [old], "replacement")
-        )[0]
+        return self._write(updates(self.collection, [record], raws, [document], [old]))[0]
 
     def delete(self, record: Record) -> None:
         self._write(deletes(self.collection, [record]))

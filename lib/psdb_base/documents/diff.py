@@ -209,7 +209,11 @@ def _diff_objects(
     updated: Document = {}
     inner: Document = {}
     for name in changed if count <= CHUNK else paced(changed):
-        _diff_values(name, old[name], new[name], updated, inner, levels, along)
+        value, other = old[name], new[name]
+        if along is not None or type(other) not in _PLAIN_SCALARS:
+            _diff_values(name, value, other, updated, inner, levels, along)
+        elif type(value) is not type(other) or value != other:
+            updated[name] = other
     added = {name: new[name] for name in paced(list(new)[count:])} if len(new) > count else {}
     delta: Document = {}
     if removed:
@@ -325,32 +329,32 @@ def _diff_values(
 ) -> None:
     """Record the change at `name`, if there is one, in `updated` or `inner`."""
     kind = type(old)
-    if kind is type(new) and (kind is dict or kind is list) and levels:
-        compare: Any = _diff_objects if kind is dict else _diff_arrays
-        written = {} if along is None else along()
-        # Most values are unchanged, and comparing their BSON in C detects that quickly.
-        if name not in written and order.identical(old, new):
-            return
-        subpaths = written[name] if name in written else written.get(POSITION, _NOT_WRITTEN)
-        if type(subpaths) is dict:
-            if delta := compare(old, new, levels - 1, lambda: subpaths):
+    if kind is not type(new) or (kind is not dict and kind is not list) or not levels:
+        if not order.identical(old, new) or (along and _is_rewritten(old, along().get(name))):
+            updated[name] = new
+        return
+    compare: Any = _diff_objects if kind is dict else _diff_arrays
+    written = {} if along is None else along()
+    subpaths = written[name] if name in written else written.get(POSITION, _NOT_WRITTEN)
+    if subpaths is _NOT_WRITTEN:
+        # Most values are unchanged, and comparing them in C detects that quickly.
+        is_same = old == new and order.identical(old, new)
+        if not is_same and (delta := compare(old, new, levels - 1)):
+            is_replaced = len(delta.get("u", ())) == len(new)  # such a diff cannot be shorter
+            if not is_replaced and _is_larger(new, oplog_size(delta)):
                 inner[name] = delta
-            return
-        if name in written and order.identical(old, new) and not _is_rewritten(old, subpaths):
-            return
-        if subpaths is not _NOT_WRITTEN:
-            if type(subpaths) is Appended and _has_grown(old, new, subpaths):
-                inner[name] = compare(old, new, levels - 1, dict)
-            elif type(subpaths) is EachElement and (only := _only_element(old, new, subpaths)):
-                inner[name] = compare(old, new, levels - 1, lambda: only)
             else:
                 updated[name] = new
-            return
-        delta = compare(old, new, levels - 1)
-        is_replaced = len(delta.get("u", ())) == len(new)  # such a diff cannot be shorter
-        if not is_replaced and _is_larger(new, oplog_size(delta)):
-            inner[name] = delta
-            return
-    elif order.identical(old, new) and not (along and _is_rewritten(old, along().get(name))):
+    elif name not in written and order.identical(old, new):
         return
-    updated[name] = new
+    elif type(subpaths) is dict:
+        if delta := compare(old, new, levels - 1, lambda: subpaths):
+            inner[name] = delta
+    elif name in written and order.identical(old, new) and not _is_rewritten(old, subpaths):
+        return
+    elif type(subpaths) is Appended and _has_grown(old, new, subpaths):
+        inner[name] = compare(old, new, levels - 1, dict)
+    elif type(subpaths) is EachElement and (only := _only_element(old, new, subpaths)):
+        inner[name] = compare(old, new, levels - 1, lambda: only)
+    else:
+        updated[name] = new

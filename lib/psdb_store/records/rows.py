@@ -6,14 +6,14 @@ columns, so that a batch costs one call for each step instead of one for each do
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import repeat
-from typing import Final, Literal
+from operator import attrgetter
+from typing import Final, Literal, cast
 
 from msgspec import Struct
 
 from psdb_base.documents import diff as differences
-from psdb_base.documents.diff import WrittenPathsGetter
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, is_plain
 from psdb_base.encoding.extjson import document_line, document_lines
@@ -30,6 +30,7 @@ _EXACT_PREFIX: Final = b'{"$psdbExact"'
 _DELTA_BYTES: Final = 15
 """The overhead that MongoDB adds to a diff before it compares it with the whole document."""
 _NO_FIELDS: Final[frozenset[str]] = frozenset()
+_RID: Final = attrgetter("rid")
 
 
 class Rows(Struct):
@@ -110,8 +111,7 @@ def updates(
     raws: list[bytes],
     docs: list[Document],
     old_docs: list[Document],
-    kind: str,
-    along: WrittenPathsGetter | None = None,
+    deltas: Sequence[Document | None] = (),
     lines: list[bytes] | None = None,
     *,
     is_source: bool = False,
@@ -119,22 +119,15 @@ def updates(
     """Return the rows that replace records with documents of the same `_id`.
 
     Args:
-        kind: `operators` is always logged as a diff, `replacement` always as the whole document,
-            and `pipeline` as whichever is smaller.
-        along: The paths that the update operators wrote.
+        deltas: The diffs to log. Unless each row has one, the whole documents are logged.
         lines: The JSON of replacements, if the caller has it.
         is_source: See `document_line`.
     """
-    rids, deltas = [], []
-    for at, old in enumerate(olds):
-        rids.append(old.rid)
-        if kind != "replacement":
-            deltas.append(differences.diff(old_docs[at], docs[at], along))
-    if deltas:
-        if kind == "operators" or all(map(is_shorter, deltas, raws)):
-            diffs = document_lines(deltas)
-            plain = list(map(_stays_plain, diffs, olds, raws, docs))
-            return Rows(c, "diff", rids, olds, raws, plain, diffs, docs, old_docs)
+    rids = list(map(_RID, olds))
+    if deltas and None not in deltas:
+        diffs = document_lines(cast("list[Document]", deltas))
+        plain = list(map(_stays_plain, diffs, olds, raws, docs))
+        return Rows(c, "diff", rids, olds, raws, plain, diffs, docs, old_docs)
     if lines is None:
         pairs = zip(raws, docs, strict=True)
         lines = [document_line(raw, doc, is_source=is_source) for raw, doc in pairs]
@@ -147,13 +140,14 @@ def _stays_plain(diff: bytes, old: Record, raw: bytes, doc: Document) -> bool:
     return not diff.startswith(_EXACT_PREFIX) and (old.doc is not NOT_PLAIN or is_plain(raw, doc))
 
 
-def is_shorter(delta: Document, raw: bytes) -> bool:
-    """Return whether a pipeline update is logged as a diff, and not as the new document."""
-    return differences.oplog_size(delta) + _DELTA_BYTES < len(raw)
+def pipeline_diff(old: Document, new: Document, raw: bytes) -> Document | None:
+    """Return the diff that a pipeline update logs, or None if its result `raw` is not longer."""
+    delta = differences.diff(old, new)
+    return delta if differences.oplog_size(delta) + _DELTA_BYTES < len(raw) else None
 
 
 def deletes(c: Collection, olds: list[Record], origin: str = "") -> Rows:
-    rids = [old.rid for old in olds]
+    rids = list(map(_RID, olds))
     rows = Rows(c, "delete", rids, olds, [], [], [], [], [], _NO_FIELDS, None, origin)
     if len(olds) == 1 and len(olds[0].raw) < PATCHED_BYTES_MIN:  # faster than selecting fields
         rows.old_docs, rows.fields = [olds[0].peek()], None
@@ -192,9 +186,13 @@ class RowWriter:
         *,
         kind: str = "replacement",
     ) -> Record:
-        """Replace a record's document; see `updates`."""
-        docs = [decode(raw) if doc is None else doc]
-        return self.write(updates(c, [record], [raw], docs, [record.peek()], kind))[0]
+        """Replace a record's document, and log it like an update of that kind."""
+        old, new, delta = record.peek(), decode(raw) if doc is None else doc, None
+        if kind != "replacement":
+            delta = (
+                pipeline_diff(old, new, raw) if kind == "pipeline" else differences.diff(old, new)
+            )
+        return self.write(updates(c, [record], [raw], [new], [old], [delta]))[0]
 
     def delete(self, c: Collection, record: Record) -> None:
         self.write(deletes(c, [record]))

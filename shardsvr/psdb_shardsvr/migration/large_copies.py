@@ -65,7 +65,7 @@ async def compute_copy(
         elif old is None:
             rows = inserts(c, [new[0]], [new[1]])
         else:
-            rows = updates(c, [old], [new[0]], [new[1]], [before], "replacement")
+            rows = updates(c, [old], [new[0]], [new[1]], [before])
         with suppress(MongoError):
             for _ in range(ATTEMPTS_MAX):
                 changes = ChangeSet(engine.writer, by, is_large=True).compute([rows])

@@ -42,6 +42,7 @@ class Batch(Struct):
         names: The top-level fields that the update may change, if they are known.
         fields: The top-level fields that are decoded whole, if a codec has omitted others.
         is_patched: Its only document was made from the old BSON, which has checked its depth.
+        deltas: For a pipeline, the diff to log for each document, or None to log all of it.
         errors: The errors of the rejected documents, by position.
         leaves: Its only document belongs on another shard from now on.
     """
@@ -55,6 +56,7 @@ class Batch(Struct):
     along: WrittenPathsGetter | None = None
     names: frozenset[str] | None = None
     fields: frozenset[str] | None = None
+    deltas: list[Document | None] = []
     errors: dict[int, MongoError] = {}
     leaves: bool = False
     is_patched: bool = False
@@ -74,10 +76,9 @@ class Batch(Struct):
     @property
     def form(self) -> object:
         """A value that is equal for checked batches that may be `joined`."""
-        # A pipeline's diff is logged only if it is shorter, which is decided for a whole batch.
-        if self.kind == "pipeline" or self.leaves or self.is_patched or self.fields is not None:
+        if self.leaves or self.is_patched or self.fields is not None:
             return id(self)
-        return self.kind, self.names, self.along and id(self.along())
+        return self.kind, self.names, self.along and id(self.along()), None in self.deltas
 
     def add(self, record: Record | None, old: Document | None, new: Document) -> Batch:
         """Add the result of an update, or of an upsert if there is no record. Returns the batch."""
@@ -93,6 +94,8 @@ class Batch(Struct):
         if record is not None and old is not None:
             self.records.append(record)
             self.olds.append(old)
+            if self.kind == "pipeline":
+                self.deltas.append(rows.pipeline_diff(old, new, raw) if raw else {})
         self.raws.append(raw)
         self.documents.append(new)
         return self
@@ -116,6 +119,7 @@ class Batch(Struct):
             lines=self.lines and self.lines[one],
             records=self.records[one],
             olds=self.olds[one],
+            deltas=self.deltas[one],
             errors={0: self.errors[at]} if at in self.errors else {},
         )
 
@@ -124,14 +128,16 @@ class Batch(Struct):
         records, raws, docs, olds = self.records, self.raws, self.documents, self.olds
         if self.kind == "delete" or self.leaves:
             return rows.deletes(c, records) if records else None
+        deltas: list[Any] = self.deltas
         if not all(raws):
-            records, docs, olds = (list(compress(each, raws)) for each in (records, docs, olds))  # type: ignore[assignment]
+            columns: Any = records, docs, olds, deltas
+            records, docs, olds, deltas = (list(compress(each, raws)) for each in columns)
             if not (raws := list(filter(None, raws))):
                 return None
         if records:
-            found = rows.updates(
-                c, records, raws, docs, olds, self.kind, self.along, self.lines, is_source=True
-            )
+            if self.kind == "operators":
+                deltas = list(map(diff.diff, olds, docs, repeat(self.along)))
+            found = rows.updates(c, records, raws, docs, olds, deltas, self.lines, is_source=True)
         else:
             found = rows.inserts(c, raws, docs, self.lines, upsert=self.kind == "upsert")
         found.fields, found.names = self.fields, self.names
@@ -174,6 +180,7 @@ def joined(batches: list[Batch]) -> Batch:
         whole.documents += batch.documents
         whole.records += batch.records
         whole.olds += batch.olds
+        whole.deltas += batch.deltas
     return whole
 
 

@@ -34,7 +34,7 @@ from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.shard_key_change import LEAVING, KeyChanges
 from psdb_shardsvr.writes.storing import Outcome, store_in, store_one
 from psdb_shardsvr.writes.target import Target
-from psdb_shardsvr.writes.update_codecs import try_update_batch, updated
+from psdb_shardsvr.writes.update_codecs import try_pipeline_batch, try_update_batch, updated
 from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit
@@ -195,7 +195,7 @@ class Statement(Struct):
         """Return the rules for its matches or its upsert."""
         if self.update is None:
             return Target(c, None)
-        owned, names = self.scope.ownership, None if is_new else self.update.names
+        owned, names = self.scope.ownership, None if is_new else self.update.used_fields
         env = self.env if self.needs_env or c.has_validator else None
         target = Target(c, self.command.validators, env, owned)
         if owned is not None and (names is None or not names.isdisjoint(target.key_fields[1:])):
@@ -217,12 +217,18 @@ class Statement(Struct):
         else:
             in_batches = len(records) >= _BATCHED_MIN and optimizations.allows("updateBatches")
             for piece in pieces_of(records) if in_batches else (records,):
-                if in_batches and (batch := try_update_batch(target, piece, update)) is not None:
+                if in_batches and (batch := self._try_batch(target, piece, update)) is not None:
                     yield batch
                     del batch  # the next one reuses its memory, which is still in the CPU cache
                     continue
                 for record in piece:
                     yield self._batch(target, record)
+
+    @pausable
+    def _try_batch(self, target: Target, records: list[Record], update: Update) -> Batch | None:
+        if update.kind == "pipeline":
+            return try_pipeline_batch(target, records, update, self.evaluator)
+        return try_update_batch(target, records, update)
 
     @pausable
     def _batch(self, target: Target, record: Record | None) -> Batch:

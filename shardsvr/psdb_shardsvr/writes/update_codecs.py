@@ -6,9 +6,9 @@ read, and copy the others as bytes.
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import Any
 
-from psdb_base.documents.diff import diff
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.patches import PATCHED_BYTES_MIN, decode_excerpt, patched
@@ -20,9 +20,9 @@ from psdb_query.updates import Update
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_store.indexes.index import indexed_fields
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
-from psdb_store.records.rows import is_shorter
 
 
 @pausable
@@ -33,7 +33,7 @@ def updated(target: Target, record: Record, update: Update, position: str | None
             return batch
     old = record.peek() if len(record.raw) < LARGE_BYTES else record.document()
     new = update.apply(old, target.update_env, position=position)
-    return Batch(update.kind, along=update.along, names=update.names).add(record, old, new)
+    return Batch(update.kind, along=update.along, names=update.used_fields).add(record, old, new)
 
 
 @pausable
@@ -62,11 +62,10 @@ def _try_excerpt(
         if is_interruption(error):
             raise
         return None
-    if not (raw := batch.raws[0]):
+    if not batch.raws[0]:
         return batch
     # The log needs the whole result of a pipeline if that is not longer than the diff.
-    logs_diff = along is not None or is_shorter(diff(old, batch.documents[0]), raw)
-    return batch if batch.is_patched and logs_diff else None
+    return batch if batch.is_patched and None not in batch.deltas else None
 
 
 @pausable
@@ -98,6 +97,29 @@ def try_update_batch(target: Target, records: list[Record], update: Update) -> B
     raws = [b"" if new is old else raw for raw, new, old in zip(raws, documents, olds, strict=True)]
     decoded = None if selector is None else frozenset(fields)
     return Batch("operators", raws, documents, None, records, olds, update.along, names, decoded)
+
+
+@pausable
+def try_pipeline_batch(
+    target: Target, records: list[Record], update: Update, evaluator: UpdateEvaluator | None
+) -> Batch | None:
+    """Like `try_update_batch`, for small documents whose results are all logged in one way."""
+    if max([len(record.raw) for record in records]) >= PATCHED_BYTES_MIN:
+        return None
+    batch, env, size = Batch("pipeline", names=update.used_fields), target.update_env, 0
+    take = evaluator.take if evaluator is not None and evaluator.is_scripted else None
+    try:
+        for record, old in zip(records, peek_all(records), strict=True):
+            versions = (old, update.apply(old, env)) if take is None else take(record)
+            raw = batch.add(record, *versions).raws[-1]
+            if len(raw) >= LARGE_BYTES or (size := size + len(raw)) > units.BYTES_MAX:
+                return None
+    except MongoError as error:
+        if is_interruption(error):
+            raise
+        return None
+    is_whole = {delta is None for delta in compress(batch.deltas, batch.raws)}
+    return batch if len(is_whole) <= 1 else None
 
 
 @pausable

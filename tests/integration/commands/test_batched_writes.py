@@ -1,7 +1,4 @@
-"""Differential tests: writes by batch behave like writes of one document at a time.
-
-A collection that keeps pre-images takes no batches, so it serves as the reference.
-"""
+"""Differential tests: writes by batch behave like writes of one document at a time."""
 
 from __future__ import annotations
 
@@ -38,6 +35,18 @@ UPDATES = [
     {"$push": {"tags": {"$each": [{"t": 4}], "$slice": -2}}},
     {"$pull": {"tags": {"t": 1}}},
     {"$set": {"tags.$[].t": 7}},
+    [{"$set": {"n": {"$multiply": ["$k", 2**30]}}}],
+    [{"$set": {"u": {"$add": ["$u", 10]}, "k": {"$max": ["$k", 2]}}}],
+    [{"$set": {"tags": {"$map": {"input": "$tags", "in": {"t": {"$divide": [9, "$k"]}}}}}}],
+    [{"$set": {"tags": {"$map": {"input": "$tags", "in": {"t": "$k", "was": "$$this.t"}}}}}],
+    [
+        {
+            "$replaceWith": {
+                "$cond": [{"$gt": ["$k", 2]}, {"k": 0}, {"$mergeObjects": ["$$ROOT", {"n": 0}]}]
+            }
+        }
+    ],
+    [{"$project": {"k": 1}}],
 ]
 
 
@@ -94,8 +103,23 @@ def history(db, seed, padding, **options):
 @pytest.mark.parametrize("seed", sample(range(6)))
 def test_same_replies_documents_and_events(db, seed):
     padding = "" if seed % 2 else "x" * 2000  # large documents are decoded only in part
-    reference = history(db, seed, padding, changeStreamPreAndPostImages={"enabled": True})
-    assert history(db, seed, padding) == reference
+    options = {"changeStreamPreAndPostImages": {"enabled": seed % 3 == 0}}
+    db.client.admin.command("setParameter", 1, disabledOptimizations=["updateBatches"])
+    try:
+        reference = history(db, seed, padding, **options)
+    finally:
+        db.client.admin.command("setParameter", 1, disabledOptimizations=[])
+    assert history(db, seed, padding, **options) == reference
+
+
+def test_each_result_of_a_pipeline_is_logged_in_its_shorter_form(db):
+    db.c.insert_many({"_id": n, "a": "x", "pad": "y" * 99 * (n % 3)} for n in range(12))
+    with db.c.watch() as stream:
+        db.c.update_many({}, [{"$set": {"a": "z", "b": "z" * 9}}, {"$unset": "pad"}])
+        db.c.update_many({"_id": {"$gt": 5}}, [{"$set": {"pad": "y" * 99}}])
+        db.c.update_many({}, [{"$set": {"a": {"$concat": ["$a", "!"]}, "b": None}}])
+        kinds = [next(stream)["operationType"] for _ in range(30)][18:]
+    assert kinds == ["replace"] * 6 + ["update"] * 6
 
 
 def test_an_error_late_in_a_write_unit_keeps_the_earlier_writes(db):
