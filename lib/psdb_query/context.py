@@ -15,6 +15,7 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base.documents.order import Collation as Collation  # noqa: PLC0414 -- exported
 from psdb_base.documents.values import Document, Symbol
 from psdb_base.scheduling.pausing import paced
 
@@ -47,14 +48,6 @@ SLOT_BASED: Final = "$slotBased"
 
 COLLATABLE_TYPES: Final = frozenset((dict, list, str, Symbol))
 """The values that a collation affects: strings, and the objects and arrays that may hold them."""
-
-
-class Collation(Protocol):
-    """A string ordering other than binary comparison."""
-
-    def sort_key(self, text: str) -> bytes:
-        """Return a key that sorts like the string. Equal keys mean that strings compare equal."""
-        ...
 
 
 class ScriptEngine(Protocol):

@@ -51,7 +51,11 @@ class Collation(Protocol):
     """A string ordering that replaces the comparison of UTF-8 bytes."""
 
     def sort_key(self, text: str) -> bytes:
-        """Return bytes that sort in the collation's order."""
+        """Return a key that sorts like the string. Equal keys mean that strings compare equal."""
+        ...
+
+    def comparison_with(self, text: str) -> Callable[[str], int]:
+        """Return a function: -1, 0 or 1 as `text` sorts before, with or after its argument."""
         ...
 
 
@@ -201,6 +205,8 @@ def compare(a: Any, b: Any, collation: Collation | None = None) -> int:
             return int(a > b) - int(a < b)
         if kind is float and a == a and b == b:
             return -1 if a < b else 1 if a > b else 0
+        if kind is DatetimeMS:
+            return -1 if (difference := int(a) - int(b)) < 0 else 1 if difference else 0
     left, right = type_rank(a), type_rank(b)
     if left != right:
         return -1 if left < right else 1

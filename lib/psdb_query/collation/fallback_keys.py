@@ -33,6 +33,12 @@ def sort_keys(collation: Collation) -> Callable[[str], bytes]:
     return _Encoder(collation).encode
 
 
+def comparison_with(collation: Collation, text: str) -> Callable[[str], int]:
+    """See `Collation.comparison_with`."""
+    own = collation.sort_key(text)
+    return lambda other: (own > (key := collation.sort_key(other))) - (own < key)
+
+
 _LEVEL: Final = b"\x01"
 """The level separator. It is below every weight, so that a shorter string sorts first."""
 

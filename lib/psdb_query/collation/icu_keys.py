@@ -7,6 +7,7 @@ for characters added since then and in a few other cases.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import icu
@@ -37,6 +38,12 @@ def sort_keys(collation: Collation) -> Callable[[str], bytes]:
     return sort_key
 
 
+def comparison_with(collation: Collation, text: str) -> Callable[[str], int]:
+    """See `Collation.comparison_with`. It takes a third of the time of a sort key, or less."""
+    return partial(_collator(collation).compare, icu.UnicodeString(text))
+
+
+@lru_cache(maxsize=64)
 def _collator(collation: Collation) -> Any:
     # The binding cannot set maxVariable directly, so pass it as the locale keyword `kv`.
     separator = ";" if "@" in collation.locale else "@"

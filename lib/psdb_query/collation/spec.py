@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib
 import importlib.util
 from collections.abc import Callable
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -42,7 +42,7 @@ class Collation(Struct, frozen=True, dict=True):
 
     @cached_property
     def _key(self) -> Callable[[str], bytes]:
-        return lru_cache(maxsize=4096)(_sort_keys(self))
+        return lru_cache(maxsize=4096)(_library().sort_keys(self))
 
     @classmethod
     def parse(cls, spec: Any) -> Collation | None:
@@ -93,6 +93,11 @@ class Collation(Struct, frozen=True, dict=True):
     def sort_key(self, text: str) -> bytes:
         """Return a key that sorts like the string. Equal keys mean that strings compare equal."""
         return self._key(text)
+
+    def comparison_with(self, text: str) -> Callable[[str], int]:
+        """Return a function: -1, 0 or 1 as `text` sorts before, with or after its argument."""
+        compare: Callable[[str], int] = _library().comparison_with(self, text)
+        return compare
 
 
 _PYTHON_NAMES: Final[dict[str, str]] = {
@@ -193,9 +198,8 @@ def sort_key_version() -> str:
     return "no ICU"
 
 
-def _sort_keys(collation: Collation) -> Callable[[str], bytes]:
-    """Select the sort key implementation. ICU is not imported until a collation needs it."""
-    module_name = "icu_keys" if importlib.util.find_spec("icu") else "fallback_keys"
-    sort_keys: Callable[[Collation], Callable[[str], bytes]]
-    sort_keys = importlib.import_module(f"psdb_query.collation.{module_name}").sort_keys
-    return sort_keys(collation)
+@cache
+def _library() -> Any:
+    """Select the implementation. ICU is not imported until a collation needs it."""
+    name = "icu_keys" if importlib.util.find_spec("icu") else "fallback_keys"
+    return importlib.import_module(f"psdb_query.collation.{name}")

@@ -36,7 +36,7 @@ from psdb_query.columnar.fallback import count_kernel
 from psdb_query.columnar.nested import distinct_values, pruned
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Ints, Mask, owners_of
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.filters import tree
 from psdb_query.filters.build import compile_test, is_leaf, looks_at_elements, split_or
 from psdb_query.filters.filter import Filter, conjuncts, is_costly, walk
@@ -224,7 +224,7 @@ def _compile_test(node: Any, ctx: CompileContext) -> ColumnTest:
     operands = node.values if isinstance(node, tree.In) else (getattr(node, "value", None),)
     kernel = _KERNELS[type(node)](node) if type(node) in _KERNELS else None
     if ctx.collation is not None and str in set(map(type, operands)):
-        kernel = None
+        kernel = _compare_collated(node, ctx.collation) if type(node) is tree.Compare else None
     return _by_type(row_test, kernel, frozenset(map(type, operands)))
 
 
@@ -319,6 +319,11 @@ def _compare(node: tree.Compare) -> Kernel | None:
         return None
 
     return compare_numbers
+
+
+def _compare_collated(node: tree.Compare, collation: Collation) -> Kernel:
+    relation, compare = RELATIONS[node.op], collation.comparison_with(node.value)
+    return _on_dictionary(STRING, lambda all_: map(relation, repeat(0), map(compare, all_)))
 
 
 def _membership(node: tree.In) -> Kernel | None:

@@ -37,12 +37,11 @@ class ColumnPipeline:
 
     def __init__(self, pipeline: Pipeline, skip_stages: int = 0) -> None:
         self._pipeline = pipeline
-        has_collation = pipeline.context.expressions.collation is not None
         candidates = pipeline.stages[skip_stages:]
         self.stages: list[ColumnStage[Any]] = []
         for at, stage in enumerate(candidates):
             vectorized = _vectorized(stage, candidates[at + 1 :])
-            if vectorized is None or (has_collation and not vectorized.honors_collation):
+            if vectorized is None:
                 break
             self.stages.append(vectorized)
             if vectorized.is_final:

@@ -123,14 +123,13 @@ def _string(op: CompareOp, operand: str) -> Test:
 
 
 def _collated(op: CompareOp, operand: str, collation: Any) -> Test:
-    relation, sort_key = RELATIONS[op], collation.sort_key
-    key = sort_key(operand)
+    relation, compare = RELATIONS[op], collation.comparison_with(operand)
 
     def test(value: Any) -> bool:
         kind = value.__class__
         if kind is str:
-            return relation(sort_key(value), key)
-        return kind is Symbol and relation(sort_key(value.name), key)
+            return relation(0, compare(value))
+        return kind is Symbol and relation(0, compare(value.name))
 
     return test
 

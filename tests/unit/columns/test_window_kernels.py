@@ -10,9 +10,10 @@ from bson import DatetimeMS, Int64
 
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
+from psdb_query.collation.spec import Collation
 from psdb_query.columnar.pipeline import ColumnPipeline
 from psdb_query.columnar.stages.model import stream_of
-from psdb_query.context import DEFAULT_CONTEXT
+from psdb_query.context import DEFAULT_CONTEXT, CompileContext
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.model import Run
 from support.agg_world import World, batches
@@ -62,9 +63,9 @@ async def _outcome(stream):
         return error.code
 
 
-async def _compare(documents, stage):
+async def _compare(documents, stage, context=DEFAULT_CONTEXT):
     """Return whether the last stage ran vectorized."""
-    pipeline, run = compile_pipeline([stage], DEFAULT_CONTEXT), Run(World(), {})
+    pipeline, run = compile_pipeline([stage], context), Run(World(), {})
     with shrunk({"psdb_query.windows.bounds._PLAIN_ROWS_MAX": 0}):
         expected = await _outcome(pipeline.run(batches(documents, 7), run))
     assert await _outcome(pipeline.run(batches(documents, 7), run)) == expected, stage
@@ -78,6 +79,24 @@ def test_generated_windows_agree():
         rng = random.Random(1)
         cases = [_case(rng) for _ in range(200)]
         assert sum([await _compare(docs, {"$setWindowFields": spec}) for docs, spec in cases]) > 100
+
+    asyncio.run(scenario())
+
+
+def test_windows_with_a_collation_agree():
+    async def scenario():
+        rng, texts, vectorized = random.Random(3), ["a", "A", "á", "b", "B", "c"], 0
+        context = CompileContext(Collation("en", strength=1))
+        for number in range(60):
+            documents, spec = _case(rng)
+            for document in documents:
+                text = rng.choice(texts)
+                document["p"] = {"k": text} if number % 10 == 0 else text
+                document |= {"x": rng.choice(texts)} if number % 2 else {}
+            if number % 3 == 0:
+                spec |= {"sortBy": {"x": 1}, "output": {"w": {"$denseRank": {}}}}
+            vectorized += await _compare(documents, {"$setWindowFields": spec}, context)
+        assert vectorized > 25
 
     asyncio.run(scenario())
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
-from itertools import pairwise
+from itertools import pairwise, product
 from typing import Any
 
 import pytest
@@ -145,6 +145,11 @@ def check_order(spec: Spec, row: str, maker: Any) -> None:
         assert len(keys) == 1, group
     for low, high in pairwise(groups):
         assert sort_key(low[0]) < sort_key(high[0]), (low, high)
+    for text, other in product([text for group in groups for text in group], repeat=2):
+        own, others = found.sort_key(text), found.sort_key(other)
+        expected = (own > others) - (own < others)
+        assert found.comparison_with(text)(other) == expected, (text, other)
+        assert fallback_keys.comparison_with(found, text)(other) == expected, (text, other)
 
 
 @needs_icu

@@ -69,12 +69,10 @@ class ColumnStage(Generic[S]):
 
     Attributes:
         is_final: Whether it outputs Python documents, so that later stages run as row code.
-        honors_collation: Whether it can run in a pipeline that has a collation.
         vectorized_rows, fallback_rows: How many input documents each implementation processed.
     """
 
     is_final: ClassVar[bool] = False
-    honors_collation: ClassVar[bool] = True
 
     def __init__(self, stage: S, later: Sequence[Stage]) -> None:
         self.stage = stage

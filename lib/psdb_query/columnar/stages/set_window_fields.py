@@ -13,11 +13,11 @@ from psdb_base.numpy_import import np
 from psdb_query.accumulators.core import Ranking, compile_named_accumulator
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.columnar.accumulators import ranking_keys
-from psdb_query.columnar.column import ARRAY, Column
+from psdb_query.columnar.column import ARRAY, OBJECT, STRING, Column
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import with_path
-from psdb_query.columnar.ordering import compare
+from psdb_query.columnar.ordering import collated, compare
 from psdb_query.columnar.segments import Ints, Mask
 from psdb_query.columnar.sorting import key_values
 from psdb_query.columnar.stages.model import BATCH_ROWS_MAX, Batches, ColumnTransform, stream_of
@@ -54,6 +54,7 @@ _WITH_N: Final[dict[str, Callable[..., Column]]] = {
     "$maxN": partial(extreme_n, greatest=True),
     "$minN": partial(extreme_n, greatest=False),
 }
+_EXTREMES: Final = ("$max", "$maxN", "$min", "$minN")
 
 
 class _Output(Struct, frozen=True):
@@ -89,6 +90,8 @@ def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Ou
         ranking = compile_named_accumulator(function, argument, context).ranking
         operand = argument["output"]
         compute = partial(_rank, ranking, "n" in argument) if ranking and ranking.sorter else None
+    if compute is not None and function in _EXTREMES and stage.collation is not None:
+        compute = partial(_without_text, compute)
     expression = compile_expression(operand, context)
     if compute is None or not is_vectorizable(expression):
         return None
@@ -98,6 +101,12 @@ def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Ou
 
 def _simple(kernel: WindowKernel, values: Column, windows: Windows, _scope: Scope) -> Column:
     return kernel(values, windows)
+
+
+def _without_text(compute: _Compute, values: Column, windows: Windows, scope: Scope) -> Column:
+    """Leave collated strings to row code, which knows which of several equal ones wins."""
+    require(STRING not in values.kinds)
+    return compute(values, windows, scope)
 
 
 def _shift(default: Expr, values: Column, windows: Windows, scope: Scope) -> Column:
@@ -111,8 +120,6 @@ def _rank(ranking: Ranking, has_n: bool, values: Column, windows: Windows, scope
 
 class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
     """Regroups its input so that no partition spans batches, which makes them independent."""
-
-    honors_collation = False
 
     def __init__(self, stage: SetWindowFieldsStage, later: Sequence[Stage]) -> None:
         super().__init__(stage, later)
@@ -155,19 +162,19 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
         """Return the row at which the batch's last partition starts, or -1 if that is earlier."""
         previous = [documents.take(slice(-1, None)) for documents in before]
         keys = [self._partition_keys(documents, env) for documents in (*previous, batch)]
-        return int(np.flatnonzero(_changes(Column.concat(keys)))[-1]) - len(previous)
+        return int(np.flatnonzero(self._changes(Column.concat(keys)))[-1]) - len(previous)
 
     def _partition_keys(self, batch: Column, env: Env) -> Column:
         expr = self.stage.partition_by or constant(None)
         return evaluate(expr, Scope(batch, env)).null_if_missing()
 
     def transform(self, batch: Column, env: Env) -> Column:
-        is_first = _changes(self._partition_keys(batch, env))
+        is_first = self._changes(self._partition_keys(batch, env))
         first = run_starts(is_first)
         end = np.append(np.flatnonzero(is_first)[1:], len(batch))[np.cumsum(is_first) - 1]
         is_new_peer, sorter = is_first, self.stage.sorter
         if sorter is not None and any(f.wants_sort_keys for f in self.stage.output.values()):
-            is_new_peer = is_first | _changes(key_values(sorter.parts[0], batch, env))
+            is_new_peer = is_first | self._changes(key_values(sorter.parts[0], batch, env))
         result, scope = batch, Scope(batch, env)
         for output in filter(None, self._outputs):
             starts, ends = self._windows(output.bounds, first, end, scope)
@@ -194,11 +201,12 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
                 edges.append(np.clip(np.arange(len(first)) + offset, first, end))
         return edges
 
-
-def _changes(keys: Column) -> Mask:
-    """Return which rows differ from the previous one. The first row does."""
-    require(ARRAY not in keys.kinds)
-    return np.append(True, compare(keys.take(slice(-1)), keys.take(slice(1, None))) != 0)
+    def _changes(self, keys: Column) -> Mask:
+        """Return which rows differ from the previous one. The first row does."""
+        collation = self.stage.collation
+        require(ARRAY not in keys.kinds and (collation is None or OBJECT not in keys.kinds))
+        keys = collated(keys, collation)
+        return np.append(True, compare(keys.take(slice(-1)), keys.take(slice(1, None))) != 0)
 
 
 def _assigned(documents: Column, parts: Sequence[str], values: Column) -> Column:
