@@ -18,7 +18,13 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.meta import SEARCH_META, asks_for
-from psdb_query.stages.model import SUB_PIPELINE_DEPTH_MAX, Stage, StageContext, Transform
+from psdb_query.stages.model import (
+    SELECTING_STAGES,
+    SUB_PIPELINE_DEPTH_MAX,
+    Stage,
+    StageContext,
+    Transform,
+)
 from psdb_query.stages.namespaces import has_valid_namespaces
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.table import STAGES, find_stage, stage_name
@@ -46,7 +52,6 @@ _PLACE_ERRORS: Final = {
 _import_module: Final = cache(importlib.import_module)
 _METADATA_OF: Final = {"$sample": ("randVal", "sortKey"), "$sort": ("sortKey",)}
 
-_SELECTING: Final = ("$limit", "$match", "$skip", "$sort")
 _SHALLOW_STAGES_MAX: Final = 100
 _STAGE_FRAMES: Final = 3
 """The stack frames of a running stage."""
@@ -128,7 +133,7 @@ def _enable_expansion_checks(stages: list[Stage], depth: int) -> None:
     if len(shaping) > GUARDED_STAGES or depth:
         for stage in shaping:
             stage.checks_expansion = stage.may_expand
-    first = next((stage for stage in stages if stage.name not in _SELECTING), None)
+    first = next((stage for stage in stages if stage.name not in SELECTING_STAGES), None)
     if first is not None and first.name == "$facet" and not depth:
         cast("FacetStage", first).checks_expansion = False
 

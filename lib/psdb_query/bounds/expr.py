@@ -13,6 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents import order
+from psdb_base.documents.values import SCALAR_TYPES
 from psdb_query.bounds.intervals import ALL, UNBOUNDED, FieldBounds, Interval, Scope, point, union
 from psdb_query.context import Env
 
@@ -70,12 +71,13 @@ _NO_BOUNDS: Final = frozenset((order.RANK_ARRAY, order.RANK_UNDEFINED))
 
 
 def comparison_bounds(node: ExprComparison, scope: Scope) -> FieldBounds:
-    """Return the bounds of a comparison. They are never exact."""
+    """Return the bounds of a comparison. Only those of an equality with a scalar are exact."""
     if scope.multikey or order.type_rank(node.value) in _NO_BOUNDS:
         return UNBOUNDED
     key = order.key(node.value, scope.collation)
     if node.op == "$eq":
-        return FieldBounds((point(node.value, scope.collation),))
+        is_exact = type(node.value) in SCALAR_TYPES
+        return FieldBounds((point(node.value, scope.collation),), exact=is_exact)
     whole = ALL[0]
     if node.op in ("$lt", "$lte"):
         side = int(node.op == "$lte")

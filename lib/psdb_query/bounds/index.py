@@ -52,11 +52,13 @@ class IndexBounds(Struct, frozen=True):
         fields: The bounds of each field, in index order.
         answered: The positions in `Predicates.conjuncts` of the conjuncts that need no recheck.
         present: Whether a matching document must have at least one of the indexed fields.
+        enforced: Further conjuncts that need no recheck, although MongoDB's plan has one.
     """
 
     fields: tuple[FieldBounds, ...]
     answered: frozenset[int]
     present: bool
+    enforced: frozenset[int] = frozenset()
 
     @property
     def is_useful(self) -> bool:
@@ -91,7 +93,9 @@ class Predicates:
                 continue
             if isinstance(conjunct, tree.ExprNode):
                 for found in comparisons(conjunct.spec, env):
-                    self._add(found.path, _Predicate(found, number, (), whole=False))
+                    self._add(
+                        found.path, _Predicate(found, number, (), "$and" not in conjunct.spec)
+                    )
             else:
                 self._collect(conjunct, number, "", (), whole=True)
 
@@ -283,6 +287,7 @@ class _Choice(Struct, frozen=True):
     bounds: FieldBounds
     answered: frozenset[int] = frozenset()
     scopes: frozenset[tuple[int, str]] = frozenset()
+    enforced: frozenset[int] = frozenset()
 
 
 _NO_CHOICE: Final = _Choice(UNBOUNDED)
@@ -315,7 +320,8 @@ def index_bounds(
         chosen.append(min(choices, key=lambda choice: looseness(choice.bounds), default=_NO_CHOICE))
     answered = frozenset().union(*(choice.answered for choice in chosen))
     present = any(choice.bounds.present for choice in chosen)
-    return IndexBounds(tuple(choice.bounds for choice in chosen), answered, present)
+    enforced = frozenset().union(*(choice.enforced for choice in chosen))
+    return IndexBounds(tuple(choice.bounds for choice in chosen), answered, present, enforced)
 
 
 def _can_compound(choice: _Choice, shared: list[tuple[_Choice, str]]) -> bool:
@@ -380,15 +386,17 @@ def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice
             return _NO_CHOICE
         points = all_of(part for _, part in pairs)
         return _Choice(FieldBounds(points.intervals, present=points.present))
-    answered = frozenset(
-        predicate.conjunct
-        for predicate, part in zip(paced(found), parts, strict=True)
-        if predicate.whole and part.exact
-    )
+    exact = [
+        each for each, part in zip(paced(found), parts, strict=True) if each.whole and part.exact
+    ]
+    answered = frozenset(each.conjunct for each in exact if type(each.node) is not ExprComparison)
+    # An expression reads a numeric component only as a field name.
+    is_enforced = len(exact) > len(answered) and not _has_array_index(field.path)
+    enforced = frozenset(each.conjunct for each in exact if is_enforced) - answered
     scopes = set(found[0].scopes).intersection(
         *(predicate.scopes for predicate in paced(found[1:], 4))
     )
-    return _Choice(all_of(parts), answered, frozenset(scopes))
+    return _Choice(all_of(parts), answered, frozenset(scopes), enforced)
 
 
 def _has_array_index(path: str) -> bool:

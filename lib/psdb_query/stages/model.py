@@ -31,6 +31,8 @@ EVERYTHING: Final[frozenset[str]] = frozenset(("",))
 """The set of paths that stands for the whole document."""
 NOTHING: Final[frozenset[str]] = frozenset()
 
+SELECTING_STAGES: Final = ("$limit", "$match", "$skip", "$sort")
+"""The stages that return some of their input documents unchanged."""
 SUB_PIPELINE_DEPTH_MAX: Final = 20
 BATCH_DOCUMENTS: Final = 1024
 """The approximate batch size of stages that produce more documents than they read."""

@@ -9,7 +9,8 @@ from typing import Any
 from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
-from psdb_base.scheduling.pausing import paced
+from psdb_base.scheduling.large_requests import paced_repr
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.table import STAGES
@@ -54,6 +55,14 @@ class Pipeline(Struct, frozen=True):
     def is_search(self) -> bool:
         """Whether the first stage reads a search index."""
         return bool(self.stages) and STAGES[self.stages[0].name].searches
+
+    @property
+    @pausable
+    def may_read_meta(self) -> bool:
+        """False if no stage uses `$meta`. A leading filter, which may be long, is not searched."""
+        match = self.leading().match
+        is_plain = match is not None and not match.filter.has_expression
+        return "$meta" in paced_repr(self.spec[is_plain and "$match" in self.spec[0] :])
 
     async def run(
         self,

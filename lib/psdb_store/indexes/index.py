@@ -92,6 +92,7 @@ class Index:
         ref_count: Number of commands that created the index or found that it already exists.
         recent: The entries added since a large write set this list. It is reset to None when it
             would grow too long.
+        removals: A count that grows whenever it may have lost entries.
     """
 
     def __init__(
@@ -116,6 +117,7 @@ class Index:
         self.finished = Latch()
         self.stopped: MongoError | None = None
         self.ref_count = 1
+        self.removals = 0
         self.recent: list[bytes] | None = None
         self.conflicts: dict[bytes, None] | None = None
         self.skipped: dict[int, None] | None = None
@@ -371,7 +373,7 @@ class Index:
             self.removed.update(removed)
         if not self.is_merging:
             in_background(self.merge_slice)
-        self.recent = None
+        self.recent, self.removals = None, self.removals + 1
         self._tree = MergingTree(self._ordered(), removed, added)
 
     @property
@@ -396,6 +398,7 @@ class Index:
 
     def discard_all(self, entries: list[bytes]) -> None:
         """Remove encoded entries like `discard`."""
+        self.removals += 1
         tree = self._ordered()
         if type(tree) is PagedTree and self.ready:
             tree.remove_present(entries)
@@ -411,7 +414,7 @@ class Index:
 
     def replace(self, tree: BTree | PagedTree) -> None:
         """Replace the contents with those of a tree."""
-        self.recent = None
+        self.recent, self.removals = None, self.removals + 1
         self._tree = tree if tree.count or type(tree) is PagedTree else None
 
     def page_out(self, paged: Callable[[Index, BTree], PagedTree]) -> None:

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.scheduling.large_requests import is_large_request, paced_repr
+from psdb_base.scheduling.large_requests import is_large_request
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.filters import compile_filter, tree
@@ -76,7 +76,7 @@ def look_up_source(
     if sorter is not None and sorter.needs_meta:
         return None
     wanted, collation = sort_order(sorter), pipeline.context.expressions.collation
-    if "$meta" in repr(pipeline.spec):
+    if pipeline.may_read_meta:
         return None
     needed = needed_paths(pipeline.stages[leading.after_match :])
     if needed == NOTHING and leading.limit is None:
@@ -148,7 +148,7 @@ def plan_source(
         return PlannedSource(plan, leading.after_match)
     if plan.sorted_by_index:
         return PlannedSource(with_group_scan(pipeline, plan), leading.after_sort)
-    if plan.has_results:  # another plan would repeat the work of the trial
+    if plan.has_sorted:  # another plan would repeat the work of the trial
         return PlannedSource(plan, leading.after_sort)
     plain = plan_query(
         Query(state, chosen, env, hint=hint, collation=context.collation, projection=shown)
@@ -193,7 +193,7 @@ def _is_collection_scan(node: Node) -> bool:
 @pausable
 def _wanted_of_records(pipeline: Pipeline) -> frozenset[str]:
     """Return the kinds of record metadata that a pipeline reads."""
-    if "$meta" not in paced_repr(pipeline.spec):
+    if not pipeline.may_read_meta:
         return frozenset()
     match = pipeline.leading().match
     is_text = match is not None and match.is_text

@@ -198,9 +198,10 @@ class Lookup:
 
     def count_access(self) -> None:
         """Count the use of the index, or the scan, for `$indexStats` and `$collStats`."""
-        if not self._scans:
+        scans = self._scans
+        if not scans:
             self._state.collection.scans += 1
-        for index, _, _ in self._scans:
+        for index, _, _ in scans if len(scans) == 1 else {scan[0]: scan for scan in scans}.values():
             index.accesses += 1
 
     def charge(self, op: Operation, needed: frozenset[str] | None = None) -> None:

@@ -304,7 +304,7 @@ class SortMerge(Node, Struct, frozen=True):
     """
 
     scans: tuple[IndexScan, ...]
-    keys: tuple[combining.MergeKey, ...]
+    keys: tuple[combining.MergeOrder, ...]
     sort: Document
     sorts_union: bool = False
     stage = "SORT_MERGE"
@@ -317,7 +317,8 @@ class SortMerge(Node, Struct, frozen=True):
         return {"sortPattern": self.sort}
 
     def open(self, query: Query) -> Stage:
-        return combining.MergeSorted([scan.open(query) for scan in self.scans], self.keys)
+        scans = [scan.open(query) for scan in self.scans]
+        return combining.MergeSorted(scans, self.keys, query.needed or 1)
 
 
 class Sort(Node, Struct, frozen=True):

@@ -41,10 +41,12 @@ class Plan:
         return self.query.sort is not None and not cardinality.has_sort(self.winner)
 
     @property
-    def has_results(self) -> bool:
-        """Whether the trial has already produced records, which ends any blocking sort."""
+    def has_sorted(self) -> bool:
+        """Whether the trial has ended any blocking sort: it has records, or has found none."""
         execution = self._trial_execution
-        return execution is not None and execution.failed is None and execution.found > 0
+        if execution is None or execution.failed is not None:
+            return False
+        return execution.found > 0 or execution.root.done
 
     def open(self) -> Execution:
         """Start an execution. The first call resumes the execution that won the trial, if any."""
@@ -87,10 +89,11 @@ class Plan:
 _BATCH: Final = 1024
 
 
-def count_index_accesses(node: Node) -> None:
-    """Increment the `$indexStats` access counter of every index in a plan."""
-    index = getattr(node, "index", None)
-    if index is not None:
-        index.accesses += 1
-    for child in node.children:
-        count_index_accesses(child)
+def count_index_accesses(root: Node) -> None:
+    """Increment the `$indexStats` counter of each index in a plan, however many scans it has."""
+    nodes = [root]
+    for node in nodes:
+        nodes += node.children
+    for index in {getattr(node, "index", None) for node in nodes}:
+        if index is not None:
+            index.accesses += 1

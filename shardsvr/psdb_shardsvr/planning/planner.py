@@ -284,7 +284,8 @@ def _skip_project_limit(query: Query, node: Node) -> Node:
 def _with_skip(query: Query, node: Node) -> Node:
     if not query.skip:
         return node
-    if isinstance(node, nodes.Fetch) and not node.checked:  # skipped entries need no fetch
+    # Skipped entries need no fetch.
+    if isinstance(node, nodes.Fetch) and not node.checked and node.filter is None:
         return replace(node, child=nodes.Skip(node.child, query.skip))
     return nodes.Skip(node, query.skip)
 

@@ -8,16 +8,16 @@ from psdb_shardsvr.planning.nodes import IdLookup, Node
 
 def plan_summary(node: Node) -> str:
     """List the leaf stages of a plan, with the key pattern of each index."""
-    found = list(dict.fromkeys(_leaves(node)))
-    return ", ".join(found)
+    distinct = {(leaf.stage, getattr(leaf, "index", None)): leaf for leaf in _leaves(node)}
+    return ", ".join(dict.fromkeys(map(_text_of_leaf, distinct.values())))
 
 
-def _leaves(node: Node) -> list[str]:
-    if node.children:
-        return [text for child in node.children for text in _leaves(child)]
+def _leaves(node: Node) -> list[Node]:
+    return [leaf for child in node.children for leaf in _leaves(child)] if node.children else [node]
+
+
+def _text_of_leaf(node: Node) -> str:
     if isinstance(node, IdLookup):
-        return [node.stage if node.stage == "IDHACK" else f"{node.stage} {{ _id: 1 }}"]
+        return node.stage if node.stage == "IDHACK" else f"{node.stage} {{ _id: 1 }}"
     index = getattr(node, "index", None)
-    if index is None:
-        return [node.stage]
-    return [f"{node.stage} {text_of(dict(index.key_pattern))}"]
+    return node.stage if index is None else f"{node.stage} {text_of(dict(index.key_pattern))}"

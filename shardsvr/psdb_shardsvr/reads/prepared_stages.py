@@ -19,7 +19,7 @@ from psdb_query import steps
 from psdb_query.context import Collation, Env
 from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.sizes import GUARDED_STAGES
-from psdb_query.stages.model import Run, Stage, Transform
+from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, Transform
 from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.ports import Batch, PipelinePorts
@@ -33,8 +33,13 @@ from psdb_store.records.record import Record, documents_of
 
 _RESHAPING: Final = frozenset(name for name, row in STAGES.items() if row.in_update)
 """The stages that compute each output document from one input document."""
-_SELECTING: Final = frozenset(("$limit", "$match", "$skip", "$sort"))
-SUPPORTED_STAGES: Final = _RESHAPING | _SELECTING | {"$count", "$group", "$sortByCount", "$unwind"}
+SUPPORTED_STAGES: Final = _RESHAPING | {
+    *SELECTING_STAGES,
+    "$count",
+    "$group",
+    "$sortByCount",
+    "$unwind",
+}
 SOURCE_BYTES_MAX: Final = 2048
 _INPUT_BYTES_MAX: Final = 256 * 1024
 _UNWOUND_MAX: Final = 1024
@@ -117,7 +122,10 @@ def prepare_pipeline(
 ) -> PreparedStages:
     """Prepare the `SUPPORTED_STAGES` after a selection. Raises ValueError if that is impossible."""
     names = [name for stage in specs for name in stage]
-    if _needs_operation(source) or sum([name not in _SELECTING for name in names]) > GUARDED_STAGES:
+    if (
+        _needs_operation(source)
+        or sum([name not in SELECTING_STAGES for name in names]) > GUARDED_STAGES
+    ):
         raise ValueError
     for spec in [stage["$match"] for stage in specs if "$match" in stage]:
         if not (parameterize_simple(spec) or (type(spec) is dict and cheap_filter(spec, None))):
@@ -127,7 +135,11 @@ def prepare_pipeline(
     compiler = compiler_for(contexts.optimizations, collection, context)
     stages = compiler.pipeline(specs, collection.db, collection.name, place).stages
     # The planner could do better with a leading selection, or with a group that only has keys.
-    if not stages or stages[0].name in _SELECTING or getattr(stages[0], "accumulators", 1) == {}:
+    if (
+        not stages
+        or stages[0].name in SELECTING_STAGES
+        or getattr(stages[0], "accumulators", 1) == {}
+    ):
         raise ValueError
     if not runs_quickly(context):
         raise ValueError

@@ -191,3 +191,25 @@ def test_a_collation_keeps_distinct_on_columns_for_arrays_of_numbers(member_db):
     member_db.c.insert_many({"n": [n % 3, 7.0], "t": ["b", "B"]} for n in range(POSTS))
     assert member_db.c.distinct("n", collation=ENGLISH) == [0, 1, 2, 7.0]
     assert member_db.c.distinct("t", collation=ENGLISH) == ["B"]
+
+
+def test_a_merge_reads_few_keys_beyond_its_page(blog):
+    stages = [{"$match": {"cat": {"$in": [0, 1, 2, 3]}}}, {"$sort": {"at": -1}}, {"$limit": 40}]
+    found, keys, docs = run(blog.posts, stages, hint="cat_1_at_-1")
+    assert [post["at"] for post in found] == [n for n in range(POSTS)[::-1] if n % 6 < 4][:40]
+    assert docs == 40
+    assert keys <= 3 * 40
+
+
+def test_a_query_with_several_scans_of_an_index_counts_as_one_access(blog):
+    def accesses():
+        rows = blog.posts.aggregate([{"$indexStats": {}}])
+        return next(row["accesses"]["ops"] for row in rows if row["name"] == "cat_1_at_-1")
+
+    before = accesses()
+    for _ in range(3):
+        blog.posts.find_one({"cat": {"$in": [1, 2, 3]}}, sort=[("at", -1)], hint="cat_1_at_-1")
+        blog.posts.find_one(
+            {"$or": [{"cat": 1, "at": 7}, {"cat": 2, "title": "b2"}]}, hint="cat_1_at_-1"
+        )
+    assert accesses() - before == 6

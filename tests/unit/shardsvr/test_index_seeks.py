@@ -126,3 +126,42 @@ def test_short_gaps_are_read_through_after_a_long_one(monkeypatch, direction):
     found = kit.find({"a": {"$gte": 0}, "b": 1}, sort={"a": direction}, batch=200)
     assert [row["a"] for row in found] == [450]
     assert len(reads) < 50
+
+
+def test_a_merge_checks_its_buffers_only_after_a_removal(monkeypatch):
+    kit = Kit([{"a": n % 20, "b": n} for n in range(2000)], [{"key": {"a": 1, "b": 1}}])
+    reads, scan = [], Index.scan
+    monkeypatch.setattr(
+        Index, "scan", lambda *args, **options: reads.append(1) or scan(*args, **options)
+    )
+    found = kit.find({"a": {"$in": list(range(20))}}, sort={"b": 1}, limit=50, batch=5)
+    assert [row["b"] for row in found] == list(range(50))
+    assert len(reads) < 2 * 20
+
+
+@pytest.mark.parametrize("path", ["a", "a.b", "a.0"])
+def test_an_equality_in_expr_has_the_matches_of_a_scan(path):
+    rng, scalars = random.Random(path), [1, 1.0, 2, "1", True, None]
+    nested = [{name: value} for name in "b0" for value in scalars]
+    for arrays in ([], [[1]], [[]], [[{"b": 1}]], [{"b": [1]}]):
+        documents = [{"a": rng.choice(scalars + nested), "c": n % 2} for n in range(40)]
+        kit = Kit([*documents, {}, *({"a": a} for a in arrays)], [{"key": {path: 1}}])
+        for value in scalars:
+            equal = {"$eq": [f"${path}", value]}
+            for query in (
+                {"$expr": equal},
+                {"$expr": equal, "c": 1},
+                {"$expr": {"$and": [equal, "$c"]}},
+            ):
+                assert sorted(kit.ids(query)) == kit.ids(query, hint={"$natural": 1}), (
+                    query,
+                    arrays,
+                )
+
+
+def test_an_equality_in_expr_is_not_evaluated_again():
+    kit = Kit([{"a": n % 3} for n in range(30)], [{"key": {"a": 1}}])
+    plan = kit.plan({"$expr": {"$eq": ["$a", 1]}})
+    assert "$expr" in plan.explain("queryPlanner")["queryPlanner"]["winningPlan"]["filter"]
+    records = plan.open().next_batch(99)
+    assert [record.is_decoded for record in records] == [False] * 10

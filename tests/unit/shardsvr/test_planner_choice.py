@@ -98,3 +98,11 @@ def test_a_sort_order_does_not_justify_scanning_everything() -> None:
     assert looked(kit, {"c": 3}, sort={"a": 1}, sort_memory_bytes=20_000)[0] == 20_000
     # It also wins if both plans examine the same amount.
     assert looked(kit, {"c": {"$lt": 7}}, sort={"a": 1})[0] == 20_000
+
+
+@pytest.mark.parametrize("wanted", [0, 99])
+def test_a_trial_that_has_ended_its_sort_need_not_be_repeated(wanted):
+    documents = [{"a": n % 5, "b": n % 7, "c": n % 3} for n in range(200)]
+    kit = Kit(documents, [{"key": {"a": 1}}, {"key": {"b": 1}}])
+    for _ in range(2):  # a race, and then its cached winner
+        assert kit.plan({"a": 1, "b": 1, "c": wanted}, sort={"d": 1}).has_sorted

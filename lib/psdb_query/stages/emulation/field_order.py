@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from psdb_base.documents.values import MISSING
 from psdb_base.scheduling.pausing import paced
 from psdb_query.projections import placeholders, tree
-from psdb_query.stages.model import NOTHING, Stage, Transform
+from psdb_query.stages.model import NOTHING, SELECTING_STAGES, Stage, Transform
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
 from psdb_query.stages.streaming.unwind import UnwindStage
@@ -21,10 +21,9 @@ if TYPE_CHECKING:
     from psdb_query.stages.joins.lookup import LookupStage
     from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 
-_KEEP_DOCUMENTS: Final = ("$limit", "$match", "$skip", "$sort")
 _WINDOWS: Final = "$setWindowFields"
 _PASS_FIELDS: Final = frozenset(
-    {*_KEEP_DOCUMENTS, _WINDOWS, "$addFields", "$graphLookup", "$lookup", "$project", "$set"}
+    {*SELECTING_STAGES, _WINDOWS, "$addFields", "$graphLookup", "$lookup", "$project", "$set"}
     | {"$unset", "$unwind"}
 )
 """Stages whose output has every field of their input that they do not modify."""
@@ -37,7 +36,7 @@ def emulate(stages: list[Stage]) -> None:
     read: set[str] = set()
     is_source_query, after_changes = True, False
     for at, stage in enumerate(paced(stages, len(stages))):  # each looks at all later ones
-        is_source_query = is_source_query and stage.name in _KEEP_DOCUMENTS
+        is_source_query = is_source_query and stage.name in SELECTING_STAGES
         if not is_source_query:
             read |= _roots(stage.reads)
         if stage is end:
@@ -52,7 +51,7 @@ def emulate(stages: list[Stage]) -> None:
             read |= children.keys()
         _keep_positions(stage, stages[at + 1 :], after_changes=after_changes)
         is_exclusion = isinstance(stage, ProjectionStage) and stage.projection.kind == "exclusion"
-        after_changes = after_changes or not (stage.name in _KEEP_DOCUMENTS or is_exclusion)
+        after_changes = after_changes or not (stage.name in SELECTING_STAGES or is_exclusion)
 
 
 def _keep_positions(stage: Stage, later: list[Stage], *, after_changes: bool) -> None:

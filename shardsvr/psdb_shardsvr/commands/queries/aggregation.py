@@ -7,7 +7,6 @@ from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.large_requests import paced_repr
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation, Env
 from psdb_query.stages.diagnostics import check_read_concern
@@ -159,7 +158,7 @@ def _check_local(
 @pausable
 def _check_score(pipeline: Pipeline) -> None:
     """Reject `$meta` scores, distances and sort keys that no earlier stage produces."""
-    if pipeline.source_stage is not None or "$meta" not in paced_repr(pipeline.spec):
+    if pipeline.source_stage is not None or not pipeline.may_read_meta:
         return
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
     match = pipeline.leading().match

@@ -34,7 +34,7 @@ from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.outlines import Outline
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import Shape, filter_shape
-from psdb_shardsvr.planning.stages.combining import MergeKey
+from psdb_shardsvr.planning.stages.combining import MergeOrder
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
 
@@ -138,24 +138,22 @@ def _candidate(access: Access, scan: Node, predicates: Predicates, *, is_sorted:
 @pausable
 def with_fetch(access: Access, scan: Node, predicates: Predicates) -> Node:
     """Wrap an index scan in a FETCH node with the residual filter."""
+    index, bounds = access.index, access.bounds
+    arrays = access.array_state if index.kind == "btree" else None
     if access.exact:
-        index, arrays = access.index, access.array_state if access.index.kind == "btree" else None
         is_checked = index.multikey and arrays is None
         return nodes.Fetch(scan, None, (index,), checked=is_checked, array_state=arrays)
-    rest = [
-        n for at, n in enumerate(paced(predicates.conjuncts)) if at not in access.bounds.answered
-    ]
-    if access.index.kind == "btree" and [type(node) for node in rest] == [tree.Guard]:
-        if not access.index.multikey or access.array_state is not None:
-            return nodes.Fetch(scan, rest[0], (access.index,), True, rest[0], access.array_state)
-    is_partly_answered = access.bounds.answered and access.index.kind == "btree"
-    unanswered = conjunction(rest) if is_partly_answered and not access.index.multikey else None
+    rest = [n for at, n in enumerate(paced(predicates.conjuncts)) if at not in bounds.answered]
     if type(scan) is nodes.IndexScan and not access.is_unique_lookup:
         on_keys = [node for node in rest if is_on_keys(access, node)]
         if (condition := conjunction(on_keys)) is not None:
             scan = FilteredIndexScan(*astuple(scan), filter=condition)
             rest = [node for node in rest if not is_on_keys(access, node)]
-    return nodes.Fetch(scan, conjunction(rest), (access.index,), unanswered=unanswered)
+    known = bounds.answered | bounds.enforced
+    if not known or index.kind != "btree" or (index.multikey and arrays is None):
+        return nodes.Fetch(scan, conjunction(rest), (index,))
+    left = residual_of(predicates, known)
+    return nodes.Fetch(scan, conjunction(rest), (index,), left is not None, left, arrays)
 
 
 def whole_index_candidates(
@@ -311,7 +309,7 @@ def _merged_branches(
 ) -> tuple[nodes.SortMerge, list[Access]] | None:
     """Return a SORT_MERGE and its accesses, if every branch can be scanned in sort order."""
     scans: list[nodes.IndexScan] = []
-    keys: list[MergeKey] = []
+    keys: list[MergeOrder] = []
     chosen = []
     for accesses in paced(choices, 100):
         for access in accesses:
@@ -451,7 +449,8 @@ def _ordered_scans(sort: Sorter, access: Access) -> nodes.SortMerge | None:
     if (direction := _direction(sort_keys, access, fixed)) is None:
         return None
     reverse = direction == "backward"
-    key = MergeKey(tuple(column.descending for column in access.columns[:length]), fixed, reverse)
+    descending = tuple(column.descending for column in access.columns[:length])
+    key = MergeOrder(descending, fixed, length == len(names), reverse)
     if count == 1:
         return nodes.SortMerge((access.scan(reverse=reverse),), (key,), sort.spec)
     return nodes.SortMerge(_point_scans(access, fixed, reverse=reverse), (key,) * count, sort.spec)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from heapq import heappop, heappush, heapreplace
+from operator import attrgetter
 from typing import Any, Final
 
 from msgspec import Struct
@@ -30,6 +31,7 @@ from psdb_store.records.states import State
 
 _EAGER_KEYS_THRESHOLD: Final = 20_000
 """Above this many records, a sort computes keys as rows arrive instead of decoding all at once."""
+_MERGED_AHEAD_MAX: Final = 1024
 _TRIM_FACTOR: Final = 4
 _TRIM_SLACK: Final = 4096
 
@@ -77,28 +79,31 @@ class Union(Stage):
         return {"dupsTested": len(self._seen) + self.dups_dropped, "dupsDropped": self.dups_dropped}
 
 
-class MergeKey(Struct, frozen=True):
+class MergeOrder(Struct, frozen=True):
     """The components of an index's keys that give the sort order of a scan.
 
     Attributes:
         descending: The directions of the leading index fields, up to the last sort field.
         fixed: The number of leading fields that the scan fixes to one value.
+        is_rest: Whether the index has no further fields.
         reverse: Whether the scan runs backward.
     """
 
     descending: tuple[bool, ...]
     fixed: int
+    is_rest: bool
     reverse: bool
 
-    def of(self, rows: list[tuple[bytes, int]]) -> list[bytes]:
+    def start_in(self, key: bytes) -> int:
+        """Return the length of the fixed fields, which is the same in all keys of the scan."""
+        return component_ends(key, self.descending[: self.fixed])[-1] if self.fixed else 0
+
+    def of(self, rows: list[tuple[bytes, int]], start: int) -> list[bytes]:
         """Return a key for each entry. The keys ascend in sort order, whatever the index is."""
-        descending, first = self.descending, rows[0][0]
-        ends = component_ends(first, descending)
-        start = ends[self.fixed - 1] if self.fixed else 0
-        if ends[-1] == len(first):  # the index has no further fields
+        if self.is_rest:
             keys = [key[start:] for key, _ in rows]
         else:
-            keys = [key[start : component_ends(key, descending)[-1]] for key, _ in rows]
+            keys = [key[start : component_ends(key, self.descending)[-1]] for key, _ in rows]
         return list(map(order.descending, keys)) if self.reverse else keys
 
 
@@ -109,29 +114,38 @@ class _MergeInput(Struct):
         number: Its position among the inputs, which breaks ties.
         keys: The merge key of each row.
         at: The position of the next row.
-        read_at: The value of `works` when the rows were read, which identifies that pull.
+        checked_at: The value of `works` in the latest pull that knew the rows to be in the index.
+        version: The scan's `version` at that time.
         size: The number of rows last requested. It grows while the merge keeps using this input.
+        start: The result of `MergeOrder.start_in`.
     """
 
     scan: IndexScan
-    key: MergeKey
+    key: MergeOrder
     number: int
     rows: list[tuple[bytes, int]] = []
     keys: list[bytes] = []
     at: int = 0
-    read_at: int = 0
+    checked_at: int = 0
+    version: int | None = None
     size: int = 0
+    start: int | None = None
 
 
 class MergeSorted(Stage):
-    """Merges index scans that are each in sort order, and returns each record once."""
+    """Merges index scans that are each in sort order, and returns each record once.
 
-    __slots__ = ("_dups_dropped", "_heap", "_inputs", "_seen", "_starved")
+    Args:
+        expected: The number of entries that the query needs at least, if there are that many.
+    """
 
-    def __init__(self, scans: list[IndexScan], keys: Sequence[MergeKey]) -> None:
+    __slots__ = ("_dups_dropped", "_expected", "_heap", "_inputs", "_seen", "_starved")
+
+    def __init__(self, scans: list[IndexScan], keys: Sequence[MergeOrder], expected: int) -> None:
         super().__init__(*scans)
         self._inputs = list(map(_MergeInput, scans, keys, range(len(scans))))
         self._starved = list(self._inputs)
+        self._expected = min(expected, _MERGED_AHEAD_MAX)
         self._heap: list[tuple[bytes, int]] = []
         self._seen: set[int] = set()
         self._dups_dropped = 0
@@ -139,9 +153,10 @@ class MergeSorted(Stage):
     def pull(self, want: int) -> list[tuple[bytes, int]]:
         """Return the next entries. Merging requires a buffered entry from each unfinished scan."""
         found: list[tuple[bytes, int]] = []
-        share = max(want // len(self._inputs), 1)
+        # A read of the index costs as much as merging ten entries, so most inputs need only one.
+        share = max(want, 3 * self._expected // 2) // len(self._inputs) + 1
         while want > 0:
-            want -= self._fill(share, want)
+            want -= self._fill(share)
             if self._starved:
                 break
             if not self._heap:
@@ -154,19 +169,22 @@ class MergeSorted(Stage):
         self.advanced += len(unseen)
         return unseen
 
-    def _fill(self, share: int, want: int) -> int:
+    def _fill(self, share: int) -> int:
         """Pull the scans whose buffers are empty, and return how many of them gave nothing."""
         starved, self._starved = self._starved, []
         for source in starved:
-            source.size = min(max(share, 2 * source.size), want)
+            source.size = max(share, min(2 * source.size, _MERGED_AHEAD_MAX))
             self._buffer(source, source.scan.pull(source.size))
         return len(self._starved)
 
     def _buffer(self, source: _MergeInput, rows: list[tuple[bytes, int]]) -> None:
         """Make entries the buffer of an input that is not in the heap."""
-        source.rows, source.at, source.read_at = rows, 0, self.works
+        source.rows, source.at = rows, 0
         if rows:
-            source.keys = source.key.of(rows)
+            if source.start is None:
+                source.start = source.key.start_in(rows[0][0])
+            source.keys = source.key.of(rows, source.start)
+            source.checked_at, source.version = self.works, source.scan.version
             heappush(self._heap, (source.keys[0], source.number))
         elif not source.scan.done:
             self._starved.append(source)
@@ -177,10 +195,12 @@ class MergeSorted(Stage):
         for count in range(1, want + 1):
             source = inputs[heap[0][1]]
             at = source.at
-            if source.read_at != current:  # a write may have removed what an earlier pull read
-                heappop(heap)
-                self._buffer(source, source.scan.remaining(source.rows[at:]))
-                return count - 1
+            if source.checked_at != current:  # a write may have removed what an earlier pull read
+                if source.version is None or source.version != source.scan.version:
+                    heappop(heap)
+                    self._buffer(source, source.scan.remaining(source.rows[at:]))
+                    return count - 1
+                source.checked_at = current
             found.append(source.rows[at])
             source.at = at = at + 1
             if at == len(source.rows):
@@ -189,6 +209,10 @@ class MergeSorted(Stage):
                 return count
             heapreplace(heap, (source.keys[at], source.number))
         return want
+
+    def total(self, name: str) -> int:
+        total: int = sum(map(attrgetter(name), (self, *self.children)))  # scans have no children
+        return total
 
     def counters(self) -> Document:
         dropped = self._dups_dropped

@@ -26,7 +26,7 @@ from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.record import Record, documents_of
-from psdb_store.records.states import State
+from psdb_store.records.states import State, sees_latest
 
 rid_of_entry: Final = itemgetter(1)
 _key_of_entry: Final = itemgetter(0)
@@ -323,6 +323,12 @@ class IndexScan(Stage):
         """Continue after the keys that start with `prefix`."""
         if not self.done:
             self._seek(prefix if self._reverse else prefix + PREFIX_END)
+
+    @property
+    def version(self) -> int | None:
+        """A value that changes before any returned entry disappears, or None if there is none."""
+        is_known = sees_latest(self._collection) and type(self._index) is not IdIndex
+        return self._index.removals if is_known else None
 
     def remaining(self, pairs: list[tuple[bytes, int]]) -> list[tuple[bytes, int]]:
         """Return those of some entries that the index still has. This scan has returned them."""
