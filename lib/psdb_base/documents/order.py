@@ -108,7 +108,8 @@ _SHARED_ELEMENTS_MAX: Final = 100_000
 _IDENTICAL_IF_EQUAL: Final = frozenset((bool, DatetimeMS, int, Int64, ObjectId, str))
 _LEAD_BIAS: Final = 2
 _EXPONENT_BIAS: Final = 8192
-_EXACT_INT: Final = 1 << 53
+_DOUBLE_BITS: Final = 53
+_EXACT_INT: Final = 1 << _DOUBLE_BITS
 _INVERTED: Final = bytes(255 - byte for byte in range(256))
 _pack_double: Final = struct.Struct(">d").pack
 _pack_number: Final = struct.Struct(">Bdx").pack
@@ -327,16 +328,15 @@ def _key_float(value: float, _: Collation | None) -> bytes:
 
 def integer_key(value: int, _: Collation | None = None) -> bytes:
     """Return the `key` of an integer. It suits those that no double equals, such as hashes."""
-    floor = float(value)
-    if floor == value:
-        return _key_float(floor, None)
-    if floor > value:
-        floor = math.nextafter(floor, -math.inf)
+    dropped = abs(value).bit_length() - _DOUBLE_BITS
+    if dropped <= 0 or (floor := value >> dropped << dropped) == value:
+        return _key_float(float(value), None)
     digits = b"%d" % abs(value)
-    body = b"%b%b\0" % (_pack_exponent(len(digits) - 1 + _EXPONENT_BIAS), digits.rstrip(b"0"))
+    exponent, digits = _pack_exponent(len(digits) - 1 + _EXPONENT_BIAS), digits.rstrip(b"0")
     if value > 0:
-        return b"%b%b\1%b" % (_NUMBER, _pack_double(-floor), body)
-    return _NUMBER + (b"%b\xfe%b" % (_pack_double(floor), body)).translate(_INVERTED)
+        return b"%b%b\1%b%b\0" % (_NUMBER, _pack_double(-floor), exponent, digits)
+    rest = b"%b\xfe%b%b\0" % (_pack_double(floor), exponent, digits)
+    return _NUMBER + rest.translate(_INVERTED)
 
 
 def _key_inexact(value: Decimal128, _: Collation | None) -> bytes:

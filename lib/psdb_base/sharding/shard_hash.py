@@ -9,9 +9,13 @@ keys evenly; it provides no security.
 
 from __future__ import annotations
 
+import hashlib
 import math
 import struct
-from functools import lru_cache
+from collections.abc import Sequence
+from functools import lru_cache, partial
+from itertools import chain
+from operator import attrgetter
 from typing import Any, Final
 
 from bson.decimal128 import Decimal128
@@ -26,16 +30,19 @@ from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.scheduling.pausing import pace
 
 try:  # for a short input, OpenSSL takes more than twice as long as CPython's own code
-    from _md5 import md5  # type: ignore[import-not-found]
+    from _md5 import md5 as _md5  # type: ignore[import-not-found]
 except ImportError:
-    from hashlib import md5
+    _md5 = partial(hashlib.md5, usedforsecurity=False)
 
 _RANKS: Final = {
     1: 10, 2: 15, 3: 20, 4: 25, 5: 30, 6: 0, 7: 35, 8: 40, 9: 45, 10: 5, 11: 50, 12: 55,
     13: 60, 14: 15, 15: 65, 16: 10, 17: 47, 18: 10, 19: 10, 127: 127, 255: -1,
 }  # fmt: skip
 _NESTED: Final = (3, 4)
-_SMALL_TYPES: Final = frozenset((int, Int64, ObjectId))
+_INTEGERS: Final = frozenset((int, Int64))
+_SMALL_TYPES: Final = _INTEGERS | {ObjectId}
+_BINARY: Final = attrgetter("binary")
+_DIGEST: Final = type(_md5()).digest
 _SHORT_CHARACTERS_MAX: Final = 128
 _LONG_MIN: Final = -(1 << 63)
 _LONG_MAX: Final = (1 << 63) - 1
@@ -44,6 +51,7 @@ _seeded_number: Final = struct.Struct("<iiq").pack
 _seeded_object_id: Final = struct.Struct("<ii12s").pack
 _seeded_string: Final = struct.Struct("<iii").pack
 _int64: Final = struct.Struct("<q")
+_first_int64: Final = struct.Struct("<q8x")
 _double: Final = struct.Struct("<d")
 
 
@@ -62,7 +70,7 @@ def hash64(value: Any) -> int:
         seeded = b"%b%b\0" % (_seeded_string(0, _RANKS[2], len(text) + 1), text)
     else:
         return _hash_encoded(value)
-    return _int64.unpack_from(md5(seeded, usedforsecurity=False).digest())[0]  # type: ignore[no-any-return]
+    return _int64.unpack_from(_md5(seeded).digest())[0]  # type: ignore[no-any-return]
 
 
 def hashed_key(value: Any) -> bytes:
@@ -73,16 +81,34 @@ def hashed_key(value: Any) -> bytes:
     return order.key(hash64(value))
 
 
+def hashes(values: Sequence[Any]) -> list[int]:
+    """Return the `hash64` of each value. Integers and ObjectIds need no call of it."""
+    kinds = set(map(type, values))
+    if kinds == {ObjectId}:
+        seeds = map(partial(_seeded_object_id, 0, _RANKS[7]), map(_BINARY, values))
+    elif values and kinds <= _INTEGERS and min(values) >= _LONG_MIN and max(values) <= _LONG_MAX:
+        seeds = map(partial(_seeded_number, 0, _RANKS[18]), values)
+    else:
+        return list(map(hash64, values))
+    digests = b"".join(map(_DIGEST, map(_md5, seeds)))
+    return list(chain.from_iterable(_first_int64.iter_unpack(digests)))
+
+
 def hashed_keys(values: list[Any]) -> list[bytes]:
     """Return the `hashed_key` of each value."""
-    return list(
-        map(_cached_key if _SMALL_TYPES.issuperset(map(type, values)) else hashed_key, values)
-    )
+    if len(values) > 1 and _SMALL_TYPES.issuperset(map(type, values)):
+        return list(_cached_keys(tuple(values)))
+    return list(map(hashed_key, values))
+
+
+@lru_cache(maxsize=1)
+def _cached_keys(values: tuple[Any, ...]) -> tuple[bytes, ...]:
+    """Cached, because a shard needs each key twice: to check its ownership, and for the index."""
+    return tuple(map(order.integer_key, hashes(values)))
 
 
 @lru_cache(maxsize=1024)
 def _cached_key(value: Any) -> bytes:
-    """Cached, because a shard needs each key twice: to check its ownership, and for the index."""
     return order.integer_key(hash64(value))
 
 
@@ -95,7 +121,7 @@ def _hash_encoded(value: Any) -> int:
             f"BSONObj size: {len(raw)} is invalid. Size must be between 0 and "
             f"{DOCUMENT_INTERNAL_BYTES_MAX}",
         )
-    digest = md5(_int32(0), usedforsecurity=False)
+    digest = _md5(_int32(0))
     for _, kind, data in fields(raw):
         _feed(digest, kind, data)
     return int(_int64.unpack(digest.digest()[:8])[0])

@@ -114,11 +114,16 @@ class KeyPattern:
 
     def keys(self, documents: list[Document]) -> list[bytes]:
         """Return the `key` of each document, in one pass if the pattern has one field."""
-        if self._single is not None:
-            values: list[Any] = list(map(dict.get, documents, repeat(self._single)))
-            if list not in set(map(type, values)):
-                return order.keys(values) if self.hashed is None else hashed_keys(values)
-        return list(map(self.key, documents))
+        if (values := self.single_values(documents)) is None:
+            return list(map(self.key, documents))
+        return order.keys(values) if self.hashed is None else hashed_keys(values)
+
+    def single_values(self, documents: list[Document]) -> list[Any] | None:
+        """Return the unhashed values of a key that is one top-level field, if all are valid."""
+        if self._single is None:
+            return None
+        values = list(map(dict.get, documents, repeat(self._single)))
+        return None if list in set(map(type, values)) else values
 
     def bound_key(self, bound: Document) -> bytes:
         """Return the encoded key of a chunk bound, whose hashed field is already a hash.

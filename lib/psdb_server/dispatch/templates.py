@@ -27,7 +27,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import MongoError, without_traceback
+from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
@@ -95,6 +95,8 @@ _FIELDS_AT: Final = _OPENING.size
 _BODY_FIRST: Final = struct.pack("<iIB", OP_MSG, 0, 0)
 _SIZE: Final = struct.Struct("<i")
 _FILTER_AT: Final = len(b"\x03filter\0")
+_STATEMENT_IDS: Final = "stmtIds"
+_IDS_START: Final = b"\x04stmtIds\0"
 _LONG: Final = 0x12
 _MESSAGE_BYTES_MAX: Final = 16 * 1024
 _REQUEST_FIELD_BYTES_MAX: Final = 96
@@ -126,7 +128,7 @@ class RequestTemplate:
         statement_ids, attempt: Its `stmtIds` and `$attempt`, if it is a part of a routed write.
         page: Its limit and skip, as far as they have placeholders. They are also in `body`.
         after: Its `afterClusterTime`, as an integer.
-        request_fields: For each of its `REQUEST_FIELDS`, the constant bytes and the placeholder.
+        has_request_fields: Whether it has any of the `REQUEST_FIELDS`.
         send: Sends its reply at once, so that the client need not wait for the accounting.
         fast_path: The cached handler, or None if it has not been opened or has been invalidated.
     """
@@ -138,6 +140,8 @@ class RequestTemplate:
         "_decoded_session",
         "_decoded_time",
         "_grants",
+        "_has_elements",
+        "_has_ids",
         "_is_bound",
         "_is_from_server",
         "_leading",
@@ -145,6 +149,7 @@ class RequestTemplate:
         "_page",
         "_parts",
         "_proof",
+        "_request_fields",
         "_sequence",
         "_session",
         "_tail",
@@ -159,6 +164,7 @@ class RequestTemplate:
         "elements",
         "fast_path",
         "generic",
+        "has_request_fields",
         "head",
         "is_batch",
         "lsid",
@@ -167,7 +173,6 @@ class RequestTemplate:
         "ns",
         "page",
         "raw",
-        "request_fields",
         "request_id",
         "send",
         "statement",
@@ -195,18 +200,26 @@ class RequestTemplate:
         while rest and rest[0][0] in constant:
             first = rest.pop(0)
         trailing = {name for name, *_ in rest}
+        # The length of a router's `stmtIds` varies, so they take the place of the statements.
+        self._has_ids = bool(message.sequences and rest and rest[0][0] == _STATEMENT_IDS)
         self._leading = dict.fromkeys(takewhile(lambda name: name not in trailing, body))
         self._is_bound = message.overrides is not None
         self.varying = tuple(name for name, *_ in rest if name in varying)
         self.body = {name: value for name, value in body.items() if name not in varying}
-        count = len(self.varying)
+        count = len(self.varying) + self._has_ids
         if any(name in varying for name, *_ in rest[count:]) or len(message.sequences) > 1:
+            raise ValueError
+        if self._has_ids and self.varying:
             raise ValueError
         if len(trailing) < len(rest):
             raise ValueError
         self.head = raw[4 : first[3]]
         self._sequence = message.sequences[0][0].encode() + b"\0" if message.sequences else b""
         self._compile_tail(raw, rest[count - 1][3] if count else first[3], rest[count:])
+        self._has_elements, self.has_request_fields = (
+            count > 0,
+            self._has_ids or bool(self._request_fields),
+        )
         self.raw = self.elements = self.statement = b""
         self._decoded_session, self._decoded_time = b"", -1
         self.request_id = 0
@@ -215,7 +228,7 @@ class RequestTemplate:
         self.attempt: Document | None = None
         self.after: int | None = None
         self._is_from_server = connection.kind is PeerKind.SERVER
-        if self.request_fields and not self._is_from_server:
+        if self.has_request_fields and not self._is_from_server:
             raise ValueError
         self.fast_path: FastPath | None = None
 
@@ -244,7 +257,7 @@ class RequestTemplate:
             places.get(name, 0)
             for name in ("session", "number", "time", "after", "timeout", "comment")
         )
-        self.request_fields = {
+        self._request_fields = {
             name: (b"%c%b\0%b" % (kind, name.encode(), raw[start : start + 4]), places[name])
             for name, kind, start, _ in fields
             if name in REQUEST_FIELDS
@@ -262,7 +275,11 @@ class RequestTemplate:
         self.request_id, kind, size = _OPENING.unpack_from(raw)
         start, end = _FIELDS_AT + len(self.head), BODY_AT + size - self._tail_bytes
         left = len(raw) - end - self._tail.size
-        if kind != _BODY_FIRST or left < 0 or not (end > start if self.varying else end == start):
+        if (
+            kind != _BODY_FIRST
+            or left < 0
+            or not (end > start if self._has_elements else end == start)
+        ):
             return False
         parts = self._tail.unpack_from(raw, end)
         if parts[::2] != self._constants:
@@ -317,8 +334,8 @@ class RequestTemplate:
         """
         generic = self.generic.copy()
         try:
-            fields = bson_codec.decode(close_body(self.elements)) if self.elements else {}
-            if self.request_fields:
+            fields = bson_codec.decode(close_body(self.elements)) if self.varying else {}
+            if self.has_request_fields:
                 self.body |= self._decode_request_fields()
                 parse_request_fields(generic, self.body)
         except MongoError as error:
@@ -343,12 +360,12 @@ class RequestTemplate:
 
     def take_request_fields(self) -> bool:
         """Set `statement_ids` and `attempt`. Return False if only the general path will do."""
-        if "$client" in self.request_fields:  # a middleware puts it into the log entries
+        if "$client" in self._request_fields:  # a middleware puts it into the log entries
             return False
         try:
             fields = self._decode_request_fields()
-            if "stmtIds" in fields:
-                self.statement_ids = parse_statement_ids(fields["stmtIds"])
+            if _STATEMENT_IDS in fields:
+                self.statement_ids = parse_statement_ids(fields[_STATEMENT_IDS])
         except MongoError as error:
             without_traceback(error)
             return False
@@ -358,7 +375,14 @@ class RequestTemplate:
     def _decode_request_fields(self) -> Document:
         """Return the latest request's `REQUEST_FIELDS`. Raises InvalidBSON (22)."""
         parts = self._parts
-        elements = [start + parts[place] for start, place in self.request_fields.values()]
+        elements = [start + parts[place] for start, place in self._request_fields.values()]
+        if self._has_ids:
+            size = _SIZE.pack(len(self.elements) - len(_IDS_START))
+            if not self.elements.startswith(_IDS_START + size):
+                raise MongoError(
+                    Code.INVALID_BSON, "the request has other fields than its template"
+                )
+            elements.append(self.elements)
         return bson_codec.decode(close_body(b"".join(elements)))
 
     def _update_identifiers(self) -> None:
@@ -464,7 +488,7 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
             if (
                 node.optimizations.allows("fastPath")
                 and not node.fail_points.active
-                and (not template.request_fields or template.take_request_fields())
+                and (not template.has_request_fields or template.take_request_fields())
             ):
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(
                     template, template.generic.routed

@@ -179,9 +179,8 @@ class BTree:
         """Add entries, ignoring those already present."""
         fences, leaves, sizes = self._fences, self._leaves, self._sizes
         for entry in entries:
-            number = bisect_right(fences, entry)
-            leaf = leaves[number]
-            if not isinstance(leaf, list):
+            leaf = leaves[number := bisect_right(fences, entry)]
+            if type(leaf) is not list:
                 leaf = self._open(number)
             at = bisect_right(leaf, entry)
             if at and leaf[at - 1] == entry:
@@ -189,8 +188,8 @@ class BTree:
             leaf.insert(at, entry)
             self.count += 1
             self.size_bytes += len(entry)
-            sizes[number] = len(leaf)
-            if len(leaf) == 2 * LEAF_ENTRIES:
+            sizes[number] = size = len(leaf)
+            if size == 2 * LEAF_ENTRIES:
                 # The upper half stays unpacked, because most keys are inserted in ascending order.
                 leaves.insert(number, _packed(leaf[:LEAF_ENTRIES]))
                 del leaf[:LEAF_ENTRIES]

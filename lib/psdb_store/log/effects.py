@@ -14,7 +14,7 @@ from bson.objectid import ObjectId
 from psdb_base.documents import diff as differences
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.encoding.extjson import document_line, document_lines
+from psdb_base.encoding.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
 from psdb_base.scheduling.pausing import declare_pure
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.records.rows import Rows
@@ -34,7 +34,7 @@ def encode(rows: Rows, shard_key: KeyPattern | None, *, is_format_1: bool) -> li
             return _filled(
                 head, b'%d,"o":%b' + (b"}" if is_format_1 else end), rows.rids, rows.lines
             )
-        keys = _key_lines(pattern, rows.docs)
+        keys = _key_lines(pattern, rows.docs, are_plain=all(rows.plain))
         return _filled(head, b'%d,"k":%b,"o":%b' + end, rows.rids, keys, rows.lines)
     keys = _key_lines(pattern, rows.old_docs)
     if kind == "delete":
@@ -58,10 +58,13 @@ def _filled(head: bytes, form: bytes, *columns: list[int] | list[bytes]) -> list
     return list(map((head.replace(b"%", b"%%") + form).__mod__, zip(*columns)))  # noqa: B905
 
 
-def _key_lines(pattern: KeyPattern | None, docs: list[Document]) -> list[bytes]:
+def _key_lines(
+    pattern: KeyPattern | None, docs: list[Document], *, are_plain: bool = False
+) -> list[bytes]:
     """Encode the document keys: the shard key fields, then `_id`."""
     if pattern is not None:
-        return document_lines(list(map(pattern.document_key, docs)))
+        keys = list(map(pattern.document_key, docs))
+        return joined_lines(keys).split(LINE_SEPARATOR) if are_plain else document_lines(keys)
     if type(docs[0].get("_id")) in (int, ObjectId):
         return list(map(_id_line, docs))
     return document_lines([{"_id": doc["_id"]} if "_id" in doc else {} for doc in docs])

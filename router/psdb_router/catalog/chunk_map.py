@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
+from functools import cached_property
 from itertools import repeat
 from typing import Any
 
+from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
+from psdb_base.sharding.shard_hash import hashes
 from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_base.sharding.shard_versions import RoutingMetadata, ShardVersion
 from psdb_query.measurements import with_sorted_metadata
@@ -103,8 +106,20 @@ class ChunkMap:
         """Return the shard of each document's `insert_key`."""
         if options := self.row.get("timeseriesFields"):
             documents = [with_sorted_metadata(document, options) for document in documents]
-        ends = map(bisect_right, repeat(self.lows), self.pattern.keys(documents), repeat(1))
+        pattern, splits = self.pattern, self._hashed_splits
+        if splits is not None and (values := pattern.single_values(documents)) is not None:
+            chunks = map(bisect_right, repeat(splits), hashes(values))
+            return list(map(self.shards.__getitem__, chunks))
+        ends = map(bisect_right, repeat(self.lows), pattern.keys(documents), repeat(1))
         return [self.shards[end - 1] for end in ends]
+
+    @cached_property
+    def _hashed_splits(self) -> list[int] | None:
+        """The split points of a hashed key. Encoding a hash costs twice as much as computing it."""
+        if self.pattern.names != (name := self.pattern.hashed,):
+            return None
+        splits = [chunk["min"][name] for chunk in self.chunks[1:]]
+        return list(map(int, splits)) if {int, Int64}.issuperset(map(type, splits)) else None
 
     def shard_of(self, key: bytes) -> str:
         """Return the shard that owns a key."""

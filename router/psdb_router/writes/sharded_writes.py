@@ -264,11 +264,11 @@ class WriteBatch:
 
     def _command(self, kind: str, writes: list[Write]) -> Document:
         """Build the command for some statements, which travel separately as a sequence."""
-        command = {kind: self.name, **self.options, **self.passthrough.for_write()}
-        if "txnNumber" in command:
+        command, generic = {kind: self.name, **self.options}, self.passthrough.for_write()
+        if "txnNumber" in generic:  # in this position, a shard's template allows any length
             number = self._statement_id if self.statement_ids else _INDEX
             command["stmtIds"] = list(map(number, writes))
-        return command
+        return command | generic
 
     def _statement_id(self, write: Write) -> int:
         if self.statement_ids is not None and write.index < len(self.statement_ids):

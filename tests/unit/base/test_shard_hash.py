@@ -1,5 +1,7 @@
 """The shard key hash: its fast paths agree with the general case."""
 
+import random
+
 import pytest
 from bson import Int64, ObjectId
 from bson.decimal128 import Decimal128
@@ -32,3 +34,27 @@ def test_ranges_contain_keys_from_their_lower_bound_to_before_their_upper_bound(
     ranges = Ranges([(b"b", b"d"), (b"d", b"e"), (b"g", b"h")])
     assert ranges.contains_all([b"b", b"d", b"dz", b"g"])
     assert not any(ranges.contains_all([b"c", key]) for key in (b"a", b"e", b"f", b"h"))
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        [0, -1, Int64(7), 2**63 - 1, -(2**63)],
+        [ObjectId(), ObjectId()],
+        [1, ObjectId()],
+        [1, True],
+        [],
+    ],
+)
+def test_a_batch_has_the_hashes_of_its_values(values):
+    expected = list(map(shard_hash.hash64, values))
+    assert shard_hash.hashes(values) == expected
+    assert shard_hash.hashed_keys(values) == list(map(order.key, expected))
+
+
+def test_the_key_of_a_hash_is_that_of_its_number():
+    rng = random.Random(1)
+    edges = [2**bits + step for bits in (0, 52, 53, 54, 62) for step in (-1, 0, 1)]
+    numbers = [*edges, 10**18, 10**18 + 1, 2**63 - 1, *(rng.getrandbits(63) for _ in range(3000))]
+    for number in (*numbers, *(-each for each in numbers), -(2**63)):
+        assert order.integer_key(number) == order.key(Decimal128(str(number))), number

@@ -186,3 +186,11 @@ def test_keys() -> None:
         with pytest.raises(MongoError) as caught:
             check_pattern(wrong)
         assert caught.value.code == 2
+
+
+@settings(deadline=None, max_examples=examples(100))
+@given(st.sampled_from(PATTERNS), st.lists(documents, max_size=6), st.lists(documents, max_size=6))
+def test_a_batch_of_inserts_goes_where_each_document_would(spec, cuts, others):
+    chunk_map, batch = map_of(spec, cuts), [*cuts, *others]
+    expected = [chunk_map.shard_of(chunk_map.insert_key(document)) for document in batch]
+    assert chunk_map.shards_for_inserts(batch) == expected
