@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
+from operator import attrgetter
 from typing import Any, Final
 
 from bson.int64 import Int64
+from bson.objectid import ObjectId
 
 from psdb_base.documents import order
 from psdb_base.scheduling.paced_sort import paced_sorted
@@ -19,6 +21,7 @@ from psdb_base.scheduling.pausing import CHUNK, pace, paced
 _VALUES_MAX: Final = 100_000
 """A longer list would keep one library call busy for too long."""
 _VALUES_PER_STEP: Final = 16
+_BINARY: Final = attrgetter("binary")
 _NUMBERS: Final = frozenset((float, int, Int64))
 
 
@@ -83,7 +86,12 @@ def sorted_by(
 
 def position_of(value: Any, values: list[Any], collation: order.Collation | None) -> int:
     """Return the position of the first of `values` that equals `value`, or -1."""
-    if is_native(extended := [*values, value], collation):
+    extended = [*values, value]
+    if type(value) is ObjectId and len(values) <= CHUNK and set(map(type, values)) == {ObjectId}:
+        pace(len(values))
+        position = (ids := list(map(_BINARY, extended))).index(ids[-1])
+        return position if position < len(values) else -1
+    if is_native(extended, collation):
         position = extended.index(value)
         return position if position < len(values) else -1
     for position, element in enumerate(chain.from_iterable(_parts(values))):

@@ -289,7 +289,7 @@ def _floor_decimal(parts: decimal_bits.Parts) -> tuple[float, bytes]:
         return (-math.inf if parts.negative else math.nextafter(math.inf, 0.0)), tail
     if adjusted < -326:
         return (-math.ulp(0.0) if parts.negative else 0.0), tail
-    nearest = float(decimal_bits.text(parts))
+    nearest = float(f"{'-' * parts.negative}{parts.coefficient}e{parts.exponent}")
     if math.isinf(nearest):
         return (nearest if nearest < 0 else math.nextafter(math.inf, 0.0)), tail
     numerator, denominator = nearest.as_integer_ratio()

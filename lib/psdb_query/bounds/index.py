@@ -14,7 +14,6 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents.paths import array_index
-from psdb_base.documents.values import SCALAR_TYPES
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.bounds.expr import ExprComparison, comparison_bounds, comparisons
 from psdb_query.bounds.intervals import (
@@ -27,6 +26,7 @@ from psdb_query.bounds.intervals import (
 )
 from psdb_query.context import Collation, Env
 from psdb_query.filters import tree
+from psdb_query.filters.branches import branches_of
 
 
 class IndexField(Struct, frozen=True):
@@ -66,7 +66,6 @@ class IndexBounds(Struct, frozen=True):
         return not self.fields[0].is_full
 
 
-_LONG_OR_BRANCHES: Final = 16
 _Scopes = tuple[tuple[int, str], ...]
 """The `$elemMatch` nodes that enclose a predicate, as (identity, path), outermost first."""
 
@@ -153,8 +152,8 @@ def conjuncts(node: tree.Node) -> list[tree.Node]:
 
 def _projections(node: tree.Node) -> list[tuple[str, tree.Node | None]]:
     """Return the result of `project` for each path. A `$nor` is traversed only once for all."""
-    if isinstance(node, tree.Or) and (simple := _projections_of_branches(node)) is not None:
-        return simple
+    if (branches := branches_of(node)) is not None and branches.are_compound_keys:
+        return [(path, tree.In(path, tuple(values))) for path, values in branches.columns.items()]
     paths = _paths(node)
     if not isinstance(node, tree.Nor) or len(paths) < 2:
         return [(path, project(node, path)) for path in paths]
@@ -163,27 +162,6 @@ def _projections(node: tree.Node) -> list[tuple[str, tree.Node | None]]:
         kept.setdefault(frozenset(_whole_paths(child)), []).append(child)
     found = ((path, kept.get(frozenset((path,)))) for path in paced(paths, 2))
     return [(path, tree.Nor(tuple(children))) for path, children in found if children]
-
-
-def _projections_of_branches(node: tree.Or) -> list[tuple[str, tree.Node | None]] | None:
-    """Project a long `$or` of equalities on several paths in one pass, as an `$in` for each."""
-    if len(node.children) < _LONG_OR_BRANCHES:
-        return None
-    columns: dict[str, list[Any]] = {}
-    for child in paced(node.children):
-        if type(child) is not tree.And:
-            return None
-        values = {
-            part.path: part.value
-            for part in paced(child.children)
-            if type(part) is tree.Compare and part.op == "$eq" and type(part.value) in SCALAR_TYPES
-        }
-        if len(values) < len(child.children):
-            return None
-        for path, value in values.items():
-            columns.setdefault(path, []).append(value)
-    count = len(node.children)
-    return [(path, tree.In(path, tuple(of))) for path, of in columns.items() if len(of) == count]
 
 
 def _paths(node: tree.Node) -> list[str]:

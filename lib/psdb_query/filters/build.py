@@ -18,6 +18,7 @@ from psdb_query import geo, regex
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import truthy
 from psdb_query.filters import predicates, tree
+from psdb_query.filters.branches import BRANCHES_MIN, branches_of
 from psdb_query.filters.operands import is_regex
 from psdb_query.filters.traverse import Test, match_path
 
@@ -28,7 +29,7 @@ _LISTS: Final = (tree.And, tree.Nor, tree.Or)
 _NESTED_COUNTED_MIN: Final = 4
 _GROUP_BRANCHES: Final = 64
 _EQUALITY_SET_MIN: Final = 16
-"""This many equalities on one path, as in `$all` or `$or`, are matched as a set in one pass."""
+"""This many equalities on one path, as in `$all`, are matched as a set in one pass."""
 
 
 def compile_match(node: tree.Node, ctx: CompileContext) -> Match:
@@ -65,29 +66,10 @@ def split_or(node: tree.Or) -> tuple[tree.In | None, tree.Or]:
 
 
 def _implied_in(node: tree.Or) -> tree.In | None:
-    if len(node.children) < _EQUALITY_SET_MIN:
+    if (branches := branches_of(node)) is None or not (columns := branches.columns):
         return None
-    values: dict[str, list[Any]] = {path: [] for path in _equalities(node.children[0])}
-    for child in paced(node.children, 3):
-        found = _equalities(child)
-        if not values.keys() <= found.keys():
-            values = {path: column for path, column in values.items() if path in found}
-        if not values:
-            return None
-        for path, column in values.items():
-            column.append(found[path])
-    path = max(values, key=lambda path: len(set(map(order.key, values[path][:_EQUALITY_SET_MIN]))))
-    return tree.In(path, tuple(values[path]))
-
-
-def _equalities(node: tree.Node) -> dict[str, Any]:
-    """Return the values that the conjuncts of a node require, by path."""
-    parts = node.children if isinstance(node, tree.And) else (node,)
-    return {
-        part.path: part.value
-        for part in paced(parts)
-        if isinstance(part, tree.Compare) and part.op == "$eq"
-    }
+    path = max(columns, key=lambda path: len(set(map(order.key, columns[path][:BRANCHES_MIN]))))
+    return tree.In(path, tuple(columns[path]))
 
 
 _WHOLE_ARRAY: Final = frozenset({tree.ElemMatchObject, tree.ElemMatchValue, tree.Size})
@@ -337,19 +319,10 @@ def _match_and(node: tree.And, ctx: CompileContext) -> Match:
 
 
 def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
-    implied = _implied_in(node)
-    if implied is None or not all(map(_only_compares, paced(node.children))):
+    implied, branches = _implied_in(node), branches_of(node)
+    if implied is None or branches is None or not branches.compiles:
         return _match_branches(node, ctx)
     return _KeyedOr(node, implied, ctx).matches
-
-
-def _only_compares(node: tree.Node) -> bool:
-    """Return whether a branch consists of comparisons, which compile without errors."""
-    parts = node.children if type(node) is tree.And else (node,)
-    return all(
-        type(part) in (tree.Compare, tree.Exists) or (type(part) is tree.In and not part.regexes)
-        for part in paced(parts)
-    )
 
 
 class _KeyedOr:

@@ -24,6 +24,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, UNDEFINED, Symbol, raw_bytes
+from psdb_base.encoding import decimal_bits
 from psdb_base.scheduling.pausing import paced
 from psdb_query.filters.traverse import Test
 from psdb_query.filters.tree import BitsOp, CompareOp
@@ -49,7 +50,7 @@ def is_nan(value: Any) -> bool:
     kind = value.__class__
     if kind is float:
         return math.isnan(value)
-    return kind is Decimal128 and value.to_decimal().is_nan()
+    return kind is Decimal128 and decimal_bits.parts(value).kind == "nan"
 
 
 def comparison(op: CompareOp, operand: Any, collation: Any = None) -> Test:
@@ -92,12 +93,22 @@ def _plain_number(op: CompareOp, operand: float) -> Test:
 
 def _decimal(op: CompareOp, operand: Any) -> Test:
     """Compare numbers in BSON order. `operand` is not NaN, so a NaN value never matches."""
-    relation = RELATIONS[op]
+    relation, bound = RELATIONS[op], None
 
     def test(value: Any) -> bool:
-        return not is_nan(value) and relation(order.compare(value, operand), 0)
+        nonlocal bound
+        if bound is None:  # most filters on numbers never meet a decimal
+            bound = _exact(operand)
+        return not (number := _exact(value)).is_nan() and relation(number, bound)
 
     return test
+
+
+def _exact(number: Any) -> Decimal:
+    if number.__class__ is not Decimal128:
+        return Decimal(number)
+    kind, negative, coefficient, exponent, _ = decimal_bits.parts(number)
+    return Decimal("-" * negative + (f"{coefficient}E{exponent}" if kind == "finite" else kind))
 
 
 def _number(op: CompareOp, operand: Any) -> Test:

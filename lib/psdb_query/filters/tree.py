@@ -32,8 +32,8 @@ class And(Struct, frozen=True):
     all_of: tuple[str, list[Any]] | None = None
 
 
-class Or(Struct, frozen=True):
-    """At least one child matches."""
+class Or(Struct, frozen=True, dict=True):
+    """At least one child matches. Its `__dict__` keeps the result of `branches_of`."""
 
     children: tuple[Node, ...]
 

@@ -101,7 +101,7 @@ class Loop:
 
     def contains(self, p: Vector) -> bool:
         """Return whether a point is inside or on an edge."""
-        return self._may_contain(p) and (on_line(p, self.index) or self._encloses(p))
+        return self._may_contain(p) and (self._encloses(p) or on_line(p, self.index))
 
     def strictly_contains(self, p: Vector) -> bool:
         """Return whether a point is inside and not on an edge."""

@@ -9,6 +9,7 @@ scores 10% more. A term's score in a document is the sum over the document's str
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Any, Final
 
 from msgspec import Struct
@@ -27,7 +28,7 @@ _OVERRIDE_TYPE: Final = 17261
 _EXACT_MATCH_BONUS: Final = 0.1
 
 
-class TextFields(Struct, frozen=True):
+class TextFields(Struct, frozen=True, dict=True):
     """The fields and language settings of a text index.
 
     Attributes:
@@ -52,12 +53,12 @@ class TextFields(Struct, frozen=True):
     ) -> Iterator[tuple[str, Language, float]]:
         if not prefix or language.version > 1:  # subdocuments can override since version 2
             language = self._language_of(document, language)
+        weights, parents, wildcard = self.weights, self._parents, self.weights.get(WILDCARD, 0)
         for name, value in document.items():
-            if name == self.override:
-                continue
-            path = f"{prefix}{name}"
-            weight, has_indexed_children = self._weight(path)
-            if weight or has_indexed_children:
+            path = prefix + name
+            if (wildcard or path in weights or path in parents) and name != self.override:
+                has_indexed_children = bool(wildcard) or path in parents
+                weight = weights.get(path, wildcard)
                 yield from self._value(value, path, weight, has_indexed_children, language)
 
     def _value(
@@ -74,15 +75,12 @@ class TextFields(Struct, frozen=True):
                 if type(element) is not list:
                     yield from self._value(element, path, weight, has_indexed_children, language)
 
-    def _weight(self, path: str) -> tuple[float, bool]:
-        """Return the weight of a path, and whether any path below it is indexed."""
-        weights = self.weights
-        wildcard = weights.get(WILDCARD)
-        weight = weights.get(path, wildcard or 0)
-        if wildcard:
-            return weight, True
-        below = f"{path}."
-        return weight, any(name.startswith(below) for name in weights)
+    @cached_property
+    def _parents(self) -> frozenset[str]:
+        """The paths below which some path is indexed."""
+        return frozenset(
+            path[:at] for path in self.weights for at, each in enumerate(path) if each == "."
+        )
 
     def _language_of(self, document: Document, language: Language) -> Language:
         if self.override not in document:
@@ -106,19 +104,24 @@ class TextFields(Struct, frozen=True):
 
     def matches(self, document: Document, search: Search) -> bool:
         """Return whether a document matches a search."""
+        texts = list(self.texts(document))
+        if search.phrases or search.negated_phrases:  # much cheaper than finding the terms
+            normalized = [search.normalized(text) for text, _, _ in texts]
+            if not all(_occurrences(search.phrases, normalized, search)):
+                return False
+            if search.negated_phrases and any(
+                _occurrences(search.negated_phrases, normalized, search)
+            ):
+                return False
         has_term = False
-        normalized: list[str] = []
-        for text, language, _weight in self.texts(document):
+        for text, language, _weight in texts:
             for term in search.exact_terms(text, language):
                 if term in search.negated:
                     return False
                 has_term = has_term or term in search.positive
-            normalized.append(search.normalized(text))
-        if not has_term:
-            return False
-        if any(_occurrences(search.negated_phrases, normalized, search)):
-            return False
-        return all(_occurrences(search.phrases, normalized, search))
+                if has_term and not search.negated:
+                    return True
+        return has_term
 
 
 def _occurrences(phrases: list[str], texts: list[str], search: Search) -> Iterator[bool]:

@@ -179,8 +179,9 @@ class BTree:
         """Add entries, ignoring those already present."""
         fences, leaves, sizes = self._fences, self._leaves, self._sizes
         for entry in entries:
-            leaf = leaves[number := bisect_right(fences, entry)]
-            if type(leaf) is not list:
+            number = bisect_right(fences, entry)
+            leaf = leaves[number]
+            if not isinstance(leaf, list):
                 leaf = self._open(number)
             at = bisect_right(leaf, entry)
             if at and leaf[at - 1] == entry:
@@ -188,8 +189,8 @@ class BTree:
             leaf.insert(at, entry)
             self.count += 1
             self.size_bytes += len(entry)
-            sizes[number] = size = len(leaf)
-            if size == 2 * LEAF_ENTRIES:
+            sizes[number] = len(leaf)
+            if len(leaf) == 2 * LEAF_ENTRIES:
                 # The upper half stays unpacked, because most keys are inserted in ascending order.
                 leaves.insert(number, _packed(leaf[:LEAF_ENTRIES]))
                 del leaf[:LEAF_ENTRIES]

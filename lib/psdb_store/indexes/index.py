@@ -53,7 +53,7 @@ def _key_fields(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | No
     names = [*spec["key"], *(partial.paths if partial is not None else ())]
     if kind == "text":
         names += [*spec["weights"], spec["language_override"]]
-    if kind == "wildcard" or "$**" in names or "" in names:
+    if "$**" in names or "" in names:
         return None
     return tuple(sorted({name.partition(".")[0] for name in names}))
 

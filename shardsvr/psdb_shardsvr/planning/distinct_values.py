@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from psdb_base.documents import paths
-from psdb_base.documents.values import MISSING, UNDEFINED, Document
+from psdb_base.documents.values import MISSING, SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.scheduling.pausing import declare_pure, paced
 
 declare_pure(__name__)
@@ -18,6 +18,8 @@ def values_at(document: Document, parts: tuple[str, ...], *, as_keys: bool) -> l
     With `as_keys`, a missing field yields null, an empty array yields undefined, and a nested array
     yields its elements. MongoDB returns these values from a distinct scan, which reads the index.
     """
+    if len(parts) == 1 and type(value := document.get(parts[0])) in SCALAR_TYPES:
+        return [value]
     found = list(_follow(document, parts))
     values = _unwound(found)
     if not as_keys:

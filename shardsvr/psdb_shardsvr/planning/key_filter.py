@@ -13,10 +13,11 @@ from typing import Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
+from psdb_base.scheduling.pausing import paced
 from psdb_query.bounds import keys
 from psdb_query.filters import tree
+from psdb_query.filters.branches import branches_of
 from psdb_query.filters.build import Match, compile_match
-from psdb_query.filters.filter import walk
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.indexes import Access, layout_of
 from psdb_shardsvr.planning.query import Query
@@ -37,11 +38,22 @@ def is_on_keys(access: Access, condition: tree.Node) -> bool:
     index = access.index
     if index.kind != "btree" or index.multikey or index.collation or not access.same_collation:
         return False
-    return all(
-        isinstance(node, _LOGICAL)
-        or (isinstance(node, _BY_VALUE) and node.path in index.key_pattern)
-        for node in walk(condition)
-    )
+    paths = _paths_by_value(condition)
+    return paths is not None and index.key_pattern.keys() >= paths
+
+
+def _paths_by_value(node: tree.Node) -> frozenset[str] | None:
+    """Return the paths of a condition, or None unless all of its parts are `_BY_VALUE`."""
+    if (branches := branches_of(node)) is not None and branches.paths is not None:
+        return branches.paths
+    if not isinstance(node, _LOGICAL):
+        return frozenset((node.path,)) if isinstance(node, _BY_VALUE) else None
+    paths: set[str] = set()
+    for child in paced((node.child,) if isinstance(node, tree.Not) else node.children):
+        if (found := _paths_by_value(child)) is None:
+            return None
+        paths |= found
+    return frozenset(paths)
 
 
 class FilteredIndexScan(nodes.IndexScan, frozen=True, kw_only=True):
@@ -61,7 +73,7 @@ class _FilteredScan(scanning.IndexScan):
 
     def __init__(self, query: Query, node: FilteredIndexScan) -> None:
         super().__init__(query.state, node.index, node.ranges, reverse=node.reverse)
-        paths = {part.path for part in walk(node.filter) if isinstance(part, _BY_VALUE)}
+        paths = _paths_by_value(node.filter) or ()
         self._fields = [
             (at, path.split(".")) for at, path in enumerate(node.pattern) if path in paths
         ]

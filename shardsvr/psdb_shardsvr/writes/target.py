@@ -6,7 +6,6 @@ The check is pure, so it may pause. Its result holds while the collection's opti
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import repeat
 from typing import Any, Final
 
 from bson.regex import Regex
@@ -60,11 +59,13 @@ class Target(Struct):
             if not batch.fields.issuperset(self.validated_fields):
                 batch.decode()
         olds = batch.olds
-        if len(batch.raws) > 1:  # a rule that all documents pass at once needs no loop
-            if owned is not None and (olds or owned.owns_all(batch.documents)):
-                owned = None
-            if owned is None and leaves_shard is None and validators is None and _is_plain(batch):
-                return batch
+        if (
+            owned is not None
+            and len(batch.raws) > 1
+            and not olds
+            and owned.owns_all(batch.documents)
+        ):
+            owned = None
         for at, raw in enumerate(batch.raws):
             if not raw:
                 continue
@@ -106,12 +107,6 @@ class Target(Struct):
         """The top-level fields that `check` needs decoded."""
         paths = () if self.ownership is None else self.ownership.pattern.names
         return ["_id", *(path.partition(".")[0] for path in paths)]
-
-
-def _is_plain(batch: Batch) -> bool:
-    """Return whether all documents are small, and all new ones have a scalar `_id`."""
-    ids = () if batch.olds else map(dict.get, batch.documents, repeat("_id"))
-    return max(map(len, batch.raws)) <= _SHALLOW_BYTES and SCALAR_TYPES.issuperset(map(type, ids))
 
 
 @pausable

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
+from pymongo.errors import OperationFailure
 
 POSTS, CATEGORIES = 1200, 6
 ENGLISH = {"locale": "en", "strength": 1}
@@ -213,3 +214,14 @@ def test_a_query_with_several_scans_of_an_index_counts_as_one_access(blog):
             {"$or": [{"cat": 1, "at": 7}, {"cat": 2, "title": "b2"}]}, hint="cat_1_at_-1"
         )
     assert accesses() - before == 6
+
+
+def test_a_join_by_a_list_reads_the_foreign_collection_once(blog):
+    stages = [{"$match": {"$expr": {"$in": ["$at", "$$wanted"]}}}, {"$project": {"_id": 1}}]
+    wanted = [{"$add": ["$_id", 7.0]}, "$_id", None, "$_id", "text"]
+    found, _, docs = join(blog, stages, let={"wanted": wanted})
+    assert found == [[{"_id": n}, {"_id": n + 7}] for n in range(CATEGORIES)]
+    assert docs == POSTS
+    with pytest.raises(OperationFailure) as caught:
+        join(blog, stages, let={"wanted": "$_id"})
+    assert caught.value.code == 40081

@@ -5,6 +5,7 @@ Each case is (operator, operand, names of the matching values).
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any
 
 from bson.binary import Binary
@@ -16,8 +17,9 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 from bson.timestamp import Timestamp
 
+from psdb_base.documents import order
 from psdb_base.documents.values import DBPointer, Symbol
-from psdb_query.filters import compile_filter
+from psdb_query.filters import compile_filter, predicates
 from support.filter_kit import CTX, ENV, scanned, table
 from support.filter_values import DOCUMENTS, OID1, OID2
 
@@ -362,3 +364,15 @@ def test_beneath_an_array_of_documents(case: tuple[str, Any, str]) -> None:
     listed = [{"_id": doc["_id"], "x": [1, [doc], doc]} for doc in DOCUMENTS]
     assert [doc["_id"] for doc in scanned(filter_, plain)] == expected.split()
     assert [doc["_id"] for doc in scanned(filter_, listed)] == expected.split()
+
+
+def test_decimals_compare_in_the_order_of_their_keys():
+    texts = ["0", "-0E5", "0.1", "-0.1", "1E6000", "-1E-6000", "9007199254740993", "Inf", "-Inf"]
+    noncanonical = D.from_bid((6176 << 113 | 10**34).to_bytes(16, "little"))
+    numbers = [*map(D, texts), noncanonical, 0, 0.1, -0.1, 2**53 + 1, 2.0**53, float("inf")]
+    for op, relation in predicates.RELATIONS.items():
+        for value, operand in product(numbers, repeat=2):
+            expected = relation(order.key(value), order.key(operand))
+            assert predicates.comparison(op, operand)(value) == expected, (value, op, operand)
+        assert not predicates.comparison(op, D("1"))(D("NaN"))
+        assert not predicates.comparison(op, D("1"))(float("nan"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from bson import Decimal128, Int64
+from bson import Decimal128, Int64, ObjectId
 
 from psdb_base.documents import native_order, order
 from psdb_base.documents.native_order import comparison_keys, position_of, sorted_by
@@ -94,3 +94,14 @@ def test_the_sort_key_of_an_array_is_its_first_index_key(path):
         found = list(map(key, documents))
         with shrunk({"psdb_query.sorting._PLAIN_ELEMENTS_MAX": -1}):
             assert list(map(key, documents)) == found
+
+
+def test_the_position_of_an_object_id():
+    first, second = ObjectId(), ObjectId()
+    for values, expected in (
+        ([first, second, second], 1),
+        ([first], -1),
+        ([1, second], 1),
+        ([], -1),
+    ):
+        assert native_order.position_of(ObjectId(second.binary), values, None) == expected

@@ -165,3 +165,34 @@ def test_an_equality_in_expr_is_not_evaluated_again():
     assert "$expr" in plan.explain("queryPlanner")["queryPlanner"]["winningPlan"]["filter"]
     records = plan.open().next_batch(99)
     assert [record.is_decoded for record in records] == [False] * 10
+
+
+@pytest.mark.parametrize("run", [1, 5, 40])
+def test_a_distinct_scan_examines_one_key_for_each_value(run):
+    kit = Kit([{"a": n // run, "b": n} for n in range(600)], [{"key": {"a": 1, "b": 1}}])
+    wanted = [n for n in range(600 // run) if n % 7]
+    for query, values in (({}, list(range(600 // run))), ({"a": {"$in": wanted}}, wanted)):
+        assert [row["a"] for row in kit.find(query, distinct="a", batch=50)] == values
+    statistics = kit.explain({}, distinct="a")["executionStats"]
+    assert statistics["totalKeysExamined"] == 600 // run
+
+
+def test_a_wildcard_index_ignores_changes_outside_its_subtree():
+    kit = Kit([{"a": {"x": 1}, "b": 1}], [{"key": {"a.$**": 1}, "name": "w"}])
+    index, record = kit.collection.indexes["w"], kit.collection.get(1)
+    assert not index.depends_on(frozenset("b"))
+    kit.update(kit.update(record, {"a": {"x": 1}, "b": 2}), {"a": {"x": 3}, "b": 2})
+    assert [kit.ids({"a.x": x}, hint="w") for x in (1, 3)] == [[], [1]]
+
+
+def test_a_long_or_has_the_matches_of_its_branches_with_any_index():
+    rng = random.Random(5)
+    for _ in range(25):
+        kit, _ = _kit(rng)
+        branches = [{name: rng.choice(VALUES) for name in "bc"} for _ in range(20)]
+        branches += rng.choice(
+            [[], [{"b": 1}], [{"b": 2, "c": _condition(rng)}], [{"b": 3, "d": None}]]
+        )
+        first = {"a": {"$in": rng.sample(VALUES, 6)}}
+        expected = {n for each in branches for n in kit.ids(first | each, hint={"$natural": 1})}
+        assert sorted(kit.ids({**first, "$or": branches}, hint="abc")) == sorted(expected)

@@ -460,7 +460,10 @@ class CorrelatedJoin(Join):
         documents = await collect(source, self._run.memory_bytes)
         if documents is None:
             return None
-        key = next(iter(find_equalities(spec[self._at].get("$match"), stage)), None)
+        match = spec[self._at].get("$match")
+        key = next(
+            iter(find_equalities(match, stage) or find_equalities(match, stage, "$in")), None
+        )
         return _CachedInput(documents, key, compile_slice(stage, spec[self._at :]), self._run.env)
 
     async def _has_indexed_range(self, env: Env) -> bool:
@@ -507,30 +510,41 @@ class _CachedInput:
         self._documents = documents
         self._key = key
         self._pipeline = pipeline
-        self._by_key: dict[Any, Batch] = {}
+        self._positions: dict[Any, list[int]] = {}
         if key is not None:
             evaluate, collation = key.foreign.evaluate, key.collation
-            for doc in paced(documents):
-                self._by_key.setdefault(key_of(evaluate(doc, env), collation), []).append(doc)
+            for at, doc in enumerate(paced(documents)):
+                self._positions.setdefault(key_of(evaluate(doc, env), collation), []).append(at)
 
     async def join(self, run: Run, env: Env) -> Batch:
         await run.ports.yield_point(1)
-        key = self._key
-        documents = self._documents if key is None else self._by_key.get(key.key(env), [])
+        documents = self._documents
+        if self._key is not None and (keys := self._key.keys(env)) is not None:
+            found = [at for key in paced(keys) for at in self._positions.get(key, ())]
+            documents = [documents[at] for at in paced(paced_sorted(found))]
         return await run_over(self._pipeline, documents, run, env)
 
 
 class EqualityKey:
-    """The condition `$expr: {$eq: [foreign path, local value]}` of a correlated `$match`."""
+    """The condition `$expr: {$eq: [foreign path, local value]}` of a correlated `$match`.
 
-    def __init__(self, foreign: Expr, local: Expr, collation: Any) -> None:
+    With `is_list`, the operator is `$in`.
+    """
+
+    def __init__(self, foreign: Expr, local: Expr, collation: Any, *, is_list: bool) -> None:
+        self._is_list = is_list
         self.foreign = foreign
         self.collation = collation
         self._local = local
 
-    def key(self, env: Env) -> Any:
-        """Return the hash key of the local value."""
-        return key_of(self._local.evaluate({}, env), self.collation)
+    def keys(self, env: Env) -> set[Any] | None:
+        """Return the hash keys of the local values, or None if the condition raises an error."""
+        value = self._local.evaluate({}, env)
+        if not self._is_list:
+            return {key_of(value, self.collation)}
+        return (
+            {key_of(each, self.collation) for each in paced(value)} if type(value) is list else None
+        )
 
     def value(self, env: Env) -> Any:
         """Return the local value, with null for a missing one."""
@@ -538,20 +552,21 @@ class EqualityKey:
         return None if value is MISSING else value
 
 
-def find_equalities(match: Any, stage: JoinStage) -> list[EqualityKey]:
-    """Return the equality conjuncts of a filter that can serve as a join key."""
-    found = []
+def find_equalities(match: Any, stage: JoinStage, operator: str = "$eq") -> list[EqualityKey]:
+    """Return the `$eq` or `$in` conjuncts of a filter that can serve as a join key."""
+    found, is_list = [], operator == "$in"
     ctx = stage.context.expressions.binding(*stage.let)
     for conjunct in _expr_conjuncts(match):
-        operands = conjunct.get("$eq") if type(conjunct) is dict else None
+        operands = conjunct.get(operator) if type(conjunct) is dict else None
         if type(operands) is not list or len(operands) != 2:
             continue
-        for first, second in (operands, operands[::-1]):
+        for first, second in (operands,) if is_list else (operands, operands[::-1]):
             if not (_is_path(first) and references_variable(second, stage.let)):
                 continue
             local = compile_expression(second, ctx)
             if not local.paths:
-                found.append(EqualityKey(compile_expression(first, ctx), local, ctx.collation))
+                foreign = compile_expression(first, ctx)
+                found.append(EqualityKey(foreign, local, ctx.collation, is_list=is_list))
     return found
 
 

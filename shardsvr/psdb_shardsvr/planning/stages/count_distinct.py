@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
+from typing import Final
+
 from psdb_base.documents import paths
 from psdb_base.documents.values import Document
 from psdb_query.bounds.keys import component_ends
@@ -12,6 +15,10 @@ from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
+
+_KEYS_PER_SEEK: Final = 12
+"""Reading this many keys costs as much as a seek."""
+_CHUNK_MAX: Final = 256
 
 
 class CountKeys(IndexScan):
@@ -42,10 +49,12 @@ class DistinctKeys(Stage):
     __slots__ = (
         "_after",
         "_bound",
+        "_chunk",
         "_collection",
         "_descending",
         "_fetched",
         "_guard",
+        "_hits",
         "_index",
         "_ranges",
         "seeks",
@@ -68,13 +77,15 @@ class DistinctKeys(Stage):
         self._guard = guard
         self._fetched = None if fetched is None else paths.split(fetched)
         self._after: tuple[bytes, int] | None = None
-        self.seeks = 0
+        self._chunk: list[tuple[bytes, int]] = []
+        self.seeks = self._hits = 0
         self.done = not ranges.ranges
         self._bound = b"" if self.done else ranges.ranges[0][0]
 
     def pull(self, want: int) -> list[Record]:
         check_index(self._collection, self._index)
         found: list[Record] = []
+        self._chunk, self._hits = [], 0  # a write may have changed the index
         for _ in range(want):
             if self.done:
                 break
@@ -105,13 +116,22 @@ class DistinctKeys(Stage):
         return bool(has_value) and self._guard.matches(document)
 
     def _first(self, low: bytes, high: bytes) -> tuple[bytes, int] | None:
+        """Seek within the latest chunk of keys, or read one. Chunks grow while runs are short."""
         self.works += 1
         self.seeks += 1
         if low >= high:
             return None
-        pairs = self._collection.index_scan(self._index, low, high, after=self._after, limit=1)
-        self.keys_examined += len(pairs)
-        return pairs[0] if pairs else None
+        chunk, after = self._chunk, self._after
+        at = bisect_left(chunk, (low,)) if after is None else bisect_right(chunk, after)
+        if at == len(chunk):
+            limit = min(_KEYS_PER_SEEK * max(self._hits, 1), _CHUNK_MAX)
+            chunk = self._collection.index_scan(self._index, low, high, after=after, limit=limit)
+            self._chunk, self._hits, at = chunk, 0, 0
+        if not chunk:
+            return None
+        self._hits += 1
+        self.keys_examined += 1
+        return chunk[at]
 
     def counters(self) -> Document:
         return {"keysExamined": self.keys_examined}
