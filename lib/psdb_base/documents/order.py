@@ -328,8 +328,10 @@ def _key_float(value: float, _: Collation | None) -> bytes:
 
 def integer_key(value: int, _: Collation | None = None) -> bytes:
     """Return the `key` of an integer. It suits those that no double equals, such as hashes."""
-    dropped = abs(value).bit_length() - _DOUBLE_BITS
-    if dropped <= 0 or (floor := value >> dropped << dropped) == value:
+    if -_EXACT_INT <= value <= _EXACT_INT:
+        return _key_float(float(value), None)
+    dropped = value.bit_length() - _DOUBLE_BITS
+    if (floor := value >> dropped << dropped) == value:
         return _key_float(float(value), None)
     digits = b"%d" % abs(value)
     exponent, digits = _pack_exponent(len(digits) - 1 + _EXPONENT_BIAS), digits.rstrip(b"0")

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, pairwise
 from operator import itemgetter
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
@@ -93,7 +93,10 @@ class Index:
         recent: The entries added since a large write set this list. It is reset to None when it
             would grow too long.
         removals: A count that grows whenever it may have lost entries.
+        revision: Shared by all indexes: it grows whenever a `spec` or an `array_state` changes.
     """
+
+    revision: ClassVar[int] = 0
 
     def __init__(
         self,
@@ -131,6 +134,7 @@ class Index:
 
     def update_spec(self, spec: Document) -> None:
         """Adopt a specification that differs from the current one only in mutable options."""
+        Index.revision += 1
         self.spec = spec
         self.name: str = spec["name"]
         self.key_pattern: dict[str, Any] = spec["key"]
@@ -179,6 +183,7 @@ class Index:
 
     @multikey_state.setter
     def multikey_state(self, state: Multikey) -> None:
+        Index.revision += 1
         self.multikey, self._masks = state.is_multikey, state.masks
         self.array_paths = set(state.array_paths)
 
@@ -333,11 +338,15 @@ class Index:
     def note_paths(self, paths: MultikeyPaths | None) -> None:
         """Merge a document's multikey paths into the index's."""
         if paths is not None:
-            self.multikey = True
+            is_new, self.multikey = not self.multikey, True
             for at, mask in enumerate(paths):
-                self._masks[at] |= mask
-            if type(paths) is WildcardPaths:
+                if mask & ~self._masks[at]:
+                    is_new, self._masks[at] = True, self._masks[at] | mask
+            if type(paths) is WildcardPaths and not self.array_paths >= paths.arrays:
+                is_new = True
                 self.array_paths |= paths.arrays
+            if is_new:
+                Index.revision += 1
 
     def add(self, keys: Iterable[bytes], rid: int) -> None:
         """Add a record's distinct entries. Only an index being built may have them already."""

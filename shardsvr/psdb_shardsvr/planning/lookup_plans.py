@@ -256,14 +256,21 @@ def remember_lookup(
                 plan = _union(index, found[1], query.collation, in_order=not is_union)
         elif not is_union:
             plan = derive(index, shape, wanted if sorter is None else (), query.collation)
-        if plan is None:
+        if plan is None or (plan.others and _has_further_bounds(scans[0], plan)):
             indexes = {each.index.name: each.index for each in scans}
-            plan = _of_choice(IndexChoice(indexes, query.sort, is_union, is_sorted), query, *found)
+            choice = IndexChoice(indexes, query.sort, is_union, is_sorted)
+            plan = _of_choice(choice, query, *found) or plan
     elif isinstance(scan, nodes.CollectionScan) and _must_scan(query, shape):
         plan = _with_residual(None, [], shape, query.collation)
     if plan is not None:
         plan.keys_max, plan.sorter, plan.summary = keys_max, sorter, plan_summary(winner)
         cache.put(key, plan, sum([len(name) for name, _ in shape]))
+
+
+def _has_further_bounds(scan: Any, plan: LookupPlan) -> bool:
+    """Return whether a scan is also bounded by conditions that are not simple, such as an `$or`."""
+    fields = scan.fields if isinstance(scan, nodes.IndexScan) else scan.bounds.fields
+    return not all(field.is_full for field in fields[len(plan.bounded) :])
 
 
 def _of_choice(

@@ -30,6 +30,7 @@ from psdb_server.prepared.parts import PreparedParts, StatementMemory
 from psdb_shardsvr.planning.outlines import Outline
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.shapes import Shape, shape_of_query
+from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 
 ENTRIES_MAX: Final = 512
@@ -72,12 +73,12 @@ class Entry(Struct):
 class StatementCache(PreparedParts):
     """The cache of one collection. Both of its tables evict the least recently used entry."""
 
-    __slots__ = ("_entries", "_indexes", "_options")
+    __slots__ = ("_entries", "_indexes", "_options", "_revision")
 
     def __init__(self, collection: Collection) -> None:
         super().__init__(_memory_of(collection))
         self._entries: OrderedDict[Shape, Entry] = OrderedDict()
-        self._options = collection.options
+        self._options, self._revision = collection.options, Index.revision
         self._indexes = [
             (index, index.spec, index.multikey and index.array_state)
             for index in collection.indexes.values()
@@ -88,9 +89,11 @@ class StatementCache(PreparedParts):
 
         The collection itself discards the cache when an index is added or removed.
         """
-        for index, spec, arrays in self._indexes:
-            if index.spec is not spec or (index.multikey and index.array_state != arrays):
-                return False
+        if self._revision != Index.revision:
+            for index, spec, arrays in self._indexes:
+                if index.spec is not spec or (index.multikey and index.array_state != arrays):
+                    return False
+            self._revision = Index.revision
         return collection.options is self._options
 
     def find(self, shape: Shape) -> Entry | None:

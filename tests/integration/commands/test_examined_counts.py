@@ -225,3 +225,18 @@ def test_a_join_by_a_list_reads_the_foreign_collection_once(blog):
     with pytest.raises(OperationFailure) as caught:
         join(blog, stages, let={"wanted": "$_id"})
     assert caught.value.code == 40081
+
+
+def test_a_repeated_page_after_a_key_keeps_the_bounds_of_its_or(member_client):
+    def examined():
+        return member_client.admin.command("serverStatus")["metrics"]["queryExecutor"]["scanned"]
+
+    posts = member_client.examined_pages.posts  # the profiler would prevent lookups
+    posts.insert_many({"_id": n, "cat": 1, "at": n} for n in range(200))
+    posts.create_index([("cat", 1), ("at", -1)])
+    for last in range(10, 100, 10):
+        after, before = [{"at": {"$lt": last}}, {"at": last, "_id": {"$lt": last}}], examined()
+        page = posts.find({"cat": 1, "$or": after}, sort=[("at", -1)], limit=3)
+        assert [post["at"] for post in page] == [last - 1, last - 2, last - 3]
+        assert examined() - before <= 12
+    member_client.drop_database(posts.database)
