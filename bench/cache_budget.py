@@ -115,7 +115,10 @@ class Workload:
             for day in days
         ]
         for tenant in range(TENANTS):
-            self.db[f"tenant{tenant}"].bulk_write(updates)
+            own = self.db[f"tenant{tenant}"]
+            own.bulk_write(updates)
+            for day in days:
+                own.find_one({f"reader{day}": 1}, {f"counts.day{day}": 1}, sort=[(f"at{day}", 1)])
 
 
 def peak_mib(server: Server, documents: int, rounds: int) -> float:

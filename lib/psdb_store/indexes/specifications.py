@@ -103,7 +103,7 @@ _KINDS: Final = {
 
 _ID_OPTIONS: Final = frozenset(("clustered", "collation", "key", "name", "ns", "v"))
 _DROPPED: Final = frozenset(("dropDups", "ns"))
-_NOT_KEPT_FOR_ID: Final = frozenset(("background", "clustered", "unique"))
+_NOT_KEPT_FOR_ID: Final = frozenset(("clustered", "unique"))
 _FLAGS: Final = frozenset(("clustered", "hidden", "prepareUnique", "sparse", "unique"))
 _IDENTIFYING: Final = ("collation", "partialFilterExpression", "wildcardProjection")
 
@@ -285,7 +285,7 @@ def _article(words: str) -> str:
 
 
 def _check_id(spec: Document) -> None:
-    allowed = _ID_OPTIONS | _DROPPED | {"background"}
+    allowed = _ID_OPTIONS | _DROPPED
     if spec.get("clustered"):  # listIndexes shows a clustered index as unique
         allowed |= {"unique"}
     for name in spec:

@@ -43,6 +43,7 @@ REFUSED: list[tuple[Document, int, str]] = [
         {"key": {"_id": 1}, "name": "_id_", "partialFilterExpression": {}}, 197,
         "'partialFilterExpression' is not valid for an _id index",
     ),
+    ({"key": {"_id": 1}, "name": "z", "background": False}, 197, "'background' is not valid"),
     ({"key": {"_id": 1}, "name": "_id_", "hidden": True}, 197, "not valid for an _id index"),
     ({"key": {"_id": -1}, "name": "_id_"}, 2, "must be {_id: 1}, but got { _id: -1 }"),
     (

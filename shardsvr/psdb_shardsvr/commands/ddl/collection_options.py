@@ -126,11 +126,6 @@ def check_id_index(spec: Document, collation: Document | None) -> None:
 
     Raises BadValue (2) if it is a valid specification of a different index.
     """
-    if "background" in spec:
-        raise MongoError(
-            Code.INVALID_INDEX_SPECIFICATION_OPTION,
-            "The field 'background' is not valid for an _id index specification.",
-        )
     checked = specifications.check(spec, collation)
     if not specifications.is_id_pattern(checked["key"]):
         raise MongoError(
