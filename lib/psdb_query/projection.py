@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
@@ -19,10 +19,7 @@ from psdb_query.filters.restricted import reject_special
 from psdb_query.projections import tree
 from psdb_query.projections.execute import Apply, compile_parsed
 from psdb_query.projections.parse import add_at, parse_additions, parse_projection
-from psdb_query.sizes import check_expanded, copies
-
-_COPIES_MAX: Final = 3
-"""A projection that copies one value more often has its results checked for their size."""
+from psdb_query.sizes import check_expanded, may_multiply
 
 
 class Projection:
@@ -77,8 +74,6 @@ class Projection:
         self.paths = _dependencies(parsed.kind, leaves, filter_ if self.needs_position else None)
         locate = None if filter_ is None else filter_.match_position
         self.apply: Apply = compile_parsed(parsed, ctx, locate)
-        if len(added) > _COPIES_MAX and copies(spec) > _COPIES_MAX:
-            self.apply = _checked(self.apply)
 
 
 def _checked(apply: Apply) -> Apply:
@@ -102,6 +97,8 @@ def compile_projection(
     """
     parsed = parse_projection(spec, ctx, find=True, has_filter=filter_ is not None)
     projection = Projection(spec, parsed, ctx, filter_)
+    if projection.added and may_multiply([{"$project": spec}]):
+        projection.apply = _checked(projection.apply)
     if projection.needs_position and filter_ is not None:
         reject_special(filter_.tree)
     return projection

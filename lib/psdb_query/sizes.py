@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import chain
+from operator import length_hint
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -13,7 +15,7 @@ from bson.objectid import ObjectId
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX
-from psdb_base.scheduling.pausing import CHUNK, pace, paced
+from psdb_base.scheduling.pausing import CHUNK, chunks, pace, paced
 
 _FIXED: Final = {
     bool: 3, float: 10, int: 7, type(None): 3, DatetimeMS: 16, Decimal128: 18, ObjectId: 16,
@@ -27,6 +29,12 @@ _SUMMARIZING: Final = frozenset(
     """.split()  # noqa: SIM905
 )
 """Common operators whose result is small, whatever they read."""
+_REPEATING: Final = frozenset(("$concatArrays", "$map", "$setWindowFields", "$zip"))
+"""The operators and stages whose result may hold one value any number of times."""
+_PROJECTING: Final = ("$addFields", "$project", "$set")
+_NODES_PER_DOCUMENT: Final = 64
+_is_object: Final = dict.__instancecheck__
+_is_array: Final = list.__instancecheck__
 
 
 def size_of(value: Any) -> int:
@@ -108,6 +116,39 @@ def copies(spec: Document) -> int:
     return max(counts.values(), default=0)
 
 
+def may_multiply(stages: Iterable[Document]) -> bool:
+    """Return whether some stages may share a value so often that their results must be checked."""
+    factor = 1
+    for name, spec in chain.from_iterable(map(dict.items, paced(stages))):
+        if name in _REPEATING or (name in _PROJECTING and _sets_nested_fields(spec)):
+            return True
+        if name != "$match" and type(spec) is dict:
+            factor *= max(1, copies(spec))
+            if factor * DOCUMENT_BYTES_MAX > EXPANDED_BYTES_MAX or _has_repeating_operator(spec):
+                return True
+    return False
+
+
+def _sets_nested_fields(spec: Any) -> bool:
+    """Return whether a projection may set a value in every element of an array."""
+    return type(spec) is dict and any(
+        ("." in name and type(value) not in _FIXED)
+        or (type(value) is dict and not next(iter(value), "$").startswith("$"))
+        for name, value in paced(spec.items())
+    )
+
+
+def _has_repeating_operator(spec: Any) -> bool:
+    pending = [spec]
+    for part in pending:
+        pace(1)
+        if type(part) is dict and not _REPEATING.isdisjoint(part):
+            return True
+        if type(part) in (dict, list):
+            pending += part.values() if type(part) is dict else part
+    return False
+
+
 def _references(spec: Any) -> Iterator[str]:
     """Yield the paths and variables that an expression reads."""
     pending = [spec]
@@ -131,21 +172,29 @@ def _text_bytes(parts: Iterable[Any]) -> int:
     return sum([len(part) for part in paced(parts) if isinstance(part, (bytes, str))])
 
 
-def _count_if_small(value: Any) -> int | None:
-    """Count every occurrence of each node, or return None if a value has many or large ones."""
-    nodes, text = [value], 0
-    for node in nodes:
-        kind = type(node)
-        if kind in _FIXED:
-            continue
-        if kind is dict or kind is list:
-            if len(nodes) + len(node) > CHUNK:
-                return None
-            nodes += node.values() if kind is dict else node
-        elif isinstance(node, (bytes, str)):
-            text += len(node)
-    pace(len(nodes) // 8)
-    return len(nodes) if text <= EXPANDED_BYTES_MAX else None
+def _count_if_small(value: Any, nodes_max: int) -> int | None:
+    """Count every occurrence of each node, or return None if a value has many or large ones.
+
+    Each level of nesting takes a few calls, whose loops run in C.
+    """
+    level, nodes, length = [value], 1, 0
+    while level:
+        objects, arrays = [*filter(_is_object, level)], [*filter(_is_array, level)]
+        nodes += sum(map(len, objects + arrays))
+        length += sum(map(length_hint, level))
+        if nodes > nodes_max or length > EXPANDED_BYTES_MAX:
+            return None
+        level = [*chain.from_iterable(map(dict.values, objects)), *chain.from_iterable(arrays)]
+    pace(nodes // 8)
+    return nodes
+
+
+def check_results(documents: list[Document]) -> None:
+    """Apply `check_expanded` to documents that are about to be encoded."""
+    for part in chunks(documents, _NODES_PER_DOCUMENT // 8):
+        if _count_if_small(part, _NODES_PER_DOCUMENT * CHUNK) is None:
+            for document in part:
+                check_expanded(document, "The pipeline")
 
 
 def check_expanded(value: Any, operator: str) -> int:
@@ -156,7 +205,7 @@ def check_expanded(value: Any, operator: str) -> int:
     is memoized, so the check's cost is proportional to the size in memory. Raises Location13548 if
     the strings alone, which can be shared too, would exceed `EXPANDED_BYTES_MAX`.
     """
-    if (nodes := _count_if_small(value)) is not None:
+    if (nodes := _count_if_small(value, CHUNK)) is not None:
         return nodes
     sizes: dict[int, tuple[int, int]] = {}  # nodes and bytes of text
     pending = [value]

@@ -21,6 +21,7 @@ from psdb_query.expressions.core import (
     is_nullish,
     unary,
 )
+from psdb_query.sizes import check_expanded
 
 
 def _binary_size(value: Any) -> int | None:
@@ -40,6 +41,7 @@ def _bson_size(value: Any) -> int | None:
         return None
     if type(value) is not dict:
         raise MongoError(31393, f"$bsonSize requires a document input, found: {type_name(value)}")
+    check_expanded(value, "$bsonSize")
     return len(encode(value))
 
 

@@ -11,8 +11,9 @@ from msgspec import Struct, field
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.large_requests import paced_repr
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.sizes import check_results, may_multiply
 from psdb_query.stages.model import Run, Stage, StageContext, close
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_query.stages.table import STAGES
 
 
@@ -64,6 +65,14 @@ class Pipeline(Struct, frozen=True):
         is_plain = match is not None and not match.filter.has_expression
         return "$meta" in paced_repr(self.spec[is_plain and "$match" in self.spec[0] :])
 
+    @property
+    @pausable
+    def multiplies(self) -> bool:
+        """Whether a result may be small in memory, but too large to encode; see `may_multiply`."""
+        if (known := self.derived.get("multiplies")) is None:
+            known = self.derived["multiplies"] = may_multiply(self.spec)
+        return bool(known)
+
     async def run(
         self,
         source: AsyncIterator[Batch],
@@ -78,7 +87,7 @@ class Pipeline(Struct, frozen=True):
         For `explain`, `counts` receives the number of documents that each stage returns, and the
         final `$out` or `$merge` is omitted.
         """
-        streams = [source]
+        streams, multiplies = [source], self.multiplies
         stages = self.stages[skip_stages : -1 if counts is not None and self.writes else None]
         try:
             if stages and stages[0].binds_variables:
@@ -86,8 +95,12 @@ class Pipeline(Struct, frozen=True):
                 streams += _observed(output, counts)
                 stages = stages[1:]
             for stage in stages:
+                if multiplies and stage is self.writes:
+                    streams.append(_checked(streams[-1]))
                 output = stage.run(streams[-1], run)
                 streams += _observed(output, counts)
+            if multiplies:
+                streams.append(_checked(streams[-1]))
             async for batch in streams[-1]:
                 yield batch
         finally:
@@ -182,6 +195,14 @@ def needed_paths(stages: Iterable[Stage]) -> frozenset[str] | None:
         if stage.reads_exhaustive:
             return frozenset(needed)
     return None
+
+
+@pausable
+async def _checked(batches: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
+    async for batch in batches:
+        if type(batch) is not EncodedBatch:
+            check_results(batch)
+        yield batch
 
 
 def _observed(stream: AsyncIterator[Batch], counts: list[int] | None) -> list[AsyncIterator[Batch]]:

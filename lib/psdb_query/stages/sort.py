@@ -10,7 +10,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_query.context import Env
-from psdb_query.sizes import sizes_of
+from psdb_query.sizes import EXPANDED_BYTES_MAX, check_results, sizes_of
 from psdb_query.sorting import Sorter, TopK, compile_sort
 from psdb_query.stages.meta import META, MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
@@ -104,6 +104,8 @@ class _SortBuffer:
 
     async def _check_memory(self) -> None:
         if self.size_bytes > self.run.memory_bytes:
+            if self.size_bytes > EXPANDED_BYTES_MAX:  # one batch is huge
+                check_results(self.docs)
             await self._spill()
 
     def _add_meta(self, batch: Batch) -> None:

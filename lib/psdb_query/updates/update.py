@@ -16,7 +16,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext, Env
 from psdb_query.describe import text_of
 from psdb_query.filters import tree
-from psdb_query.sizes import GUARDED_STAGES, check_expanded
+from psdb_query.sizes import GUARDED_STAGES, check_expanded, may_multiply
 from psdb_query.updates import upserts
 from psdb_query.updates.nodes import Node, ObjectNode, has_positional, in_order, places
 from psdb_query.updates.parse import parse_array_filters, parse_operators
@@ -204,7 +204,7 @@ class PipelineUpdate(Update):
     document to insert.
     """
 
-    __slots__ = ("_constants", "_fields", "_stages", "_supplied")
+    __slots__ = ("_constants", "_fields", "_multiplies", "_stages", "_supplied")
     kind = "pipeline"
 
     def __init__(
@@ -218,6 +218,7 @@ class PipelineUpdate(Update):
         self._constants = dict(constants)
         self._supplied = None if supplied is None else Replacement(supplied, ctx)
         self._stages, self._fields = compile_stages(spec, ctx.binding(*constants))
+        self._multiplies = may_multiply(spec)
 
     @property
     def used_fields(self) -> frozenset[str] | None:
@@ -228,7 +229,7 @@ class PipelineUpdate(Update):
         other = object.__new__(PipelineUpdate)
         Update.__init__(other, self._ctx)
         other._constants, other._stages, other._supplied = dict(constants), self._stages, None
-        other._fields = self._fields
+        other._fields, other._multiplies = self._fields, self._multiplies
         if self._supplied is not None:
             other._supplied = Replacement(constants["new"], self._ctx)
         return other
@@ -250,6 +251,9 @@ class PipelineUpdate(Update):
             new = stage(new, env)
             if checks_expansion:
                 check_expanded(new, "The update")
+        if self._multiplies:
+            changed = [value for name, value in paced(new.items()) if value is not doc.get(name)]
+            check_expanded(changed, "The update")
         return apply_replacement(doc, new)
 
     def upsert(

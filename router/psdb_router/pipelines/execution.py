@@ -13,7 +13,6 @@ from typing import Any, Final, TypeVar
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import columnar
@@ -22,6 +21,7 @@ from psdb_query.context import COLLATABLE_TYPES, Collation, CompileContext, Env
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
+from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.meta import SEARCH_META, with_scores
 from psdb_query.stages.model import Run
 from psdb_query.stages.pipeline import Pipeline
@@ -354,7 +354,7 @@ class RoutedSource(BatchSource):
     """A cursor source over a pipeline on the router; the fetching operation owns the work."""
 
     def __init__(self, ports: RouterPorts, batches: AsyncIterator[Batch]) -> None:
-        super().__init__(_encoded(ports, batches))
+        super().__init__(encode_batches(ports, batches))
         self._ports = ports
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
@@ -456,10 +456,3 @@ async def _no_batches() -> AsyncIterator[Batch]:
     batches: tuple[Batch, ...] = ()
     for batch in batches:
         yield batch
-
-
-async def _encoded(ports: RouterPorts, batches: AsyncIterator[Batch]) -> AsyncIterator[list[bytes]]:
-    async for batch in batches:
-        for at in range(0, len(batch), YIELD_DOCUMENTS):
-            yield [bson_codec.encode(document) for document in batch[at : at + YIELD_DOCUMENTS]]
-            await ports.yield_point()

@@ -23,6 +23,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.stages.encoding import encode_result
 from psdb_router.passthrough import Passthrough
 from psdb_router.servers.messages import read_batch
 from psdb_router.servers.shards import Shard
@@ -280,7 +281,7 @@ class MergedSource:
                 break
             raws, self._skip = taken[self._skip :], max(0, self._skip - len(taken))
             if self._shape is not None:
-                raws = [bson_codec.encode(self._shape(bson_codec.decode(raw))) for raw in raws]
+                raws = [encode_result(self._shape(bson_codec.decode(raw))) for raw in raws]
             found += raws
             size += sum(map(len, raws))
             await op.yield_point(len(taken))

@@ -18,7 +18,7 @@ from psdb_base.scheduling.pausing import PAUSE_STEPS, TooLongError
 from psdb_query import steps
 from psdb_query.context import Collation, Env
 from psdb_query.filters.shapes import parameterize_simple
-from psdb_query.sizes import GUARDED_STAGES
+from psdb_query.sizes import GUARDED_STAGES, check_results
 from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, Transform
 from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import needed_paths
@@ -59,6 +59,7 @@ class PreparedStages(Struct):
     needed: frozenset[str] | None
     is_one_to_one: bool = True
     is_slot_based: bool = False
+    multiplies: bool = False
 
     def output(self, records: list[Record]) -> list[bytes] | None:
         """Return the encoded results, or None if they take long or grow too large."""
@@ -73,6 +74,8 @@ class PreparedStages(Struct):
                     batch = batch and _applied(stage, batch, dict(self.env), most)
         except TooLongError:
             return None
+        if self.multiplies:
+            check_results(batch)
         for document in batch:
             raws.append(bson_codec.encode(document))
             if (size := size + len(raws[-1])) > YIELD_BYTES:
@@ -133,7 +136,7 @@ def prepare_pipeline(
     specs, values = parameterize_stages(specs, source)
     context = contexts.prepared(collection.collation).binding(*values)
     compiler = compiler_for(contexts.optimizations, collection, context)
-    stages = compiler.pipeline(specs, collection.db, collection.name, place).stages
+    stages = (pipeline := compiler.pipeline(specs, collection.db, collection.name, place)).stages
     # The planner could do better with a leading selection, or with a group that only has keys.
     if (
         not stages
@@ -145,7 +148,8 @@ def prepare_pipeline(
         raise ValueError
     is_slot_based = any(getattr(stage, "slot_based", False) for stage in stages)
     is_one_to_one = all(stage.one_to_one for stage in stages)
-    return PreparedStages(stages, values, needed_paths(stages), is_one_to_one, is_slot_based)
+    needed = needed_paths(stages)
+    return PreparedStages(stages, values, needed, is_one_to_one, is_slot_based, pipeline.multiplies)
 
 
 def prepare_projection(

@@ -24,6 +24,7 @@ from psdb_query import columnar
 from psdb_query.context import Env
 from psdb_query.projection import Projection
 from psdb_query.projections import tree
+from psdb_query.stages.encoding import encode_result
 from psdb_store import columns
 from psdb_store.records.record import NOT_PLAIN, Record, documents_of
 from psdb_store.records.states import State
@@ -137,7 +138,7 @@ class Projector:
             return copy(record.raw)
         else:
             document = record.doc or bson_codec.decode_plain(selector.select(record.raw))
-        return bson_codec.encode(projection.apply(document, self._env))
+        return encode_result(projection.apply(document, self._env))
 
 
 @pausable
@@ -146,7 +147,7 @@ def project_each(shape: Callable[[Record], Document], records: list[Record]) -> 
 
     @pausable
     def encoded(record: Record) -> bytes:
-        return bson_codec.encode(shape(record))
+        return encode_result(shape(record))
 
     return _leading(encoded, records)
 

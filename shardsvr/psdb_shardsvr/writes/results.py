@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.stages.encoding import encode_result
 from psdb_query.stages.meta import META
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
@@ -91,4 +91,4 @@ def _image(statement: Statement, result: Document, *, wants_new: bool) -> bytes 
         if projection.needs_meta and (matched := result["before"]) is not None:
             env = {**env, META: match_meta(statement.collection, statement.filter, env, matched)}
         document = projection.apply(document, env)
-    return bson_codec.encode(document)
+    return encode_result(document)

@@ -102,3 +102,42 @@ def test_the_time_limit_holds_for_all_batches_together(numbers: Coll) -> None:
         for _ in numbers.aggregate_raw_batches(repeated, maxTimeMS=300, batchSize=1):
             pass
     assert caught.value.code == 50
+
+
+def multiplying(count: int) -> dict[str, list[dict[str, Any]]]:
+    """Return pipelines that hold the text `s` at least `count` times; `a` has as many elements."""
+    names, nested = [f"f{n}" for n in range(count)], {"$set": {"a.x": "$s"}}
+    zipped = {"inputs": ["$a", []], "useLongestLength": True, "defaults": [0, "$s"]}
+    return {
+        "fields": [{"$project": dict.fromkeys(names, "$s")}],
+        "elements": [nested],
+        "$map": [{"$set": {"a": {"$map": {"input": "$a", "in": {"n": 1, "s": "$s"}}}}}],
+        "$zip": [{"$set": {"a": {"$zip": zipped}}}],
+        "$concatArrays": [{"$set": {"a": {"$concatArrays": [["$s"]] * count}}}],
+        "$group": [{"$group": {"_id": "$_id", **{name: {"$first": "$s"} for name in names}}}],
+        "windows": [{"$setWindowFields": {"output": {name: {"$max": "$s"} for name in names}}}],
+        "$sort": [nested, {"$sort": {"a.n": 1}}],
+        "$out": [nested, {"$out": "copies"}],
+        "$merge": [nested, {"$merge": "copies"}],
+    }
+
+
+@pytest.mark.parametrize(("count", "code"), [(17, 10334), (200, 13548)])
+def test_a_result_that_repeats_a_value_is_refused(big: Coll, count: int, code: int) -> None:
+    coll = big.database[f"repeated{count}"]
+    coll.insert_one({"_id": 1, "a": [{"n": 0}] * count, "s": "x" * 2**20})
+    commands = {
+        name: {"aggregate": coll.name, "pipeline": stages, "cursor": {}}
+        for name, stages in multiplying(count).items()
+    }
+    commands["find"] = {"find": coll.name, "projection": {"a.x": "$s"}}
+    commands["findAndModify"] = {
+        "findAndModify": coll.name,
+        "remove": True,
+        "fields": {"a.x": "$s"},
+    }
+    codes = {
+        name: coll.database.command(each, check=False).get("code")
+        for name, each in commands.items()
+    }
+    assert codes == dict.fromkeys(commands, code)

@@ -6,7 +6,7 @@ import pytest
 
 from psdb_base.errors import MongoError
 from psdb_query.context import DEFAULT_CONTEXT
-from psdb_query.projection import compile_add_fields, compile_project, compile_projection
+from psdb_query.projection import compile_add_fields, compile_projection
 from psdb_query.updates import compile_update
 
 TEXT = "x" * 2**20
@@ -33,7 +33,11 @@ def results(count):
         "pipeline update": update([{"$set": copies}]),
         "replacement": update([{"$replaceWith": {"_id": 1, **copies}}]),
         "find": project(compile_projection, copies),
-        "$project": project(compile_project, indirect),
+        "find, nested": project(compile_projection, indirect),
+        "find, in an array": lambda: compile_projection({"a.x": "$s"}, DEFAULT_CONTEXT).apply(
+            elements, {}
+        ),
+        "pipeline update, in an array": update([{"$set": {"a.x": "$s"}}]),
         "$set": project(compile_add_fields, {"list": ["$s"] * count}),
     }
 

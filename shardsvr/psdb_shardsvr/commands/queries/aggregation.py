@@ -10,6 +10,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation, Env
 from psdb_query.stages.diagnostics import check_read_concern
+from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.meta import check_score_details, wanted_meta
 from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.pipeline import Pipeline
@@ -22,7 +23,6 @@ from psdb_server.sessions.cursors import BatchSource
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, check_no_text, view_collation_error
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.pipelines.encoding import encode_batches
 from psdb_shardsvr.pipelines.ports import run_over
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.statement_cache import compiler_for

@@ -1,20 +1,22 @@
-"""Encoding of a pipeline's results as BSON, in chunks that do not block the event loop."""
+"""Encoding of computed results as BSON. Those of a pipeline come in chunks that do not block."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.encoding.shared_arrays import SharedArrays
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_BYTES
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.stages.ports import Batch, EncodedBatch
-from psdb_shardsvr.pipelines.ports import Ports
+from psdb_query.stages.ports import Batch, EncodedBatch, PipelinePorts
 
 
 @pausable
-async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIterator[list[bytes]]:
+async def encode_batches(
+    ports: PipelinePorts, batches: AsyncIterator[Batch]
+) -> AsyncIterator[list[bytes]]:
     """Encode a pipeline's batches for a cursor, in chunks of bounded size.
 
     Documents that share values can be small in memory yet many megabytes each when encoded. Raises
@@ -40,6 +42,13 @@ async def encode_batches(ports: Ports, batches: AsyncIterator[Batch]) -> AsyncIt
                 chunk, size = [], 0
         if chunk:
             yield chunk
+
+
+def encode_result(document: Document) -> bytes:
+    """Encode the result of a projection. Raises BSONObjectTooLarge (10334) like a pipeline."""
+    if len(raw := bson_codec.encode(document)) > DOCUMENT_INTERNAL_BYTES_MAX:
+        raise _too_large(len(raw), document)
+    return raw
 
 
 def _too_large(size: int, document: Document) -> MongoError:
