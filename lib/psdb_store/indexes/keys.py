@@ -12,6 +12,7 @@ MongoDB's documented rules, including those for numeric path components.
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import repeat
 from typing import Any, Final, TypeAlias
 
 from psdb_base.documents.order import Collation, descending, key
@@ -70,6 +71,8 @@ def make_plain(pattern: dict[str, Any], collation: Collation | None, *, sparse: 
     paths = [tuple(name.split(".")) for name in names]
     fields = list(zip(paths, directions, strict=True))
     expansion = _Expansion(names, paths, directions, collation, sparse=sparse)
+    if not sparse and "hashed" not in directions and "." not in "".join(names):
+        return _compound(pattern, collation, expansion)
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         pieces = []
@@ -115,6 +118,20 @@ def _single(name: str, direction: Any, collation: Collation | None, sparse: bool
             value = None
         component_key = key(value, collation)
         return [descending(component_key) if is_reversed else component_key], None
+
+    return keys
+
+
+def _compound(pattern: dict[str, Any], collation: Collation | None, arrays: _Expansion) -> KeyMaker:
+    """Return the key generator for several ordered top-level fields."""
+    names, collations, inverted = list(pattern), repeat(collation), descending(bytes(range(256)))
+    tables = [inverted if direction < 0 else None for direction in pattern.values()]
+
+    def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
+        values = [*map(doc.get, names)]
+        if list in map(type, values):
+            return arrays.run(doc)
+        return [b"".join(map(bytes.translate, map(key, values, collations), tables))], None
 
     return keys
 
