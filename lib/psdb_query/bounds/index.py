@@ -92,9 +92,8 @@ class Predicates:
                 continue
             if isinstance(conjunct, tree.ExprNode):
                 for found in comparisons(conjunct.spec, env):
-                    self._add(
-                        found.path, _Predicate(found, number, (), "$and" not in conjunct.spec)
-                    )
+                    is_whole = "$and" not in conjunct.spec
+                    self._add(found.path, _Predicate(found, number, (), is_whole))
             else:
                 self._collect(conjunct, number, "", (), whole=True)
 

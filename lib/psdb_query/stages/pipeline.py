@@ -63,7 +63,8 @@ class Pipeline(Struct, frozen=True):
         """False if no stage uses `$meta`. A leading filter, which may be long, is not searched."""
         match = self.leading().match
         is_plain = match is not None and not match.filter.has_expression
-        return "$meta" in paced_repr(self.spec[is_plain and "$match" in self.spec[0] :])
+        searched = self.spec[1:] if is_plain and "$match" in self.spec[0] else self.spec
+        return "$meta" in paced_repr(searched)
 
     @property
     @pausable

@@ -461,9 +461,8 @@ class CorrelatedJoin(Join):
         if documents is None:
             return None
         match = spec[self._at].get("$match")
-        key = next(
-            iter(find_equalities(match, stage) or find_equalities(match, stage, "$in")), None
-        )
+        keys = find_equalities(match, stage) or find_equalities(match, stage, "$in")
+        key = keys[0] if keys else None
         return _CachedInput(documents, key, compile_slice(stage, spec[self._at :]), self._run.env)
 
     async def _has_indexed_range(self, env: Env) -> bool:
@@ -542,9 +541,9 @@ class EqualityKey:
         value = self._local.evaluate({}, env)
         if not self._is_list:
             return {key_of(value, self.collation)}
-        return (
-            {key_of(each, self.collation) for each in paced(value)} if type(value) is list else None
-        )
+        if type(value) is not list:
+            return None
+        return {key_of(each, self.collation) for each in paced(value)}
 
     def value(self, env: Env) -> Any:
         """Return the local value, with null for a missing one."""
