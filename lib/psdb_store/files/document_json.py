@@ -117,14 +117,16 @@ def _replace_tags(container: Any, left: int) -> int:
 
 
 def read_all_plain(values: list[dict[str, Any]]) -> tuple[list[Document], list[bytes]] | None:
-    """Return the documents and their JSON text, or None if any is not plain.
-
-    `values` may be modified.
-    """
+    """Return the documents and their JSON text, or None if any is not plain."""
     try:
         text = joined_lines(values)
     except orjson.JSONEncodeError:  # nested too deeply for orjson
         return None
     if _TAG_START in text and EXACT.encode() in text:
         return None
-    return read_plain_batch(values, text), text.split(LINE_SEPARATOR)
+    lines = text.split(LINE_SEPARATOR)
+    if _TAG_START in text:
+        # Tags are replaced in place, so they are read from a copy: a prepared transaction encodes
+        # its effects again, for its commit entry and for the manifest.
+        values = list(map(orjson.loads, paced(lines)))
+    return read_plain_batch(values, text), lines

@@ -7,7 +7,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from bson import encode
+from bson import Int64, ObjectId, encode
+from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.order import key
@@ -129,6 +130,31 @@ def test_the_next_primary_reserves_prepared_record_ids() -> None:
         await engine.committed(engine.transactions.commit_prepared(found, engine.clock.now, ""))
         assert [by_id(c, one) for one in (5, 10)] == [{"_id": 5, "u": 5}, {"_id": 10, "u": 10}]
         check_consistent(engine)
+        await engine.close()
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("value", [ObjectId(), Int64(1), DatetimeMS(5), [{"deep": Int64(2)}]])
+def test_replayed_inserts_are_logged_and_saved_again_with_their_types(value: Any) -> None:
+    """A member that has replayed a `prepare` writes its effects to the manifest and the commit."""
+    documents = [{"_id": number, "value": value} for number in range(3)]
+
+    async def scenario(world: World) -> None:
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        transaction = engine.transactions.begin()
+        for document in documents:
+            transaction.insert(c, encode(document))
+        await engine.committed((await transaction.prepare("", SESSION, 1)).index)
+        engine = await reopened(world, engine, cleanly=False)
+        engine = await reopened(engine.world, engine, cleanly=True)
+        found = engine.state.prepared.get(SESSION, 1)
+        assert found is not None
+        await engine.committed(engine.transactions.commit_prepared(found, engine.clock.now, ""))
+        engine = await reopened(engine.world, engine, cleanly=False)
+        c = engine.collection("db", "c")  # type: ignore[assignment]
+        assert [encode(by_id(c, number)) for number in range(3)] == list(map(encode, documents))
         await engine.close()
 
     run(scenario, SimDisk())
