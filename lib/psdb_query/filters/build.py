@@ -319,8 +319,8 @@ def _match_and(node: tree.And, ctx: CompileContext) -> Match:
 
 
 def _match_or(node: tree.Or, ctx: CompileContext) -> Match:
-    implied, branches = _implied_in(node), branches_of(node)
-    if implied is None or branches is None or not branches.compiles:
+    branches = branches_of(node)
+    if branches is None or not branches.compiles or (implied := _implied_in(node)) is None:
         return _match_branches(node, ctx)
     return _KeyedOr(node, implied, ctx).matches
 

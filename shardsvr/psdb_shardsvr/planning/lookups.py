@@ -198,10 +198,9 @@ class Lookup:
 
     def count_access(self) -> None:
         """Count the use of the index, or the scan, for `$indexStats` and `$collStats`."""
-        scans = self._scans
-        if not scans:
+        if not self._scans:
             self._state.collection.scans += 1
-        for index, _, _ in scans if len(scans) == 1 else {scan[0]: scan for scan in scans}.values():
+        for index in {index for index, _, _ in self._scans}:
             index.accesses += 1
 
     def charge(self, op: Operation, needed: frozenset[str] | None = None) -> None:
