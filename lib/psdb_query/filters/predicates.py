@@ -29,6 +29,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.filters.traverse import Test
 from psdb_query.filters.tree import BitsOp, CompareOp
 from psdb_query.filters.types import type_code
+from psdb_query.numeric import decimal_of
 
 NUMBERS: Final = frozenset({Decimal128, Int64, float, int})
 PLAIN_NUMBERS: Final = frozenset({Int64, float, int})
@@ -105,10 +106,7 @@ def _decimal(op: CompareOp, operand: Any) -> Test:
 
 
 def _exact(number: Any) -> Decimal:
-    if number.__class__ is not Decimal128:
-        return Decimal(number)
-    kind, negative, coefficient, exponent, _ = decimal_bits.parts(number)
-    return Decimal("-" * negative + (f"{coefficient}E{exponent}" if kind == "finite" else kind))
+    return decimal_of(number) if number.__class__ is Decimal128 else Decimal(number)
 
 
 def _number(op: CompareOp, operand: Any) -> Test:
