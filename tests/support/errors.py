@@ -15,3 +15,11 @@ def code_of(call: Callable[..., object], /, *arguments: Any, **options: Any) -> 
         call(*arguments, **options)
     error = caught.value
     return error.code if isinstance(error, OperationFailure) else error.details["code"]
+
+
+def interruption_code(command: dict[str, Any], reply: dict[str, Any]) -> int:
+    """Return the code with which a router reports that a command of one statement was stopped."""
+    is_write = next(iter(command)) in ("insert", "update", "delete")
+    assert (reply["ok"], "writeErrors" in reply) == (is_write, is_write), reply
+    (error,) = reply["writeErrors"] if is_write else [reply]
+    return error["code"]

@@ -13,7 +13,7 @@ outlive its client runs in another task.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
@@ -90,8 +90,6 @@ COMMAND_ERROR_CODES: Final = frozenset(
 
 They are raised by `Operation.check`, or abort a transaction in favor of another.
 """
-CHECK_SECONDS: Final = 0.5
-"""How often a waiting operation checks whether it was killed or its client disconnected."""
 STEPS_MAX: Final = 2_000_000
 """The limit on loop steps in expressions between two yields. It takes about two seconds."""
 
@@ -328,9 +326,9 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
                 done.add_done_callback(retrieve_error)
             del done  # avoid a reference cycle through the exception's traceback
 
-    async def wait(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine, and cancel it if the operation is interrupted."""
-        task = asyncio.get_running_loop().create_task(work)
+    async def wait(self, work: Awaitable[T]) -> T:
+        """Await `work` in a task of its own, which is canceled if the operation is interrupted."""
+        task = asyncio.ensure_future(work)
         try:
             return await self.watch(task)
         except BaseException:

@@ -16,7 +16,6 @@ from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
-from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router import snapshot_reads
@@ -24,9 +23,16 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import REROUTE_CODES, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed import views
-from psdb_router.commands.routed.writes import has_unfinished, retry_rejected_statements
+from psdb_router.commands.routed.writes import (
+    fails_statements,
+    has_unfinished,
+    interrupted_reply,
+    retry_rejected_statements,
+    statement_count,
+)
 from psdb_router.server import Router
-from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS, interrupted_write
+from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS
+from psdb_router.writes.statements import Result
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, append_fields
@@ -44,16 +50,16 @@ async def forward(request: Request[Router]) -> Any:
     router = request.node
     route: Route = request.command  # type: ignore[assignment]
     if route.batch_write:
-        count = statement_count(route.name, request.message, request.body)
+        count = statement_count(request)
         router.operations.counters.attempted(route.name, count)
     if router.sampler.analyzers:
         router.sampler.sample(request)
     try:
         reply = await _answer(request, route)
-    except asyncio.CancelledError as canceled:
-        if not route.batch_write or request.op.transaction is not None:
+    except (MongoError, asyncio.CancelledError) as stopped:
+        if not route.batch_write or not fails_statements(request, stopped):
             raise
-        return interrupted_write(route.name, request.op.cause_of(canceled))
+        return interrupted_reply(request, Result(), stopped)
     if request.op.deadline is not None and route.opens_cursor and type(reply) is bytes:
         router.owners.limit(reply, request)
     return reply
@@ -126,7 +132,7 @@ async def _attempt(request: Request[Router], route: Route, name: str) -> Any:
         return reply
     if reply[25:37] == NOT_OK:
         error = error_of(bson_codec.decode(reply[BODY_AT:]))
-        if error.code in REROUTE_CODES:
+        if error.code in REROUTE_CODES or (route.batch_write and fails_statements(request, error)):
             raise error
     elif route.batch_write and has_unfinished(reply):
         return await retry_rejected_statements(request, reply)
@@ -149,14 +155,6 @@ def _run_on(placement: Target | ChunkMap, request: Request[Router], route: Route
     if route.collated and placement.collation and not request.body.get("collation"):
         request = replace(request, body={**request.body, "collation": placement.collation})
     return route.sharded(request, placement)
-
-
-def statement_count(kind: str, message: Message, body: Document) -> int:
-    """Return the number of statements in an insert, update or delete."""
-    if message.sequences:
-        return len(message.sequences[0][1])
-    statements = body.get(STATEMENT_FIELDS[kind])
-    return len(statements) if type(statements) is list else 1
 
 
 def acknowledged(message: Message) -> Message:

@@ -55,17 +55,6 @@ def decoded(body: bytes) -> Document:
     return check_reply(bson_codec.decode(body))
 
 
-def interrupted_write(name: str, error: MongoError) -> Document:
-    """Return the reply to a batch write whose shards were given up on. Its outcome is unknown."""
-    counts = {"nModified": 0, "n": 0} if name == "update" else {"n": 0}
-    row = {
-        "index": 0,
-        "code": int(error.code),
-        "errmsg": f"Write results unavailable: {error.message}",
-    }
-    return {**counts, "writeErrors": [row]}
-
-
 def without_times(document: Document) -> Document:
     """Return a reply without `ok`, `$clusterTime` and `operationTime`."""
     return {name: value for name, value in document.items() if name not in ("ok", *_TIMES)}

@@ -119,8 +119,7 @@ class WriteBatch:
                 break
             if self.ordered and self.result.errors:
                 break
-        self.result.errors.sort(key=lambda pair: pair[0])
-        self.result.upserted.sort(key=lambda row: row["index"])
+        self.result.sort()
         return self.result
 
     async def _round(self, pending: deque[Write]) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import filterfalse, islice, repeat
+from operator import itemgetter
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -63,6 +65,19 @@ class Result(Struct):
     concern_error: Document | None = None
     done: set[int] = field(default_factory=set)
     retried: set[int] = field(default_factory=set)
+
+    def sort(self) -> None:
+        """Put the errors and upserts of all shards in the order of their statements."""
+        self.errors.sort(key=itemgetter(0))
+        self.upserted.sort(key=itemgetter("index"))
+
+    def fail_unfinished(self, count: int, error: MongoError, *, ordered: bool) -> None:
+        """Give an error to the statements without an outcome, or to the first if `ordered`."""
+        finished = self.done.union(index for index, _error in self.errors)
+        unfinished = filterfalse(finished.__contains__, range(count))
+        if not (ordered and self.errors):
+            self.errors += zip(islice(unfinished, 1 if ordered else None), repeat(error))
+        self.sort()
 
 
 @pausable

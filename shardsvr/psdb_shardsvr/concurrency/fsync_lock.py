@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.dispatch.operations import CHECK_SECONDS, Operation
+from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.transactions import ENDING
 from psdb_store.latch import Latch
 
@@ -52,16 +52,12 @@ class FsyncLock:
         self.waited += 1
         began = op.elapsed_seconds()
         op.waiting = True
-        while self.locks:
-            try:
-                async with asyncio.timeout(CHECK_SECONDS):
-                    await self._opened
-            except TimeoutError:
-                pass
+        try:
+            while self.locks:
+                await op.wait(self._opened)
+        finally:
+            op.waiting = False
             self.waited_seconds += op.elapsed_seconds() - began
-            began = op.elapsed_seconds()
-            op.check()
-        op.waiting = False
 
     @contextlib.asynccontextmanager
     async def passage(self, op: Operation) -> AsyncIterator[None]:

@@ -297,7 +297,7 @@ class StatementRun:
         is_large = evaluator is not None and len(first.raw) >= LARGE_BYTES
         if is_large := is_large and not self._writer.all_or_nothing:
             if first in _UPDATING:
-                await self._op.wait(_opening_of(_UPDATING[first]))
+                await self._op.wait(_UPDATING[first])
                 return 0
             _UPDATING[first] = Latch()
         try:
@@ -339,7 +339,3 @@ class StatementRun:
         statement.note(outcome)
         if self._writer.retryable:
             self._record(unit, len(self.results), statement.result)
-
-
-async def _opening_of(latch: Latch) -> None:
-    await latch

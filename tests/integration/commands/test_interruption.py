@@ -14,6 +14,7 @@ from bson.int64 import Int64
 from pymongo import MongoClient
 from pymongo.collection import Collection
 
+from support.errors import interruption_code
 from support.servers import RawClient, Server
 from support.waiting import wait_until
 
@@ -104,15 +105,14 @@ class Running:
 def test_long_work_is_interrupted(server: Server, things: Collection[Doc], name: str) -> None:
     raw = RawClient(("127.0.0.1", server.port))
     late = raw.command(command(name, maxTimeMS=60))
-    assert (late["ok"], late.get("code")) == (0.0, 50), late
+    assert interruption_code(command(name), late) == 50
 
     work = Running(server, command(name, comment=f"kill {name}"))
     (row,) = wait_until(
         lambda: running(things, f"kill {name}"), seconds=BOUND_SECONDS, interval=0.002, strict=True
     )
     things.database.client.admin.command("killOp", op=row["opid"])
-    reply = work.join()
-    assert (reply["ok"], reply["code"], reply["codeName"]) == (0.0, 11601, "Interrupted"), reply
+    assert interruption_code(command(name), work.join()) == 11601
     assert running(things, f"kill {name}") == []
 
     gone = RawClient(("127.0.0.1", server.port))

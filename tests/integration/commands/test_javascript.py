@@ -14,7 +14,7 @@ from pymongo import MongoClient
 from pymongo.database import Database
 from pymongo.errors import ExecutionTimeout, OperationFailure
 
-from support.errors import code_of
+from support.errors import code_of, interruption_code
 from support.servers import Server
 
 Db = Database[dict[str, Any]]
@@ -162,9 +162,7 @@ def test_a_script_that_is_explained_may_take_its_time(db: Db, things: Any, name:
 def test_an_update_that_calls_a_script_can_be_stopped(db: Db, things: Any) -> None:
     endless = [{"$set": {"z": function("function() { while (true) {} }")}}]
     command = {"update": "things", "updates": [{"q": {}, "u": endless, "multi": True}]}
-    with pytest.raises(OperationFailure) as caught:
-        db.command(command, maxTimeMS=300)
-    assert caught.value.code == 50
+    assert interruption_code(command, db.command(command, maxTimeMS=300)) == 50
     assert things.count_documents({"z": {"$exists": True}}) == 0
 
 

@@ -84,8 +84,8 @@ def test_a_router_locks_all_its_shards(db: Any) -> None:
     db.c.insert_one({"_id": 0})
     assert admin.command("fsync", lock=True)["lockCount"] == 1
     try:
-        with pytest.raises(ExecutionTimeout):
-            db.command("insert", "c", documents=[{"_id": 2}], maxTimeMS=700)
+        blocked = db.command("insert", "c", documents=[{"_id": 2}], maxTimeMS=700)
+        assert (blocked["n"], [row["code"] for row in blocked["writeErrors"]]) == (0, [50])
         # A routing lookup during the lock must not create the database.
         assert db.other.find_one({}, max_time_ms=5000) is None
         assert db.client.no_such_database.c.find_one({}, max_time_ms=5000) is None

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from bson.int64 import Int64
 
+from support.errors import interruption_code
 from support.servers import RawClient
 from support.waiting import wait_until
 
@@ -72,13 +73,13 @@ def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: st
     address = ("127.0.0.1", sharded.ports[0])
     on = {**WORK[name], "$db": split.name}
     late = RawClient(address).command({**on, "maxTimeMS": 60})
-    assert (late["ok"], late.get("code")) == (0.0, 50), late
+    assert interruption_code(on, late) == 50
 
     thread, replies = started(RawClient(address), {**on, "comment": "kill"})
     for row in wait_until(lambda: rows(split, "kill"), interval=0.005, strict=True):
         split.client.admin.command("killOp", op=row["opid"])
     thread.join(60)
-    assert (replies[0]["ok"], replies[0]["code"]) == (0.0, 11601), replies
+    assert interruption_code(on, replies[0]) == 11601
 
     gone = RawClient(address)
     gone.send({**on, "comment": "gone"})

@@ -118,6 +118,56 @@ async def test_a_wait_for_a_shard_ends(cluster, how, code):
     await cluster.until(lambda: cluster.part(B).count == 400)  # the migration went on
 
 
+@HOW
+@pytest.mark.parametrize("blocker", ["transaction", "fsync", "silence"])
+@scripted
+async def test_a_router_reports_an_interrupted_write_by_statement(cluster, blocker, how, code):
+    """The replies are those of mongos 8.3, whether the shard or the router gives up first."""
+    documents = [{"_id": k, "k": k} for k in range(-3, 4)]
+    await cluster.shard(documents, [0])
+    await cluster.move(-1, B)
+    await cluster.data(insert="plain", documents=documents)
+    shard = cluster.primary(A)
+
+    def increment(*keys):
+        return [{"q": {"k": k}, "u": {"$inc": {"n": 1}}} for k in keys]
+
+    if blocker == "transaction":
+        session = {
+            "lsid": cluster.router_client().inner.lsid,
+            "txnNumber": Int64(1),
+            "autocommit": False,
+        }
+        await cluster.data(update="c", updates=increment(0), startTransaction=True, **session)
+        await cluster.data(update="plain", updates=increment(0), **session)
+    elif blocker == "fsync":
+        await cluster.direct(shard).command("admin", {"fsync": 1, "lock": True})
+    five, multi = increment(-1, 1, 0, 2, -2), [{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}]
+    for command, count, failed in [
+        ({"update": "plain", "updates": five}, 0, [0]),
+        ({"update": "plain", "updates": five, "ordered": False}, 0, [0, 1, 2, 3, 4]),
+        ({"update": "c", "updates": five}, 1, [1]),
+        ({"update": "c", "updates": five, "ordered": False}, 2, [1, 2, 3]),
+        ({"update": "c", "updates": multi}, 3, [0]),
+        ({"delete": "c", "deletes": [{"q": {"k": 0}, "limit": 1}]}, 0, [0]),
+    ]:
+        silent = [shard] if blocker == "silence" else []
+        with suspended(cluster, *silent):
+            reply = await ended(cluster, cluster.inner, DB, command, how, None if silent else shard)
+        errors = [(row["index"], row["code"]) for row in reply["writeErrors"]]
+        assert (reply["ok"], reply["n"], errors) == (1, count, [(at, code) for at in failed])
+        await asyncio.sleep(1)
+
+
+@scripted
+async def test_a_wait_for_the_fsync_lock_ends_at_the_time_limit(cluster):
+    client = cluster.direct(cluster.primary(A))
+    await client.command("admin", {"fsync": 1, "lock": True})
+    began = cluster.loop.time()
+    assert (await cluster.reply(DB, client, **INSERT, maxTimeMS=700))["code"] == 50
+    assert cluster.loop.time() - began == pytest.approx(0.7, abs=0.05)
+
+
 @pytest.mark.parametrize("query", [{}, {"k": {"$gt": 20}}])
 @scripted
 async def test_a_cursor_keeps_its_time_limit(cluster, query):

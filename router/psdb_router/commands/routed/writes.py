@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import count, repeat
-from typing import Any
+from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -16,9 +17,11 @@ from psdb_router.server import Router
 from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_router.writes.document_moves import MOVED_FIELD, MOVED_FIELD_BYTES
 from psdb_router.writes.sharded_writes import WriteBatch
-from psdb_router.writes.statements import REROUTE_WRITE_CODES, Write, reply_of
+from psdb_router.writes.statements import REROUTE_WRITE_CODES, Result, Write, reply_of
 from psdb_server.dispatch.command import Request
 from psdb_wire.frames import BODY_AT, Message
+
+_STATEMENT_INTERRUPTIONS: Final = frozenset({Code.INTERRUPTED, Code.MAX_TIME_MS_EXPIRED})
 
 
 @pausable
@@ -54,7 +57,7 @@ async def retry_rejected_statements(request: Request[Router], reply: bytes) -> A
     batch.size = len(writes)
     batch.passthrough.note_write(reply)
     remaining, _error = await batch.record_reply(writes, first)
-    return reply_of(kind, await batch.all(remaining))
+    return await _run(request, batch, remaining)
 
 
 def _batch_for(request: Request[Router]) -> WriteBatch:
@@ -96,7 +99,48 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     batch = _batch_for(request)
     if len(writes) == 1 and not writes[0].multi:
         batch.passthrough.omit_name()
-    return reply_of(kind, await batch.all(writes))
+    return await _run(request, batch, writes)
+
+
+@pausable
+async def _run(request: Request[Router], batch: WriteBatch, writes: list[Write]) -> Document:
+    try:
+        return reply_of(request.command.name, await batch.all(writes))
+    except (MongoError, asyncio.CancelledError) as stopped:
+        if not fails_statements(request, stopped):
+            raise
+        return interrupted_reply(request, batch.result, stopped)
+
+
+def fails_statements(request: Request[Router], stopped: BaseException) -> bool:
+    """Return whether an exception that ends a write is reported in `writeErrors`.
+
+    As on mongos, this holds for `maxTimeMS` and `killOp` outside a transaction, whether the router
+    or a shard notices them first.
+    """
+    return request.op.transaction is None and (
+        not isinstance(stopped, MongoError) or stopped.code in _STATEMENT_INTERRUPTIONS
+    )
+
+
+@pausable
+def interrupted_reply(
+    request: Request[Router], result: Result, stopped: MongoError | asyncio.CancelledError
+) -> Document:
+    """Return the reply to an interrupted write, whose failed statements may have run."""
+    error = stopped if isinstance(stopped, MongoError) else request.op.cause_of(stopped)
+    result.fail_unfinished(
+        statement_count(request), error.copy(), ordered=request.body.get("ordered", True)
+    )
+    return reply_of(request.command.name, result)
+
+
+def statement_count(request: Request[Router]) -> int:
+    """Return the number of statements in an insert, update or delete."""
+    if sequences := request.message.sequences:
+        return len(sequences[0][1])
+    statements = request.body.get(STATEMENT_FIELDS[request.command.name])
+    return len(statements) if type(statements) is list else 1
 
 
 @pausable
