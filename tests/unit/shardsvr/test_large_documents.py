@@ -13,6 +13,7 @@ from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_shardsvr.commands.maintenance.key_checksums import KeyChecksums
 from psdb_shardsvr.writes import units
 from psdb_store.indexes import index, merging_tree
+from support.errors import interruption_code
 from support.stall_kit import IN_TRANSACTION, Deployment, Doc, on_deployment
 from support.work import LoopWork
 
@@ -278,7 +279,7 @@ def test_an_interrupted_write_changes_nothing(name: str, how: str, code: int) ->
             operations = server.cluster.members[-1].operations
             (op,) = [op for op in operations.running.values() if op.name == name]
             operations.kill(op.opid)
-        assert (await large)["code"] == code
+        assert interruption_code(command, await large) == code
         assert await stored(server) == []
 
     on_deployment(scenario)
