@@ -46,3 +46,5 @@ MONGODB_VERSION: Final = "8.3.0"
 MONGODB_VERSION_ARRAY: Final = (8, 3, 0, 0)
 PROFILING_MODES: Final = ("off", "slowOp", "all")
 """`operationProfiling.mode` by profiling level."""
+EXPANDED_BYTES_MAX: Final = 125 * 1024 * 1024
+"""The size at which MongoDB stops building a value. Only a far smaller one could be stored."""

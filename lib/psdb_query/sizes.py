@@ -14,7 +14,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.limits import DOCUMENT_BYTES_MAX
+from psdb_base.limits import DOCUMENT_BYTES_MAX, EXPANDED_BYTES_MAX
 from psdb_base.scheduling.pausing import CHUNK, chunks, pace, paced
 
 _FIXED: Final = {
@@ -69,8 +69,6 @@ ARRAY_ELEMENTS_MAX: Final = 4_000_000
 """A longer array cannot fit in a 16 MiB document, since an element takes at least four bytes."""
 NODES_MAX: Final = 4_200_000
 """A value with more nodes cannot fit in a document."""
-EXPANDED_BYTES_MAX: Final = 125 * 1024 * 1024
-"""The size at which MongoDB stops building a value. Only a far smaller one could be stored."""
 GUARDED_STAGES: Final = 4
 """The number of consecutive reshaping stages after which their output is checked for size."""
 

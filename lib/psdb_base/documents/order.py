@@ -26,7 +26,7 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable, Mapping
-from itertools import compress, repeat
+from itertools import compress
 from operator import is_not
 from typing import Any, Final, Protocol
 
@@ -44,6 +44,8 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import DBPointer, Missing, RawRegex, Symbol, Undefined
 from psdb_base.encoding import bson_codec, decimal_bits
 from psdb_base.encoding.exact_codec import regex_options
+from psdb_base.errors import MongoError
+from psdb_base.limits import EXPANDED_BYTES_MAX
 from psdb_base.scheduling.pausing import CHUNK, paced
 
 
@@ -155,6 +157,9 @@ def key(value: Any, collation: Collation | None = None) -> bytes:
         value: Any BSON value, or `MISSING`.
         collation: The order of strings at any depth, but not of field names. None compares UTF-8
             bytes.
+
+    Raises Location13548 if the key would exceed `EXPANDED_BYTES_MAX`. A computed value can be that
+    large and still take little memory, if it holds one part many times.
     """
     kind = type(value)
     if kind is ObjectId:
@@ -371,18 +376,26 @@ def _text_bytes(text: str, collation: Collation | None) -> bytes:
 
 
 def _key_object(value: Mapping[str, Any], collation: Collation | None) -> bytes:
-    out = [_OBJECT]
+    out = bytearray(_OBJECT)
     for name, field in value.items() if len(value) <= CHUNK else paced(value.items()):
         field_key = key(field, collation)
-        out.append(b"%b%b\0%b" % (field_key[:1], name.encode(), field_key[1:]))
-    out.append(b"\0")
-    return b"".join(out)
+        out += b"%b%b\0%b" % (field_key[:1], name.encode(), field_key[1:])
+        if len(out) > EXPANDED_BYTES_MAX:
+            raise _too_large()
+    return b"%b\0" % out
 
 
 def _key_array(value: list[Any], collation: Collation | None) -> bytes:
-    # `map` uses one stack frame less per nesting level than a comprehension.
-    elements = value if len(value) <= CHUNK else paced(value)
-    return b"%b%b\0" % (_ARRAY, b"".join(map(key, elements, repeat(collation))))
+    out = bytearray(_ARRAY)
+    for element in value if len(value) <= CHUNK else paced(value):
+        out += key(element, collation)
+        if len(out) > EXPANDED_BYTES_MAX:
+            raise _too_large()
+    return b"%b\0" % out
+
+
+def _too_large() -> MongoError:
+    return MongoError(13548, f"a value of more than {EXPANDED_BYTES_MAX} bytes cannot be compared")
 
 
 def _key_binary(value: bytes, _: Collation | None) -> bytes:

@@ -61,10 +61,12 @@ class Pipeline(Struct, frozen=True):
     @pausable
     def may_read_meta(self) -> bool:
         """False if no stage uses `$meta`. A leading filter, which may be long, is not searched."""
-        match = self.leading().match
-        is_plain = match is not None and not match.filter.has_expression
-        searched = self.spec[1:] if is_plain and "$match" in self.spec[0] else self.spec
-        return "$meta" in paced_repr(searched)
+        if (known := self.derived.get("reads_meta")) is None:
+            match = self.leading().match
+            is_plain = match is not None and not match.filter.has_expression
+            searched = self.spec[1:] if is_plain and "$match" in self.spec[0] else self.spec
+            known = self.derived["reads_meta"] = "$meta" in paced_repr(searched)
+        return bool(known)
 
     @property
     @pausable

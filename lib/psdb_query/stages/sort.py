@@ -9,8 +9,9 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_base.limits import EXPANDED_BYTES_MAX
 from psdb_query.context import Env
-from psdb_query.sizes import EXPANDED_BYTES_MAX, check_results, sizes_of
+from psdb_query.sizes import check_results, sizes_of
 from psdb_query.sorting import Sorter, TopK, compile_sort
 from psdb_query.stages.meta import META, MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk

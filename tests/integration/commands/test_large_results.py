@@ -141,3 +141,24 @@ def test_a_result_that_repeats_a_value_is_refused(big: Coll, count: int, code: i
         for name, each in commands.items()
     }
     assert codes == dict.fromkeys(commands, code)
+
+
+@pytest.mark.parametrize(
+    "stage",
+    [
+        {"$group": {"_id": "$a"}},
+        {"$group": {"_id": "$$ROOT"}},
+        {"$bucketAuto": {"groupBy": "$a", "buckets": 2}},
+        {"$lookup": {"from": "keyed", "localField": "o", "foreignField": "k", "as": "j"}},
+    ],
+    ids=["array", "object", "$bucketAuto", "$lookup"],
+)
+def test_a_key_that_repeats_a_value_is_refused(db: Any, stage: dict[str, Any]) -> None:
+    def count(copies: int) -> dict[str, Any]:
+        document = {"a": [{"n": 0}] * copies, "s": "x" * 2**20}
+        db.keyed.replace_one({}, document, upsert=True)
+        stages = [{"$set": {"a.x": "$s"}}, {"$set": {"o.a": "$a"}}, stage, {"$count": "n"}]
+        return db.command("aggregate", "keyed", pipeline=stages, cursor={}, check=False)
+
+    assert count(3)["cursor"]["firstBatch"] == [{"n": 1}]
+    assert count(400)["code"] == 13548
