@@ -382,7 +382,8 @@ def _key_object(value: Mapping[str, Any], collation: Collation | None) -> bytes:
         out += b"%b%b\0%b" % (field_key[:1], name.encode(), field_key[1:])
         if len(out) > EXPANDED_BYTES_MAX:
             raise _too_large()
-    return b"%b\0" % out
+    out.append(0)
+    return bytes(out)
 
 
 def _key_array(value: list[Any], collation: Collation | None) -> bytes:
@@ -391,7 +392,8 @@ def _key_array(value: list[Any], collation: Collation | None) -> bytes:
         out += key(element, collation)
         if len(out) > EXPANDED_BYTES_MAX:
             raise _too_large()
-    return b"%b\0" % out
+    out.append(0)
+    return bytes(out)
 
 
 def _too_large() -> MongoError:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from bson.decimal128 import Decimal128
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_base.scheduling.pausing import paced, pausable
@@ -14,6 +16,7 @@ from psdb_query.describe import text_of
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.namespaces import check_collection_name, split_namespace
 from psdb_server.arguments.replacements import PLACEHOLDER, replacement_of
+from psdb_wire.frames import Message
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
@@ -94,7 +97,20 @@ _DELETE: Final = FieldSet(
         Field("collation", "object"),
     ),
 )
+_NULL: Final = 0x0A
 _OPERATIONS: Final = {"delete": _DELETE, "insert": _INSERT, "update": _UPDATE}
+
+
+def raw_documents(message: Message, field: str) -> list[bytes]:
+    """Return the encoded documents of a document sequence, or of an array in the body."""
+    for name, documents in message.sequences:
+        if name == field:
+            return documents
+    # Of a repeated field the last one counts, as in the decoded body.
+    array = {name: value for name, _kind, value in bson_codec.fields(message.body)}[field]
+    with suppress(MongoError):  # validation allows nulls, which MongoDB skips
+        return bson_codec.documents_in(array)
+    return [value for _name, kind, value in bson_codec.fields(array) if kind != _NULL]
 
 
 @pausable

@@ -25,6 +25,7 @@ from typing import Any, Final, TypeAlias
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.int64 import Int64
 
+from psdb_base.documents.order import identical
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
@@ -39,7 +40,7 @@ from psdb_server.dispatch.dispatcher import CommandNode
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import OK_ELEMENT, close_body
 from psdb_wire.connection import SENT, Connection, Result, Send
-from psdb_wire.frames import BODY_AT, OP_MSG, Message
+from psdb_wire.frames import BODY_AT, OP_MSG, Message, parse
 from psdb_wire.states import PeerKind
 from psdb_world.hybrid_clock import int_to_timestamp
 
@@ -95,6 +96,7 @@ _FIELDS_AT: Final = _OPENING.size
 _BODY_FIRST: Final = struct.pack("<iIB", OP_MSG, 0, 0)
 _SIZE: Final = struct.Struct("<i")
 _FILTER_AT: Final = len(b"\x03filter\0")
+_CONCERN: Final = "writeConcern"
 _STATEMENT_IDS: Final = "stmtIds"
 _IDS_START: Final = b"\x04stmtIds\0"
 _LONG: Final = 0x12
@@ -122,8 +124,6 @@ class RequestTemplate:
         body: The command without its varying fields.
         varying: The names of the varying fields, in message order.
         elements: The latest request's varying fields, as unvalidated BSON.
-        statement: The only document of its document sequence, as unvalidated BSON.
-        is_batch: It is an `insert` whose sequence has several documents; `statement` is then empty.
         raw, lsid, txn_number, request_id: Its whole message and its identifiers.
         statement_ids, attempt: Its `stmtIds` and `$attempt`, if it is a part of a routed write.
         page: Its limit and skip, as far as they have placeholders. They are also in `body`.
@@ -136,6 +136,7 @@ class RequestTemplate:
     __slots__ = (
         "_after",
         "_comment",
+        "_concern",
         "_constants",
         "_decoded_session",
         "_decoded_time",
@@ -152,6 +153,7 @@ class RequestTemplate:
         "_request_fields",
         "_sequence",
         "_session",
+        "_statement",
         "_tail",
         "_tail_bytes",
         "_time",
@@ -166,7 +168,6 @@ class RequestTemplate:
         "generic",
         "has_request_fields",
         "head",
-        "is_batch",
         "lsid",
         "name",
         "node",
@@ -175,7 +176,6 @@ class RequestTemplate:
         "raw",
         "request_id",
         "send",
-        "statement",
         "statement_ids",
         "target",
         "txn_number",
@@ -196,7 +196,7 @@ class RequestTemplate:
         self.lsid, self.txn_number = self.generic.lsid, self.generic.txn_number
         raw, varying = message.body, _FIELDS[self.name][0]
         first, *rest = bson_codec.iterate(raw)
-        constant = (*_FIELDS[self.name][1], "writeConcern")
+        constant = (*_FIELDS[self.name][1], _CONCERN)
         while rest and rest[0][0] in constant:
             first = rest.pop(0)
         trailing = {name for name, *_ in rest}
@@ -207,6 +207,11 @@ class RequestTemplate:
         self.varying = tuple(name for name, *_ in rest if name in varying)
         self.body = {name: value for name, value in body.items() if name not in varying}
         count = len(self.varying) + self._has_ids
+        # The driver for Node.js puts the write concern between the fields of a `findAndModify`.
+        self._concern = b"".join(
+            raw[at:end] for name, _, at, end in rest[1:count] if name == _CONCERN
+        )
+        count += bool(self._concern)
         if any(name in varying for name, *_ in rest[count:]) or len(message.sequences) > 1:
             raise ValueError
         if self._has_ids and self.varying:
@@ -220,10 +225,9 @@ class RequestTemplate:
             count > 0,
             self._has_ids or bool(self._request_fields),
         )
-        self.raw = self.elements = self.statement = b""
+        self.raw = self.elements = self._statement = b""
         self._decoded_session, self._decoded_time = b"", -1
         self.request_id = 0
-        self.is_batch = False
         self.statement_ids: list[int] | None = None
         self.attempt: Document | None = None
         self.after: int | None = None
@@ -292,11 +296,13 @@ class RequestTemplate:
         if (self._timeout or self._comment or self._page) and not self._take_options(parts):
             return False
         if self._sequence:
-            self.is_batch = is_batch = parts[-1] != left + 4
+            is_batch = parts[-1] != left + 4
             if parts[-3] != left + 8 + len(self._sequence) or (is_batch and self.name != "insert"):
                 return False
-            self.statement = b"" if is_batch else raw[-left - 4 :]
+            self._statement = b"" if is_batch else raw[-left - 4 :]
         elif left:
+            return False
+        if self._concern and self._concern not in raw:
             return False
         lsid = self.lsid
         if self._session and lsid is not None and parts[self._session] != lsid.id:
@@ -334,7 +340,7 @@ class RequestTemplate:
         """
         generic = self.generic.copy()
         try:
-            fields = bson_codec.decode(close_body(self.elements)) if self.varying else {}
+            fields = self.varying_fields() if self.varying else {}
             if self.has_request_fields:
                 self.body |= self._decode_request_fields()
                 parse_request_fields(generic, self.body)
@@ -379,9 +385,7 @@ class RequestTemplate:
         if self._has_ids:
             size = _SIZE.pack(len(self.elements) - len(_IDS_START))
             if not self.elements.startswith(_IDS_START + size):
-                raise MongoError(
-                    Code.INVALID_BSON, "the request has other fields than its template"
-                )
+                raise _other_fields()
             elements.append(self.elements)
         return bson_codec.decode(close_body(b"".join(elements)))
 
@@ -415,12 +419,22 @@ class RequestTemplate:
         required = self._grants.required
         return node.held_grants.add_statement(account, self.lsid, self.txn_number, required)
 
-    def only_element(self) -> bytes | None:
-        """Return the statement in the body's statement array, or None unless it has just one."""
+    def varying_fields(self) -> Document:
+        """Decode the latest request's varying fields. Raises InvalidBSON (22)."""
+        fields = bson_codec.decode(close_body(self.elements))
+        if self._concern and not identical(fields.pop(_CONCERN, None), self.body[_CONCERN]):
+            raise _other_fields()
+        return fields
+
+    def statements(self) -> list[bytes]:
+        """Return the latest request's statements as unvalidated BSON. Raises InvalidBSON (22)."""
+        if self._sequence:
+            return [self._statement] if self._statement else parse(self.raw).sequences[0][1]
         opening = b"\x04%b\0" % self.varying[0].encode()
-        raw = self.elements[len(opening) + len(b"size\x030\0") : -1]
-        is_whole = raw.startswith(_SIZE.pack(len(raw)))
-        return raw if is_whole and self.elements == opening + close_body(b"\x030\0" + raw) else None
+        raws = bson_codec.documents_in(self.elements[len(opening) :])
+        if self.elements != opening + bson_codec.array_of(raws):
+            raise _other_fields()
+        return raws
 
     @property
     def read_concern(self) -> Document:
@@ -436,6 +450,10 @@ class RequestTemplate:
             with suppress(MongoError):
                 self.node.clock.observe_number(time)
         return time <= self.node.clock.number
+
+
+def _other_fields() -> MongoError:
+    return MongoError(Code.INVALID_BSON, "the request has other fields than its template")
 
 
 def _placeholders_of(

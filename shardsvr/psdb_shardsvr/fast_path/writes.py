@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
-from psdb_base.scheduling.pausing import LARGE_BYTES, TooLongError, within_slice
+from psdb_base.limits import NESTING_STORED_MAX
+from psdb_base.scheduling.pausing import LARGE_BYTES, TooLongError, pausable, within_slice
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import FieldSet
 from psdb_server.arguments.shared_commands import SHARED_COMMANDS
 from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT
 from psdb_server.diagnostics.counters import Counters
-from psdb_server.dispatch.replies import close_body, document_elements
+from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import MODIFY_FIELDS, RequestTemplate
 from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes import results
+from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.inserts import insert_reply
 from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable, check_stages
 from psdb_shardsvr.writes.statements import MODIFIED, ONE, Statement
@@ -31,7 +33,6 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 from psdb_store.transactions.transaction import Transaction
 from psdb_store.write_unit import WriteUnit
-from psdb_wire.frames import parse
 
 _N_IS_ONE: Final = document_elements(ONE)
 _ONE_MODIFIED: Final = document_elements(MODIFIED)
@@ -45,6 +46,9 @@ _USER_ROLES: Final = b"$$USER_ROLES"
 _SIZE_BYTES: Final = 4
 _QUERY: Final = b"\x03q\0"
 _QUERY_AT: Final = _SIZE_BYTES + len(_QUERY)
+
+_Documents: TypeAlias = tuple[list[bytes], list[Document] | None]
+"""Encoded documents, and the same decoded if that has been necessary."""
 
 
 class _Write(CollectionCommand):
@@ -194,28 +198,27 @@ class _Write(CollectionCommand):
 class Insert(_Write):
     """`insert` of a few documents."""
 
-    def decode(self, template: RequestTemplate) -> list[bytes] | None:
-        if template.is_batch:
-            ((_, raws),) = parse(template.raw).sequences
-            if len(raws) > fitting(list(map(len, raws[:DOCUMENTS_MAX]))):
-                return None
-        elif raw := template.statement or template.only_element():
-            raws = [raw]
-        else:
+    def decode(self, template: RequestTemplate) -> _Documents | None:
+        raws, decoded = template.statements(), None
+        if len(raws) != 1 and not 0 < len(raws) <= fitting(list(map(len, raws[:DOCUMENTS_MAX]))):
             return None
+        if template.varying:  # in the body, a malformed document fails the whole command
+            decoded = bson_codec.decode_many(raws, b"".join(raws), NESTING_STORED_MAX)
+            if decoded is None:
+                return None
         self.statements, self.written, self._skipped = len(raws), (), 0
         self._ordered = self.in_transaction or template.body.get("ordered", True)
-        return raws
+        return raws, decoded
 
-    def write(self, unit: Unit, state: State, source: list[bytes]) -> bytes | None:
+    def write(self, unit: Unit, state: State, source: _Documents) -> bytes | None:
         target = Target(state.collection, self.compiler.command.validators, None, self.ownership)
-        inserts, count = self.context.new_documents.inserts, len(source)
+        count = self.statements
         if count == 1:
-            if store_one(unit, target, inserts, source) is None:
+            if store_one(unit, target, self._batch, source) is None:
                 return None
             self.result, self.written = ONE, (0,)
             return _N_IS_ONE
-        batches = iter((inserts(target, source),))
+        batches = iter((self._batch(target, source),))
         outcome = store_in(unit, target, batches, count, self.op.optimizations, self._ordered)
         if self.in_transaction:
             outcome.raise_error()
@@ -223,6 +226,10 @@ class Insert(_Write):
             return None
         self.result, self.written, self._skipped = ONE, outcome.stored(0), count - outcome.done
         return document_elements(insert_reply(outcome.modified, outcome.errors))
+
+    @pausable
+    def _batch(self, target: Target, source: _Documents) -> Batch:
+        return self.context.new_documents.inserts(target, *source)
 
     def failed(self, error: MongoError) -> bytes:
         return document_elements(insert_reply(0, [(0, error)]))
@@ -241,8 +248,8 @@ class Update(_Write):
     _latest: Document
 
     def decode(self, template: RequestTemplate) -> Document | None:
-        raw = template.statement or template.only_element()
-        if raw is None or not raw.startswith(_QUERY, _SIZE_BYTES):
+        raws = template.statements()
+        if len(raws) != 1 or not (raw := raws[0]).startswith(_QUERY, _SIZE_BYTES):
             return None
         # Successive statements often differ only in their filter, so the rest is parsed once.
         end = _QUERY_AT + int.from_bytes(raw[_QUERY_AT : _QUERY_AT + _SIZE_BYTES], "little")
@@ -274,8 +281,8 @@ class Delete(_Write):
     statements = 1
 
     def decode(self, template: RequestTemplate) -> Document | None:
-        raw = template.statement or template.only_element()
-        return None if raw is None else DELETE_STATEMENT.parse(bson_codec.decode(raw))
+        raws = template.statements()
+        return DELETE_STATEMENT.parse(bson_codec.decode(raws[0])) if len(raws) == 1 else None
 
     def write(self, unit: Unit, state: State, source: Document) -> bytes | None:
         statement = self.compile(self.compiler.delete, state, source)
@@ -291,7 +298,7 @@ class Delete(_Write):
 
 class FindAndModify(_Write):
     def decode(self, template: RequestTemplate) -> Document | None:
-        args = _FIND_AND_MODIFY.parse(bson_codec.decode(close_body(template.elements)))
+        args = _FIND_AND_MODIFY.parse(template.varying_fields())
         if not template.may("remove" if args.get("remove") else "update"):
             return None
         if _USER_ROLES in template.elements or (args.get("upsert") and not template.may("insert")):
@@ -319,7 +326,7 @@ class FindForWrite(_Write):
         self.context.versions.attempts.begin(attempt)
 
     def decode(self, template: RequestTemplate) -> Document | None:
-        fields = bson_codec.decode(close_body(template.elements))
+        fields = template.varying_fields()
         if fields.keys() != {"filter"} or type(fields["filter"]) is not dict:
             return None
         return None if _USER_ROLES in template.elements else template.body | {"q": fields["filter"]}

@@ -1,7 +1,7 @@
 """Decoding of the documents that clients insert, and their completion with `_id` and timestamps.
 
 Three codecs give the same batch: one for plain documents, one for a document with very many fields,
-and the exact one. The first two apply only if nothing but an `_id` needs completing.
+and the exact one. The first two apply only if nothing but an `_id` must be added or moved.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from psdb_world.ports import Random
 
 _ID_ELEMENT: Final = b"\x07_id\x00"
 _ID_NAME: Final = _ID_ELEMENT[1:]
+_FIRST_NAME_AT: Final = 5
 _PLAIN_IDS: Final = frozenset(b"%c_id\x00" % kind for kind in b"\x01\x02\x05\x07\x09\x10\x12")
 """The first bytes of documents whose `_id` is a number, string, binary, ObjectId or date."""
 _first_bytes: Final = itemgetter(slice(4, 9))
@@ -46,10 +47,6 @@ def try_plain_documents(
     if found is None or (0x11 in joined and _EMPTY_TIMESTAMP in b"".join(found[1])):
         return None
     return found
-
-
-def _with_id(raw: bytes, identifier: ObjectId) -> bytes:
-    return bson_codec.with_size(_ID_ELEMENT + identifier.binary + raw[4:])
 
 
 class NewDocuments(Struct):
@@ -81,8 +78,8 @@ class NewDocuments(Struct):
             pass
         elif len(raws[0]) < LARGE_BYTES:
             if self.optimizations.allows("bulkInsert"):
-                if _ID_NAME not in raws[0] and _ID_NAME not in b"".join(raws):
-                    raws, decoded = self._with_new_ids(raws, decoded)
+                if not raws[0].startswith(_ID_NAME, _FIRST_NAME_AT):
+                    raws, decoded = self._with_leading_ids(raws, decoded)
                 if plain := try_plain_documents(raws, decoded):
                     return Batch("insert", raws, *plain)
         elif (wide := try_wide_document(raws[0])) is not None and self.is_complete(wide):
@@ -97,13 +94,18 @@ class NewDocuments(Struct):
                 batch.reject(at, error)
         return batch
 
-    def _with_new_ids(
+    def _with_leading_ids(
         self, raws: list[bytes], decoded: list[Document] | None
     ) -> tuple[list[bytes], list[Document] | None]:
-        ids = [self.new_id() for _ in raws]
-        if decoded is not None:
-            decoded = [{"_id": new, **document} for new, document in zip(ids, decoded, strict=True)]
-        return list(map(_with_id, raws, ids)), decoded
+        """Begin each document with its `_id` or a new one, unless some need the exact codec.
+
+        Some drivers, such as that of Node.js, append the `_id` that they generate.
+        """
+        decoded = bson_codec.decode_many(raws, b"".join(raws), NESTING_STORED_MAX, decoded)
+        if decoded is None:
+            return raws, None
+        decoded = [{"_id": None if "_id" in each else self.new_id(), **each} for each in decoded]
+        return bson_codec.encode_plain(decoded), decoded
 
     def is_complete(self, wide: WideDocument) -> bool:
         """Return whether a document may be passed to `wide`."""
@@ -153,7 +155,7 @@ class NewDocuments(Struct):
     def _with_id_first(self, raw: bytes, document: Document) -> bytes:
         """Move `_id` to the front, or generate one, leaving all other bytes unchanged."""
         if "_id" not in document:
-            return _with_id(raw, self.new_id())
+            return bson_codec.with_size(_ID_ELEMENT + self.new_id().binary + raw[4:])
         start, end = next(row[2:] for row in bson_codec.iterate(raw) if row[0] == "_id")
         start -= len(_ID_ELEMENT)
         return bson_codec.with_size(raw[start:end] + raw[4:start] + raw[end:])

@@ -67,11 +67,19 @@ def drawn(rng):
                 "insert": "c",
                 "documents": [{**query, "v": rng.choice(VALUES)}] * rng.choice([1, 1, 2]),
             },
+            {
+                "insert": "c",
+                "documents": [
+                    {"v": rng.choice(VALUES), **query},
+                    {"v": 1, "_id": rng.randrange(9)},
+                ],
+            },
             {"update": "c", "updates": [{"q": query, "u": update, **more}]},
             {
                 "findAndModify": "c",
                 "query": query,
                 "new": rng.random() < 0.5,
+                **rng.choice([{}, {"writeConcern": {"w": rng.choice([1, "majority", "none"])}}]),
                 "update": update,
                 **more,
             },
@@ -137,6 +145,24 @@ def test_small_batches_of_inserts_match_the_general_path(client):
     on_general_path, before = insertions({"$queryOptions": {}}), express_count(client)
     assert insertions({}) == on_general_path
     assert express_count(client) > before + 25
+
+
+def test_the_layouts_of_the_node_driver_take_the_fast_path(client):
+    """It sends documents in the body with `_id` last, and a write concern before an update."""
+    raw, before = RawClient(client.address), express_count(client)
+    for n in range(0, 80, 2):
+        documents = [{"o": {"_id": 0}, "_id": n}, {"a": Int64(1), "_id": n + 1, "z": 1}]
+        assert raw.command({"insert": "c", "documents": documents, "$db": "node"})["n"] == 2
+    inserted = express_count(client)
+    change = {"new": True, "writeConcern": {"w": "majority"}, "update": {"$inc": {"z": 1}}}
+    for n in range(1, 80, 2):
+        reply = raw.command({"findAndModify": "c", "query": {"_id": n}, **change, "$db": "node"})
+        assert bson.encode({"": reply["value"]}) == bson.encode(
+            {"": {"_id": n, "a": Int64(1), "z": 2}}
+        )
+    assert before + 25 < inserted < express_count(client) - 25
+    assert list(client.node.c.find_one({"_id": 78}).items()) == [("_id", 78), ("o", {"_id": 0})]
+    raw.close()
 
 
 def test_deletes_match_the_general_path(client):
@@ -380,6 +406,7 @@ def test_scans_by_blocks_show_every_write(client):
     [
         ({"find": "c", "filter": {"_id": 1}, "limit": 1}, []),
         ({"insert": "c"}, [("documents", [bson.encode({"a": "text"})])]),
+        ({"insert": "c", "documents": [{"a": 1}, {}]}, []),
     ],
 )
 def test_any_byte_of_a_templated_request_may_be_corrupt(client, body, sequences):

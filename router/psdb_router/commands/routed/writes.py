@@ -18,24 +18,11 @@ from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_router.writes.document_moves import MOVED_FIELD, MOVED_FIELD_BYTES
 from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_router.writes.statements import REROUTE_WRITE_CODES, Result, Write, reply_of
+from psdb_server.arguments.writes import raw_documents
 from psdb_server.dispatch.command import Request
 from psdb_wire.frames import BODY_AT, Message
 
 _STATEMENT_INTERRUPTIONS: Final = frozenset({Code.INTERRUPTED, Code.MAX_TIME_MS_EXPIRED})
-
-
-@pausable
-def _raws(message: Message, body: Document, field: str) -> list[bytes] | None:
-    """Return the raw statements of a write command, or None if it is malformed."""
-    for name, documents in message.sequences:
-        if name == field:
-            return list(documents)
-    if type(body.get(field)) is not list:
-        return None
-    # Of a repeated field the last one counts, as in the decoded body.
-    array = {name: value for name, _kind, value in bson_codec.fields(message.body)}[field]
-    parts = list(paced(bson_codec.fields(array), 2))
-    return [value for _n, _k, value in parts] if all(k == 3 for _, k, _ in parts) else None
 
 
 def has_unfinished(reply: bytes) -> bool:
@@ -75,10 +62,14 @@ def _batch_for(request: Request[Router]) -> WriteBatch:
 
 @pausable
 def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
-    raws = _raws(message, body, STATEMENT_FIELDS[kind])
-    if raws is None:
+    """Return the statements of a write command, or None if it is malformed."""
+    field = STATEMENT_FIELDS[kind]
+    documents = body.get(field)
+    if field in dict(message.sequences):
+        documents = bson_codec.decode_all(raw_documents(message, field))
+    elif type(documents) is not list or set(map(type, documents)) - {dict}:
         return None
-    return list(map(Write, count(), repeat(kind), paced(bson_codec.decode_all(raws)), raws))
+    return list(map(Write, count(), repeat(kind), paced(documents), raw_documents(message, field)))
 
 
 @pausable

@@ -2,27 +2,13 @@
 
 from __future__ import annotations
 
-from psdb_base.encoding import bson_codec
-from psdb_server.arguments.writes import check_batch_size
+from psdb_server.arguments.writes import check_batch_size, raw_documents
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.writes.inserts import InsertRun, insert_reply
 from psdb_store.records.collection import Collection
-
-_NULL = 0x0A
-
-
-def raw_documents(request: Request[Member], field: str) -> list[bytes]:
-    """Return the raw documents of a command's array, from the body or a document sequence."""
-    documents = request.sequences.get(field)
-    if documents is not None:
-        return documents
-    for name, _kind, array in bson_codec.fields(request.message.body):
-        if name == field:
-            return [item for _index, kind, item in bson_codec.fields(array) if kind != _NULL]
-    raise AssertionError(f"{field} was parsed but is not in the body")
 
 
 async def insert(request: Request[Member]) -> Reply:
@@ -32,7 +18,7 @@ async def insert(request: Request[Member]) -> Reply:
         return await _insert_buckets(request, measurements)
     name = name_of(request)
     args = request.args
-    raws = raw_documents(request, "documents")
+    raws = raw_documents(request.message, "documents")
     check_batch_size(len(raws))
     writer = request.node.writers.for_request(request)
     run = InsertRun(request.node.inserts, request, name, writer, args.get("ordered", True))
@@ -44,7 +30,7 @@ async def insert(request: Request[Member]) -> Reply:
 
 async def _insert_buckets(request: Request[Member], collection: Collection) -> Reply:
     """Insert the measurements of buckets; the reply counts buckets."""
-    raws = raw_documents(request, "documents")
+    raws = raw_documents(request.message, "documents")
     check_batch_size(len(raws))
     options = collection.options["timeseries"]
     rows = [row for raw in raws for row in buckets.unpacked(raw, options)]
