@@ -57,7 +57,7 @@ class Meter:
 
 
 async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
-    """Return the cost of a targeted find, a split, a move and the refreshes that follow them."""
+    """Return the least cost of each operation in several rounds, since periodic tasks add to it."""
     world = real_world()
     cluster = LocalCluster(world, {}, str(dbpath), 2)
     await cluster.start()
@@ -69,11 +69,20 @@ async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> d
         return read(record)
 
     monkeypatch.setattr(Record, "document", document)
-    find = {"find": "b", "filter": {"k": 7}}
     await meter.run("admin", {"balancerStop": 1})
     await meter.run(
         "admin", {"shardCollection": NS, "key": {"k": "hashed"}, "numInitialChunks": chunks}
     )
+    rounds = [await one_round(cluster, meter, 2**63 - 2**bits) for bits in range(49, 45, -1)]
+    await cluster.stop()
+    monkeypatch.setattr(Record, "document", read)
+    del rounds[0]  # it reads less, most of all if it begins with a single chunk
+    return {name: min(each[name] for each in rounds) for name in rounds[0]}
+
+
+async def one_round(cluster: LocalCluster, meter: Meter, split_at: int) -> dict[str, Any]:
+    """Return the cost of a targeted find, a split, a move and the refreshes that follow them."""
+    find = {"find": "b", "filter": {"k": 7}}
     await meter.run("a", find)
     found = {"find": await meter.run("a", find)}
     last = (
@@ -81,7 +90,7 @@ async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> d
             "config", {"find": "chunks", "filter": {}, "sort": {"min": -1}, "limit": 1}
         )
     )["cursor"]["firstBatch"][0]
-    middle = {"k": Int64(2**63 - 2**49)}
+    middle = {"k": Int64(split_at)}
     found["split"] = await meter.run("admin", {"split": NS, "middle": middle})
     found["move"] = await meter.run(
         "admin",
@@ -96,8 +105,6 @@ async def costs(dbpath: Path, chunks: int, monkeypatch: pytest.MonkeyPatch) -> d
     found["refresh"] = await meter.run("a", everything)
     cluster.router.routing.forget_collection(NS)
     found["look"] = await meter.run("a", everything)
-    await cluster.stop()
-    monkeypatch.setattr(Record, "document", read)
     return found
 
 
