@@ -112,7 +112,9 @@ def test_long_work_is_interrupted(server: Server, things: Collection[Doc], name:
         lambda: running(things, f"kill {name}"), seconds=BOUND_SECONDS, interval=0.002, strict=True
     )
     things.database.client.admin.command("killOp", op=row["opid"])
-    assert interruption_code(command(name), work.join()) == 11601
+    reply = work.join()
+    assert interruption_code(command(name), reply) == 11601
+    assert reply["ok"] or reply["codeName"] == "Interrupted", reply  # a write error has no name
     assert running(things, f"kill {name}") == []
 
     gone = RawClient(("127.0.0.1", server.port))
