@@ -36,7 +36,7 @@ def main(argv: list[str] | None = None) -> int:
     passwords.hide_passwords(arguments)
     options = parsing.parse(arguments)
     if options.command in server_options.DEFAULT_PORTS:
-        return run_server(options, parsing.as_document(options, arguments))
+        return run_server(options, parsing.as_document(options, arguments), ["psdb", *arguments])
     # The tool's credentials are a context variable, and must not outlive this call.
     return contextvars.copy_context().run(failures.run_tool, _dispatch_tool, options)
 
@@ -57,8 +57,11 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
     return _run_admin_tool(options)
 
 
-def run_server(options: argparse.Namespace, document: Document) -> int:
-    """Run a server subcommand. `document` is the reply of `getCmdLineOpts`."""
+def run_server(options: argparse.Namespace, document: Document, command: list[str]) -> int:
+    """Run a server subcommand.
+
+    `document` is the reply of `getCmdLineOpts`, and `command` the main module with its arguments.
+    """
     from psdb.cli import failures
     from psdb.cli import options as parsing
     from psdb.launch.imports import importing_server
@@ -81,7 +84,7 @@ def run_server(options: argparse.Namespace, document: Document) -> int:
             "Windows lacks. Run psdb up without these options, or use WSL\n"
         )
         return EXIT_BAD_OPTIONS
-    with daemon.managed(options) as report_ready:
+    with daemon.managed(options, command) as report_ready:
         if shape is not None and has_children:
             with importing_server():
                 from psdb.launch.supervisor import supervise

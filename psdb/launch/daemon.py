@@ -8,13 +8,15 @@ import select
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import print_error, print_line
+from psdb.launch import first_user
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.data_directory import member_names
 from psdb_store.files.inventory import LOCK_NAME
@@ -24,12 +26,19 @@ from psdb_world.files.file_lock import is_locked
 START_SECONDS_MAX: Final = 120.0
 """How long `--fork` waits for a server whose log shows no progress."""
 _POLL_SECONDS: Final = 0.01
+_READY_DESCRIPTOR: Final = "PSDB_READY_DESCRIPTOR"
+"""The variable that passes the pipe to the waiting parent across an exec."""
 
 
 @contextmanager
-def managed(options: argparse.Namespace) -> Iterator[Callable[[], None]]:
-    """Prepare the process of a server, and yield the function to call once that is ready."""
-    report_ready = _fork(Path(options.logpath or os.devnull)) if options.fork else lambda: None
+def managed(
+    options: argparse.Namespace, command: Sequence[str] = ()
+) -> Iterator[Callable[[], None]]:
+    """Prepare the process of a server, and yield the function to call once that is ready.
+
+    `command` is the module, with its arguments, that runs the same server in a new interpreter.
+    """
+    report_ready = partial(_report_ready, _fork(options, command)) if options.fork else lambda: None
     if options.command != "router":
         ownership.preserve(options.dbpath)
     if options.pidfilepath:
@@ -54,12 +63,19 @@ def _write_process_id(path: Path) -> None:
         sys.exit(EXIT_FAILED)
 
 
-def _fork(log: Path) -> Callable[[], None]:
-    """Continue in a child process, and return the function with which it reports that it is ready.
+def _fork(options: argparse.Namespace, command: Sequence[str]) -> int:
+    """Continue in a child process, and return the pipe on which it reports that it is ready.
 
     The parent exits after that report, or with the child's exit code if the child fails. Until
-    then, the child's error messages reach the parent's stderr.
+    then, the child's error messages reach the parent's stderr. Where a fork must execute a new
+    interpreter, that runs `command` and so arrives here a second time.
     """
+    from psdb.launch import fork_server
+
+    if inherited := os.environ.pop(_READY_DESCRIPTOR, None):
+        os.set_inheritable(int(inherited), False)
+        return int(inherited)
+    log = Path(options.logpath or os.devnull)
     print_line("about to fork child process, waiting until server is ready for connections.")
     reader, writer = os.pipe()
     patience = Patience([log], START_SECONDS_MAX)
@@ -79,18 +95,25 @@ def _fork(log: Path) -> Callable[[], None]:
         sys.exit(code if code > 0 else EXIT_FAILED)
     os.close(reader)
     os.setsid()
+    if command and fork_server.EXECS:
+        os.set_inheritable(writer, True)
+        os.environ[_READY_DESCRIPTOR] = str(writer)
+        user = getattr(options, "first_user", None)
+        if user and not first_user.from_environment(os.environ):  # it was typed at the prompt
+            os.environ.update(zip(first_user.VARIABLES, user, strict=True))
+        fork_server.execute(command)
+    return writer
 
-    def report_ready() -> None:
-        # A caller that captures the output waits until every process has closed its pipes.
-        null = os.open(os.devnull, os.O_RDWR)
-        for descriptor in (0, 1, 2):
-            os.dup2(null, descriptor)
-        os.close(null)
-        with suppress(OSError):  # the parent has been killed
-            os.write(writer, b"1")
-        os.close(writer)
 
-    return report_ready
+def _report_ready(pipe: int) -> None:
+    # A caller that captures the output waits until every process has closed its pipes.
+    null = os.open(os.devnull, os.O_RDWR)
+    for descriptor in (0, 1, 2):
+        os.dup2(null, descriptor)
+    os.close(null)
+    with suppress(OSError):  # the parent has been killed
+        os.write(pipe, b"1")
+    os.close(pipe)
 
 
 def shut_down(dbpath: Path) -> int:

@@ -28,7 +28,7 @@ import signal
 import socket
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final, NoReturn, Protocol, TypeAlias
@@ -55,6 +55,11 @@ _MODULES: Final = {
         "psdb_shardsvr.replication.service",
     ),
 }
+
+
+def execute(command: Sequence[str]) -> NoReturn:
+    """Replace this process with a new interpreter that runs a module with its arguments."""
+    os.execv(sys.executable, [sys.executable, "-P", "-m", *command])  # noqa: S606
 
 
 class Child:
@@ -239,8 +244,7 @@ class ForkLoop:
         try:
             self.set_up_child(request)
             if EXECS:
-                command = [sys.executable, "-P", "-m", "psdb", *request["arguments"]]
-                os.execv(sys.executable, command)  # noqa: S606
+                execute(["psdb", *request["arguments"]])
             code = self._main(request["arguments"])
         except SystemExit as stop:
             code = stop.code if isinstance(stop.code, int) else 1

@@ -50,7 +50,7 @@ from psdb_world.network.tls import Tls, TlsError
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, World
 from psdb_world.real import FILES, RealClock, RealDisk, SharedFile, has_glibc, real_world
-from psdb_world.supervision import lifeline
+from psdb_world.supervision import lifeline, standby
 from psdb_world.supervision.liveness import RealLiveness
 from psdb_world.supervision.stalls import RealStallMonitor
 from psdb_world.testing.application_clock import ApplicationClock
@@ -112,7 +112,7 @@ def serve(
         world = replace(
             world,
             stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
-            liveness=RealLiveness(tls, standby=sys.platform == "linux"),
+            liveness=RealLiveness(tls, standby=standby.is_available()),
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
@@ -218,7 +218,8 @@ async def _serve(
     front = servers.nodes[0]
     servers.set_port(options.port)
     stopped = _handle_signals(front, output, supervised=options.supervised)
-    log.info(23285, "PSDB starting", role=options.command, dbPath=getattr(options, "dbpath", None))
+    dbpath = getattr(options, "dbpath", None)
+    log.info(23285, "PSDB starting", pid=os.getpid(), role=options.command, dbPath=dbpath)
     log.info(23403, "Build Info", buildInfo=build_info())
     # The loop would track each stage of each pipeline, only to close those left at exit.
     sys.set_asyncgen_hooks(firstiter=None)

@@ -40,4 +40,4 @@ def main(
         print_error(f"NonExistentPath: {problem}", program)
         return EXIT_CANNOT_OPEN
     document = as_document(options, []) | {"argv": [program, *without_passwords(line.flags)]}
-    return run_server(options, document)
+    return run_server(options, document, ["psdb.mongod", program, *arguments])

@@ -141,6 +141,8 @@ _INITIAL_SETTINGS = _inherited_settings()
 
 
 def _can_fork() -> bool:
+    if sys.platform == "darwin":  # each fork would execute a new interpreter anyway
+        return False
     if WHOLE or "PSDB_COLD_START" in os.environ or "PYTEST_VERSION" not in os.environ:
         return False
     return _inherited_settings() == _INITIAL_SETTINGS

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
 import socket
 import struct
@@ -16,6 +15,7 @@ from typing import Any, Self
 import bson
 
 from support.forking import PSDB, Process, start_psdb
+from support.processes import inspect
 from support.server_bugs import LOGS
 from support.sources import ROOT
 
@@ -154,8 +154,7 @@ class Server:
 
     def resident_bytes(self) -> int:
         assert self.process is not None
-        text = Path(f"/proc/{self.process.pid}/statm").read_text(encoding="ascii")
-        return int(text.split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return inspect(self.process.pid).memory_info().rss
 
     def log_text(self) -> str:
         """Return the combined stdout and stderr of all runs."""

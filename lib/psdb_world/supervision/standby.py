@@ -26,6 +26,11 @@ _REFILL_HEARTBEATS: Final = 20
 """Each write releases the interpreter lock, and regaining it is slow on a busy server."""
 
 
+def is_available() -> bool:
+    """Return whether a standby process can read its server's CPU time."""
+    return sys.platform == "linux" and os.access("/proc/self/stat", os.R_OK)
+
+
 class Supply:
     """The heartbeats that are ready for one connection of the standby process."""
 

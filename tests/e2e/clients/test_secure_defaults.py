@@ -22,6 +22,7 @@ from psdb.launch.key_file import write_key
 from psdb.launch.layout import Layout
 from psdb.launch.shape import Shape
 from psdb.tools import status
+from support import processes
 from support.servers import Server
 from support.waiting import wait_until
 
@@ -166,19 +167,21 @@ def test_the_process_title_has_no_password(server: Server) -> None:
     with Dashboard(
         f"{server.uri}?tlsCertificateKeyFilePassword=hush", "-uada", "-phush", cold=True
     ) as tool:
-        title = Path(f"/proc/{tool.pid}/cmdline").read_bytes()
-    assert b"dashboard" in title
-    assert b"hush" not in title
+        title = processes.command_line(tool.pid)
+    assert "dashboard" in title
+    assert "hush" not in title
 
 
 def test_the_key_and_the_layout_are_synced_before_they_are_renamed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced: list[str] = []
+
+    def record(descriptor):
+        paths, opened = (tmp_path, *tmp_path.iterdir()), os.fstat(descriptor)
+        synced.extend(path.name for path in paths if os.path.samestat(path.stat(), opened))
+
     for call in ("sync_data", "sync_directory"):
-        monkeypatch.setattr(
-            f"psdb_world.platforms.system.{call}",
-            lambda fd: synced.append(Path(f"/proc/self/fd/{fd}").resolve().name),
-        )
+        monkeypatch.setattr(f"psdb_world.platforms.system.{call}", record)
     Layout.plan(tmp_path, Shape(shards=2), 1000, int).write(os.urandom)
     assert synced[-4:] == ["cluster.key.tmp", tmp_path.name, "cluster.json.tmp", tmp_path.name]

@@ -25,6 +25,7 @@ from pymongo.errors import DuplicateKeyError, PyMongoError
 
 from psdb.testing import ShardedCluster
 from psdb.testing.faults import Fault
+from support import processes
 from support.waiting import wait_until
 
 PROCESSES = 4
@@ -122,15 +123,15 @@ def figures(address: str) -> tuple[int, int]:
     client: Client = MongoClient(f"mongodb://{address}/?directConnection=true")
     pid = client.admin.command("serverStatus")["pid"]
     client.close()
-    status = Path(f"/proc/{pid}/status").read_text(encoding="utf-8")
-    resident = next(line for line in status.splitlines() if line.startswith("VmRSS:"))
-    return len(list(Path(f"/proc/{pid}/fd").iterdir())), int(resident.split()[1]) * 1024
+    process = processes.inspect(pid)
+    return process.num_fds(), process.memory_info().rss
 
 
 def fill_log_pipe(cluster: ShardedCluster, address: str) -> None:
     """Restart a server with its log directed to a full pipe that stays open and is never read."""
     with MongoClient(address, directConnection=True) as client:
-        log = Path(f"/proc/{client.admin.command('serverStatus')['pid']}/fd/2").resolve()
+        process = processes.inspect(client.admin.command("serverStatus")["pid"])
+    log = next(Path(file.path) for file in process.open_files() if file.fd == 2)
     log.unlink()
     os.mkfifo(log)
     pipe = os.open(log, os.O_RDWR | os.O_NONBLOCK)

@@ -14,6 +14,7 @@ import pytest
 
 from e2e.cluster.sharded_faults import change_over_failover, play
 from e2e.cluster.up import Cluster
+from support import processes
 from support.forking import run_psdb
 from support.waiting import wait_until
 
@@ -24,15 +25,20 @@ KILLS = ("from", "to", "config")
 CHANGES = ("movePrimary", "shardCollection", "moveChunk")
 
 
-def look_at_it(cluster: Cluster) -> None:
-    """Check both routers, the output of `psdb status`, and the memory use."""
+def check_footprint(cluster: Cluster) -> None:
     memory = cluster.memory_bytes()
     print(f"ready in {cluster.ready_seconds:.1f} s, {memory / 2**20:.0f} MiB")
-    commands = [Path(f"/proc/{pid}/cmdline").read_bytes() for pid in cluster.tree()]
-    standbys = sum(b"standby_worker" in command for command in commands)
+    commands = [processes.command_line(pid) for pid in cluster.tree()]
+    standbys = sum("standby_worker" in command for command in commands)
     assert len(commands) - standbys == 2 + len(cluster.processes())
     assert standbys <= len(cluster.processes())
     assert memory < 600 * 10**6
+
+
+def look_at_it(cluster: Cluster) -> None:
+    """Check both routers, the output of `psdb status`, and the memory use."""
+    if sys.platform == "linux" and processes.HAS_PROCESS_TABLE:
+        check_footprint(cluster)
     routers = cluster.uri.removeprefix("mongodb://").rstrip("/").split(",")
     sets = {name: cluster.addresses(name) for name in ("shard0", "shard1", "config")}
     for hosts in sets.values():

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 from pymongo import MongoClient
 
-from e2e.cluster.up import Cluster, runs
+from e2e.cluster.up import Cluster
 from integration.sharding.test_zip_codes import first_session
 from support.forking import run_psdb
+from support.processes import command_line, runs
 from support.waiting import wait_until
 
 
@@ -62,8 +63,7 @@ def test_servers_started_without_fork(tmp_path: Path) -> None:
     with cluster:
         cluster.client().test.c.insert_one({"_id": 1})
         (pid,) = cluster.pids().values()
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-        assert words[:5] == [sys.executable.encode(), b"-P", b"-m", b"psdb", b"shardsvr"]
+        assert " -P -m psdb shardsvr " in command_line(pid)
 
 
 def test_status_of_a_replica_set(replica_set: Cluster) -> None:

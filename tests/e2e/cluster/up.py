@@ -18,11 +18,13 @@ from pymongo.errors import PyMongoError
 from pymongo.uri_parser import parse_uri
 
 from support.forking import PSDB, Process, start_psdb
+from support.processes import inspect, runs
 from support.server_bugs import LOGS
 from support.sources import ROOT
 from support.waiting import wait_until
 
 READY_SECONDS_MAX = 60
+_STARTED = re.compile(rb'"PSDB starting".*"pid":(\d+)')
 Client = MongoClient[dict[str, Any]]
 
 
@@ -133,43 +135,23 @@ class Cluster:
 
     def pids(self) -> dict[str, int]:
         """Return the process ids of the children that run, by address."""
-        assert self.process is not None
-        parents: dict[int, int] = {}
-        ports: dict[int, str] = {}
-        for entry in Path("/proc").iterdir():
-            if not entry.name.isdigit():
-                continue
-            try:
-                status = (entry / "stat").read_text(encoding="utf-8")
-                words = (entry / "cmdline").read_bytes().decode().replace("\0", " ").split()
-            except OSError:
-                continue  # the process has already exited
-            fields = status.rpartition(")")[2].split()
-            parents[int(entry.name)] = int(fields[1])
-            if fields[0] != "Z" and "--supervised" in words and "--port" in words[:-1]:
-                ports[int(entry.name)] = words[words.index("--port") + 1]
-        return {
-            f"127.0.0.1:{port}": pid
-            for pid, port in ports.items()
-            if parents.get(parents[pid]) == self.process.pid
-        }
+        found = {}
+        for row in self.processes() if (self.dbpath / "cluster.json").exists() else ():
+            log = self.dbpath / f"{row['name']}.log"
+            starts = _STARTED.findall(log.read_bytes()) if log.is_file() else []
+            if starts and runs(pid := int(starts[-1])):
+                found[f"127.0.0.1:{row['port']}"] = pid
+        return found
 
     def tree(self) -> list[int]:
         """Return the process ids of the supervisor and all its descendants."""
         assert self.process is not None
-        found = [self.process.pid]
-        for pid in found:
-            text = Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="utf-8")
-            found += map(int, text.split())
-        return found
+        descendants = inspect(self.process.pid).children(recursive=True)
+        return [self.process.pid, *(process.pid for process in descendants)]
 
     def memory_bytes(self) -> int:
-        """Return the memory of all processes, counting shared pages once (PSS)."""
-        total = 0
-        for pid in self.tree():
-            text = Path(f"/proc/{pid}/smaps_rollup").read_text(encoding="utf-8")
-            total += int(re.search(r"^Pss:\s+(\d+) kB$", text, re.MULTILINE)[1]) * 1024  # type: ignore[index]
-        return total
+        """Return the memory of all processes, counting shared pages once (PSS). It needs Linux."""
+        return sum(inspect(pid).memory_full_info().pss for pid in self.tree())
 
     def signal(self, address: str, number: signal.Signals) -> None:
         """Send a signal to the process that listens at an address."""
@@ -225,15 +207,6 @@ class Cluster:
         """Return whether all members of a set hold the same documents."""
         digests = [self.direct(address)[database].command("dbHash")["md5"] for address in addresses]
         return len(set(digests)) == 1
-
-
-def runs(pid: int) -> bool:
-    """Return whether a process is running. A zombie does not count."""
-    try:
-        status = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8")
-    except FileNotFoundError:
-        return False
-    return status.rpartition(")")[2].split()[0] != "Z"
 
 
 def signal_process(pid: int, number: signal.Signals) -> None:

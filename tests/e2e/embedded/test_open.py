@@ -16,12 +16,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 from pymongo import AsyncMongoClient, MongoClient
 
 import psdb
 from psdb.embedded.client import EmbeddedClient
 from psdb.embedded.directory import ENDPOINT, HOST, LOG, Endpoint
+from support import processes
 from support.errors import code_of
 from support.slices import size
 from support.waiting import wait_until
@@ -40,13 +42,6 @@ def endpoint_of(directory: Path) -> Endpoint:
     endpoint = Endpoint.read(directory)
     assert endpoint is not None
     return endpoint
-
-
-def is_running(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 def start_holder(*path: Path) -> tuple[subprocess.Popen[str], Path]:
@@ -175,7 +170,7 @@ def test_the_server_outlives_its_parent_and_stops_with_the_last_client(tmp_path:
         last.shop.items.insert_one({})
         assert endpoint_of(tmp_path).pid == pid
     assert "Shutting down" in (tmp_path / LOG).read_text()
-    wait_until(lambda: not is_running(pid))
+    wait_until(lambda: not processes.runs(pid))
 
 
 @pytest.mark.long
@@ -186,7 +181,7 @@ def test_a_temporary_database_ends_with_its_process(killed: bool) -> None:
     if killed:
         holder.kill()
     holder.communicate("\n")
-    wait_until(lambda: not is_running(pid))
+    wait_until(lambda: not processes.runs(pid))
     assert not directory.exists()
 
 
@@ -196,7 +191,7 @@ def test_acknowledged_writes_survive_a_killed_server(tmp_path: Path) -> None:
         first.shop.items.insert_one({"_id": 1})
         pid = endpoint_of(tmp_path).pid
         os.kill(pid, signal.SIGKILL)
-        wait_until(lambda: not is_running(pid))
+        wait_until(lambda: not processes.runs(pid))
         with psdb.open(tmp_path) as second:
             assert second.shop.items.find_one() == {"_id": 1}
             assert second.psdb_uri != first.psdb_uri
@@ -221,7 +216,7 @@ def test_a_client_that_is_dropped_or_misconfigured_releases_its_lease(tmp_path: 
     with pytest.raises(ValueError, match="maxPoolSize"):
         psdb.open(tmp_path, maxPoolSize=-1)
     del dropped
-    wait_until(lambda: gc.collect() >= 0 and not is_running(pid))
+    wait_until(lambda: gc.collect() >= 0 and not processes.runs(pid))
 
 
 FORKS = """
@@ -244,7 +239,7 @@ def test_a_forked_process_does_not_end_the_lease_of_its_parent(tmp_path: Path) -
 
 def resources() -> tuple[int, int]:
     gc.collect()
-    return len(os.listdir("/proc/self/fd")), threading.active_count()
+    return processes.inspect(os.getpid()).num_fds(), threading.active_count()
 
 
 @pytest.mark.long
@@ -254,7 +249,7 @@ def test_open_and_close_cycles_leak_nothing() -> None:
         with psdb.open() as opened:
             opened.shop.items.insert_one({})
             pid = endpoint_of(opened.psdb_path).pid
-        assert not Path(f"/proc/{pid}").exists()
+        assert not psutil.pid_exists(pid)
         assert not opened.psdb_path.exists()
 
     cycle()

@@ -15,10 +15,11 @@ from urllib.request import urlopen
 import pytest
 from pymongo import MongoClient
 
-from e2e.cluster.up import Cluster, runs
+from e2e.cluster.up import Cluster
 from psdb_store.files.inventory import LOCK_NAME
 from psdb_world import javascript
 from psdb_world.real import RealDisk
+from support.processes import runs
 from support.replication_kit import free_ports
 from support.sources import ROOT
 from support.waiting import wait_until

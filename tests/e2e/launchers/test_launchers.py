@@ -20,6 +20,7 @@ from psdb.mongod.command_line import CommandLine, as_psdb
 from psdb.mongod.link import write_launchers
 from psdb.mongod.program import main
 from psdb_base.limits import MONGODB_VERSION
+from support import processes
 from support.errors import code_of
 from support.forking import run_psdb
 from support.servers import Launched, Server
@@ -196,6 +197,28 @@ def test_a_sharded_cluster(mongod: Path, tmp_path: Path) -> None:
             router.admin.command("addShard", initiate(shard, "shardsvr"))
             router.shop.items.insert_one({"_id": 1})
             assert shard.shop.items.find_one() == {"_id": 1}
+
+
+@pytest.mark.parametrize(
+    ("module", "call"), [("cli", "['shardsvr', *flags]"), ("mongod.program", "'mongod', flags")]
+)
+def test_fork_executes_a_new_interpreter_as_on_macos(tmp_path, module, call):
+    program = (
+        f"import sys; from psdb.{module} import main; from psdb.launch import fork_server; "
+        f"fork_server.EXECS = True; flags = sys.argv[1:]; sys.exit(main({call}))"
+    )
+    log = tmp_path / "mongod.log"
+    command = [sys.executable, "-c", program, "--dbpath", tmp_path]
+    done = run(*command, "--fork", "--logpath", log, "--port=0")
+    try:
+        assert done.returncode == 0, done.stderr
+        port = wait_until(lambda: re.search(r'"port":(\d+)', log.read_text()))[1]
+        with MongoClient("127.0.0.1", int(port)) as client:
+            pid = client.admin.command("serverStatus")["pid"]
+        assert re.findall(r"forked process: (\d+)", done.stdout) == [str(pid)]
+        assert " -P -m psdb" in processes.command_line(pid)
+    finally:
+        run(*command, "--shutdown")
 
 
 @pytest.mark.long

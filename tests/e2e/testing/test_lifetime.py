@@ -10,12 +10,13 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 from pymongo import MongoClient
 from pymongo.errors import ConnectionFailure, OperationFailure
 
-from e2e.cluster.up import runs
 from psdb.testing import DeploymentError, ReplicaSet, Standalone, control
+from support.processes import needs_process_table, runs
 from support.waiting import wait_until
 
 HOLDS = """
@@ -31,16 +32,11 @@ time.sleep(600)
 
 def servers_of(folder: Path) -> list[int]:
     """Return the processes whose command line contains a directory."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            try:
-                text = (entry / "cmdline").read_bytes()
-            except OSError:
-                continue
-            if str(folder).encode() in text and runs(int(entry.name)):
-                found.append(int(entry.name))
-    return found
+    return [
+        process.pid
+        for process in psutil.process_iter(["cmdline"])
+        if str(folder) in " ".join(process.info["cmdline"] or ()) and runs(process.pid)
+    ]
 
 
 @pytest.fixture(params=["alone", "fork"])
@@ -55,7 +51,7 @@ def holder(request: pytest.FixtureRequest) -> Iterator[subprocess.Popen[str]]:
         os.killpg(process.pid, signal.SIGKILL)
 
 
-@pytest.mark.skipif(not Path("/proc/self").exists(), reason="looks at /proc")
+@needs_process_table
 def test_a_killed_test_run_leaves_nothing(holder: subprocess.Popen[str]) -> None:
     """This holds even if a forked child survives or a member is frozen."""
     assert holder.stdout is not None

@@ -7,9 +7,7 @@ new operator that takes a count, a position or an exponent.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Final
 
 import pytest
@@ -17,6 +15,7 @@ from bson import Decimal128
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
+from support import processes
 from support.servers import RawClient, Server
 
 Doc = dict[str, Any]
@@ -149,8 +148,8 @@ def own_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
 
 def processor_seconds(server: Server) -> float:
     assert server.process is not None
-    figures = Path(f"/proc/{server.process.pid}/stat").read_text("ascii").rsplit(")", 1)[1].split()
-    return (int(figures[11]) + int(figures[12])) / os.sysconf("SC_CLK_TCK")
+    times = processes.inspect(server.process.pid).cpu_times()
+    return times.user + times.system
 
 
 @pytest.mark.workload

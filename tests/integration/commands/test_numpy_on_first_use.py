@@ -5,19 +5,20 @@ import sys
 import pytest
 from pymongo import MongoClient
 
+from support import processes
 from support.servers import Server
 
 
 @pytest.mark.long
-@pytest.mark.skipif(sys.platform != "linux", reason="reads the process's mappings in /proc")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lists a process's mappings")
 def test_small_collections_and_indexed_reads_do_not_load_numpy(tmp_path, monkeypatch):
     monkeypatch.setenv("PSDB_COLD_START", "1")
     dbpath = tmp_path / "data"
     with Server(["shardsvr", "--dbpath", str(dbpath)], dbpath) as server:
 
         def has_numpy():
-            with open(f"/proc/{server.process.pid}/maps", encoding="utf-8") as maps:
-                return "_multiarray_umath" in maps.read()
+            mappings = processes.inspect(server.process.pid).memory_maps()
+            return any("_multiarray_umath" in mapping.path for mapping in mappings)
 
         with MongoClient(server.uri) as client:
             c, group = client.db.c, {"$group": {"_id": "$a", "n": {"$sum": 1}}}

@@ -8,17 +8,19 @@ import sys
 import pytest
 
 from support.downloads import require
+from support.processes import needs_process_table
 
 PROGRAM = """
-import os
+import os, psutil
 from psdb_base.numpy_import import np
 np.ones((300, 300)) @ np.ones((300, 300))
-print(len(os.listdir("/proc/self/task")), os.environ["OPENBLAS_NUM_THREADS"])
+print(psutil.Process().num_threads(), os.environ["OPENBLAS_NUM_THREADS"])
 """
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="counts threads in /proc")
+@pytest.mark.skipif(sys.platform != "linux", reason="other platforms may not use OpenBLAS")
+@needs_process_table
 def test_numpy_uses_one_thread_whatever_the_environment_says():
     environment = {**os.environ, "OPENBLAS_NUM_THREADS": "4"}
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], env=environment, text=True)
