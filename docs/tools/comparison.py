@@ -250,7 +250,7 @@ def _resources(runs: list[Results]) -> list[str]:
         "its processes."
     )
     heading = ("Deployment", "Startup", "Memory when empty", "Memory after the workloads")
-    return ["### Startup and memory", method, table(heading, rows)]
+    return ["## Memory and startup time", method, table(heading, rows)]
 
 
 _WIDTH: Final = 720

@@ -14,6 +14,10 @@ from markup import join, table
 ROOT: Final = Path(__file__).resolve().parents[2]
 BEGIN: Final = "<!-- figures:begin"
 END: Final = "<!-- figures:end -->"
+_GENERATED: Final = (
+    "PSDB is tuned for the listed workloads. Generated queries cost a median of 1.5 times "
+    "MongoDB's CPU time, and up to 8 times."
+)
 Results = Mapping[str, Any]
 
 
@@ -37,12 +41,13 @@ def page() -> str:
         "# Performance",
         origin,
         machine,
+        f"{_GENERATED} `bench/README.md` has the method.",
         *comparison.sections(results),
         f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
         *_measured(_footprint, "footprint"),
+        *_measured(_memory, "memory"),
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
-        *_measured(_memory, "memory"),
     ]
     return join(blocks)
 
@@ -59,7 +64,7 @@ def _footprint(results: Results) -> list[str]:
         "`bench/footprint.py` loads one million documents with three fields into `psdb up`. Bytes "
         "are resident memory, with all documents cached."
     )
-    return ["## Memory and startup time", method, table(("Measurement", "Value"), rows)]
+    return [method, table(("Measurement", "Value"), rows)]
 
 
 def _large_ratios(results: Results) -> dict[str, float]:
@@ -121,9 +126,11 @@ def _memory(results: Results) -> list[str]:
     method = (
         f"In each round of `bench/memory.py`, four clients send {memory['megabytes']:.0f} MB "
         "commands to `psdb up`, some of which fail. They leave cursors open and drop their data. "
+        "Memory is sampled three seconds after a round. Garbage can wait up to 20 seconds for its "
+        "collection, so one sample, such as the maximum, can still include a round's messages. "
         "Garbage collector (GC) pauses are CPU time."
     )
-    return ["## Memory after large commands", method, table(("Measurement", "Value"), rows)]
+    return ["### After large commands", method, table(("Measurement", "Value"), rows)]
 
 
 def _large_times() -> dict[str, float]:
@@ -141,7 +148,7 @@ def headline() -> str:
         "[pass](docs/reference/driver-tests.md). On the same machine, MongoDB itself fails "
         f"{share} of the other {ran - passed}."
     )
-    return join([*comparison.summary(read("versus"), _large_times()), compatibility])
+    return join([*comparison.summary(read("versus"), _large_times()), _GENERATED, compatibility])
 
 
 def chart() -> str:

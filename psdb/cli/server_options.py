@@ -104,7 +104,7 @@ def add_up(commands: Any) -> None:
     group.add_argument(
         "--dashboardWrites",
         action="store_true",
-        help="allow writes from the dashboard when authentication is disabled",
+        help="allow killOp, $out and $merge in the dashboard when authentication is disabled",
     )
 
 

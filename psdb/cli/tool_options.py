@@ -219,7 +219,7 @@ def _add_dashboard(commands: Any) -> None:
     parser.add_argument(
         "--allowWrites",
         action="store_true",
-        help="allow writes from the dashboard when authentication is disabled",
+        help="allow killOp, $out and $merge in the dashboard when authentication is disabled",
     )
     parser.add_argument("--supervised", action="store_true", help=argparse.SUPPRESS)
 

@@ -11,13 +11,15 @@ from e2e.compat import suite
 from e2e.compat.known import KnownFailures
 from e2e.compat.suite import FileRun
 from e2e.compat.topologies import TOPOLOGIES
+from psdb_base.version import PSDB_VERSION
 from support import mongodb
 
 _INTRODUCTION: Final = f"""\
 # Driver test results
 
 `make compat` runs the synchronous tests in the source distribution of PyMongo {suite.VERSION}
-against PSDB and MongoDB {mongodb.VERSION}, with the same topology and `enableTestCommands`,
+against PSDB {PSDB_VERSION} and MongoDB {mongodb.VERSION},
+with the same topology and `enableTestCommands`,
 and writes this page. `ARGS=--help` lists its options. The tests can reach only the local host.
 
 A test is *not eligible* if it requires another topology, server version or feature.

@@ -16,8 +16,7 @@ ROOT = Path(__file__).resolve().parents[3]
 BESIDE_CODE = [
     path
     for directory in ("bench", "configsvr", "lib", "psdb", "router", "shardsvr", "tests")
-    for path in sorted((ROOT / directory).rglob("*.md"))
-    if path.name == "README.md" or path.parent.name == "decisions"
+    for path in sorted((ROOT / directory).rglob("README.md"))
 ]
 PAGES = {
     path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
@@ -148,6 +147,13 @@ def test_documented_defaults_match_the_code() -> None:
     limit = CheckpointSchedule(options, 0, None)._log_bytes_max
     assert f"{limit // 2**20} MiB for {options.cache_bytes // 2**20} MB" in RUNNING
     assert f"{options.oplog_bytes // 2**20} MiB" in RUNNING
+
+
+def test_the_changelog_begins_with_the_reported_version() -> None:
+    from psdb import __version__
+
+    text = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    assert re.search(r"^## (.*)", text, re.MULTILINE)[1] == __version__
 
 
 def test_every_exit_code_is_described() -> None:

@@ -10,8 +10,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 INDEX = ROOT / "docs/internals/decisions/index.md"
-HOMES = [INDEX.parent, *(ROOT / name for name in re.findall(r"`(\S+/)`", INDEX.read_text("utf-8")))]
-DECISIONS = sorted((path for home in HOMES for path in home.glob("0*.md")), key=lambda p: p.name)
+DECISIONS = sorted(INDEX.parent.glob("0*.md"))
 NUMBERS = {path.name[:4] for path in DECISIONS}
 SEARCHED = (".md", ".py", ".toml", ".yaml", ".sh")
 

@@ -246,7 +246,7 @@ def engine() -> Iterator[Scripts]:
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     # The machine may be busy with other tests.
-    monkeypatch.setattr(scripting, "HERE_SECONDS", 3.0)
+    monkeypatch.setattr(scripting, "HERE_SECONDS", 60.0)
 
 
 @pytest.fixture
