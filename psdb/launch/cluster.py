@@ -16,9 +16,9 @@ from psdb_base.errors import Code, MongoError
 from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
-from psdb_router.servers.shards import CONFIG_IN_PROCESS, LocalShard, Shard, connect_over_network
 from psdb_server.optimizations import DISABLED
 from psdb_server.parameters import PARAMETERS
+from psdb_server.peers.shards import CONFIG_IN_PROCESS, LocalShard, Shard, connect_over_network
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.search.registry import DELAY as SEARCH_DELAY

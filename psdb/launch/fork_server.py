@@ -47,7 +47,7 @@ EXECS = sys.platform == "darwin"
 _LINE_BYTES: Final = 65536
 _MODULES: Final = {
     "configsvr": ("psdb_configsvr.commands.table", "psdb_configsvr.server"),
-    "router": ("psdb_router.commands.table", "psdb_router.servers.replica_set"),
+    "router": ("psdb_router.commands.table", "psdb_server.peers.replica_set"),
     "shardsvr": (
         "psdb_shardsvr.commands.table",
         "psdb_shardsvr.fast_path.commands",

@@ -20,9 +20,9 @@ from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.commands import routed
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
-from psdb_router.servers.shards import CONFIG_IN_PROCESS
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
+from psdb_server.peers.shards import CONFIG_IN_PROCESS
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 

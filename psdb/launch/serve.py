@@ -372,7 +372,7 @@ def _open_log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
 
 
 def _create_servers(world: World, options: argparse.Namespace, document: Document) -> _Servers:
-    from psdb_router.servers.shards import connect_over_network
+    from psdb_server.peers.shards import connect_over_network
 
     if options.command == "up":
         from psdb.launch.cluster import LocalCluster

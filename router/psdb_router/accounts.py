@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.documents.values import Document
-from psdb_router.servers.shards import Shard
 from psdb_server.auth.accounts import Account, EffectiveRoles, Name, names_in
 from psdb_server.auth.role_documents import read_privileges
 from psdb_server.parameters import Parameters
+from psdb_server.peers.shards import Shard
 from psdb_world.ports import Clock
 
 INTERVAL: Final = "userCacheInvalidationIntervalSecs"

@@ -14,9 +14,9 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
-from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.replies import cursor_id_of
+from psdb_server.peers.shards import Shard
 from psdb_server.sessions.cursors import Cursors
 from psdb_world.ports import Clock
 

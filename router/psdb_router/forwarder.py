@@ -11,12 +11,12 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.cursors import CursorOwners
-from psdb_router.servers.messages import without_times
-from psdb_router.servers.shards import Shard
 from psdb_router.transactions.sessions import RoutedTransaction
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import cursor_id_of
+from psdb_server.peers.messages import without_times
+from psdb_server.peers.shards import Shard
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message
 

@@ -21,13 +21,13 @@ from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import CHECK
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.forwarder import deliver
-from psdb_router.servers.messages import decoded
-from psdb_router.servers.shards import Shard
 from psdb_router.snapshot_reads import pin_snapshot_time
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import read_times, strip_times
+from psdb_server.peers.messages import decoded
+from psdb_server.peers.shards import Shard
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 from psdb_world.futures import gather

@@ -10,10 +10,10 @@ from bson.binary import Binary
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_router.servers.messages import STATEMENT_FIELDS
-from psdb_router.servers.shards import Shard
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
+from psdb_server.peers.messages import STATEMENT_FIELDS
+from psdb_server.peers.shards import Shard
 from psdb_world.ports import World
 
 READS: Final = ("find", "aggregate", "count", "distinct")

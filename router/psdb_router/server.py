@@ -27,9 +27,6 @@ from psdb_router.middleware import is_statement, run_in_transaction
 from psdb_router.pins import Pins
 from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import QuerySampler
-from psdb_router.servers.pools import pool_counts
-from psdb_router.servers.replica_set import ReplicaSetShard
-from psdb_router.servers.shards import CONFIG_IN_PROCESS, Shard
 from psdb_router.session_refresh import SessionRefresher
 from psdb_router.transactions.history import ShardHistory
 from psdb_router.transactions.sessions import RoutedTransactions
@@ -40,6 +37,9 @@ from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.middleware import Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
+from psdb_server.peers.pools import pool_counts
+from psdb_server.peers.replica_set import ReplicaSetShard
+from psdb_server.peers.shards import CONFIG_IN_PROCESS, Shard
 from psdb_wire.connection import Connection, Stream
 from psdb_wire.connectors import statistics_of
 from psdb_wire.frames import Message

@@ -18,7 +18,7 @@ from psdb.recovery.times import Limit, parse_limit
 from psdb_base.errors import Code, MongoError
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
-from psdb_router.servers.shards import connect_over_network
+from psdb_server.peers.shards import connect_over_network
 from sim.client import SimClient
 from sim.cluster import SimNode
 from sim.replica_scenario import PORT

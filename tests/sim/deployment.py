@@ -7,7 +7,7 @@ import asyncio
 from psdb_configsvr.server import ConfigServer
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
-from psdb_router.servers.shards import connect_over_network
+from psdb_server.peers.shards import connect_over_network
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_store.options import StoreOptions

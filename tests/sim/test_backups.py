@@ -14,7 +14,7 @@ from psdb.launch.data_directory import DirectoryError
 from psdb.recovery import journal_listing
 from psdb.recovery.times import Limit
 from psdb_base.errors import MongoError
-from psdb_router.servers.gossip import Gossip
+from psdb_server.peers.gossip import Gossip
 from psdb_shardsvr.migration.donor import MigrationSource
 from psdb_world.hybrid_clock import timestamp_to_int
 from sim.backup_scenario import WithBackups

@@ -9,8 +9,8 @@ import pytest
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
-from psdb_router.servers.pools import SILENCE_SECONDS_MAX
-from psdb_router.servers.shards import PROBE_AFTER_SECONDS
+from psdb_server.peers.pools import SILENCE_SECONDS_MAX
+from psdb_server.peers.shards import PROBE_AFTER_SECONDS
 from psdb_wire.frames import CHECKSUM_PRESENT, MORE_TO_COME, build_op_msg
 from sim.cluster import SimCluster
 from sim.script import play

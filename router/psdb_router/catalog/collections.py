@@ -8,7 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
-from psdb_router.servers.shards import Shard
+from psdb_server.peers.shards import Shard
 from psdb_world.ports import Random
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_router.catalog.routing_table import RoutingTable
-from psdb_router.servers.shards import Shard
+from psdb_server.peers.shards import Shard
 
 _CHUNK_MEGABYTES: Final = 128
 

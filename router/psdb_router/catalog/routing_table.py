@@ -17,8 +17,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.servers.shards import Shard
 from psdb_server.auth.client_login import unconfirmed
+from psdb_server.peers.shards import Shard
 from psdb_server.prepared.parts import PreparedParts
 from psdb_wire.connectors import Connectors
 from psdb_wire.pool import ConnectionPool

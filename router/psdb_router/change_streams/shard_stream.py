@@ -15,8 +15,8 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_router.passthrough import Passthrough
-from psdb_router.servers.messages import decoded, read_batch
-from psdb_router.servers.shards import Shard
+from psdb_server.peers.messages import decoded, read_batch
+from psdb_server.peers.shards import Shard
 
 _AWAIT_MS: Final = 1000
 _ADVANCE_INTERVAL_SECONDS: Final = 0.02

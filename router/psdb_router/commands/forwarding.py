@@ -31,9 +31,9 @@ from psdb_router.commands.routed.writes import (
     statement_count,
 )
 from psdb_router.server import Router
-from psdb_router.servers.messages import NOT_OK, STATEMENT_FIELDS
 from psdb_router.writes.statements import Result
 from psdb_server.dispatch.command import Command, Handler, Request
+from psdb_server.peers.messages import NOT_OK, STATEMENT_FIELDS
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, append_fields
 

@@ -16,7 +16,6 @@ from psdb_router.foreign.database import ForeignDatabase, outcome_unknown
 from psdb_router.foreign.transactions import ForeignTransaction
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
 from psdb_router.transactions.commit import confirm_reads
 from psdb_router.transactions.sessions import (
     RoutedTransaction,
@@ -28,6 +27,7 @@ from psdb_router.transactions.sessions import (
 )
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Request
+from psdb_server.peers.messages import without_times
 
 
 async def _find(request: Request[Router]) -> RoutedTransaction | None:

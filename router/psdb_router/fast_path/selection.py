@@ -6,8 +6,8 @@ from functools import partial
 
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.fast_path.transactions import TransactionFastPath
-from psdb_router.servers.shards import LocalShard
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
+from psdb_server.peers.shards import LocalShard
 
 
 class FastPathSelector:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from psdb_router.catalog.routing_table import Target
-from psdb_router.servers.shards import LocalShard
 from psdb_router.transactions.sessions import (
     Participant,
     RoutedTransaction,
@@ -11,6 +10,7 @@ from psdb_router.transactions.sessions import (
     with_recovery_token,
 )
 from psdb_server.dispatch.templates import Answer, FastPath, RequestTemplate
+from psdb_server.peers.shards import LocalShard
 from psdb_server.sessions.transactions import WRITES
 from psdb_wire.connection import Connection
 

@@ -20,11 +20,11 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router.foreign import translation
 from psdb_router.foreign.change_streams import truncate_batch
-from psdb_router.servers.messages import decoded
-from psdb_router.servers.selection import only_reads
-from psdb_router.servers.shards import Shard, StandaloneServer
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.error_labels import labeled
+from psdb_server.peers.messages import decoded
+from psdb_server.peers.selection import only_reads
+from psdb_server.peers.shards import Shard, StandaloneServer
 from psdb_wire.channel import LocalConnection
 from psdb_wire.connection import Connection
 from psdb_wire.frames import OP_MSG, Message, build_op_msg, parse

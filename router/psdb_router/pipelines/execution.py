@@ -38,12 +38,12 @@ from psdb_router.pipelines.output import PipelineOutput
 from psdb_router.pipelines.row_ports import RowPorts
 from psdb_router.query_context import QueryContexts
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
-from psdb_router.servers.shards import Shard
 from psdb_router.writes.sharded_writes import ShardedWriter
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_server.execution.spill import Spill
+from psdb_server.peers.shards import Shard
 from psdb_server.prepared.compiler import Compiler
 from psdb_server.sessions.cursors import BatchSource
 from psdb_world.ports import World

@@ -20,12 +20,12 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.passthrough import Passthrough
-from psdb_router.servers.shards import Shard
 from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_server.arguments.out_target import check_unchanged, replacement_options
 from psdb_server.auth.grants import Access
+from psdb_server.peers.shards import Shard
 from psdb_world.ports import Random
 
 _BATCH_DOCUMENTS: Final = 256

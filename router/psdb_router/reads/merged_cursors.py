@@ -25,9 +25,9 @@ from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_DOC
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.encoding import encode_result
 from psdb_router.passthrough import Passthrough
-from psdb_router.servers.messages import read_batch
-from psdb_router.servers.shards import Shard
 from psdb_server.dispatch.operations import Operation
+from psdb_server.peers.messages import read_batch
+from psdb_server.peers.shards import Shard
 from psdb_wire.frames import Message
 from psdb_world.futures import shield
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from psdb_base.errors import MongoError
 from psdb_router.catalog.routing_table import RoutingTable
-from psdb_router.servers.shards import Shard
+from psdb_server.peers.shards import Shard
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import Clock
 

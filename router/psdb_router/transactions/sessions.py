@@ -22,10 +22,10 @@ from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
 from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
-from psdb_router.servers.messages import is_error
-from psdb_router.servers.shards import Shard
 from psdb_router.transactions.history import ShardHistory
 from psdb_server.dispatch.command import RawReply, Request
+from psdb_server.peers.messages import is_error
+from psdb_server.peers.shards import Shard
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, append_fields, build_op_msg
 from psdb_world.background import BackgroundTasks

@@ -22,7 +22,6 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
-from psdb_router.servers.messages import decoded
 from psdb_router.transactions.commit import commit_internal
 from psdb_router.transactions.sessions import (
     RoutedTransaction,
@@ -30,6 +29,7 @@ from psdb_router.transactions.sessions import (
     abort_participants,
 )
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
+from psdb_server.peers.messages import decoded
 from psdb_server.sessions.transactions import converted_write_retried
 from psdb_wire.channel import error_of
 from psdb_world.hybrid_clock import HybridClock

@@ -37,7 +37,6 @@ from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
-from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_router.writes.document_moves import (
     MOVED_FIELD,
     DocumentMover,
@@ -55,6 +54,7 @@ from psdb_router.writes.keyless_writes import (
 from psdb_router.writes.statements import Result, Write
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import strip_times
+from psdb_server.peers.messages import STATEMENT_FIELDS
 from psdb_wire.channel import error_of
 from psdb_world.futures import gather
 

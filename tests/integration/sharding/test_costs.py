@@ -15,8 +15,8 @@ from bson import Binary, Int64
 
 from psdb.launch.cluster import LocalCluster
 from psdb_base.encoding import bson_codec
-from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.statements import Write
+from psdb_server.peers.shards import LocalShard
 from psdb_shardsvr.migration.recipient import store_session
 from psdb_store.records import sessions
 from psdb_store.records.record import Record

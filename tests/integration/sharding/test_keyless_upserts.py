@@ -13,8 +13,8 @@ from pymongo import ReturnDocument, UpdateOne
 from pymongo.errors import BulkWriteError, DuplicateKeyError, OperationFailure
 
 from psdb.launch.cluster import LocalCluster
-from psdb_router.servers.shards import LocalShard
 from psdb_router.writes.keyless_writes import WriteAttempt
+from psdb_server.peers.shards import LocalShard
 from psdb_world.real import real_world
 from support.errors import code_of
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from psdb_router.heartbeat import PING_SECONDS
-from psdb_router.servers.shards import connect_over_network
+from psdb_server.peers.shards import connect_over_network
 from sim.operations.scripted import DB, NS, A, B, C, scripted
 from sim.replica_scenario import PORT
 from sim.sharded import CONFIG

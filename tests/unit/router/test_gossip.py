@@ -4,9 +4,9 @@ import pytest
 from bson.timestamp import Timestamp
 
 from psdb_base.encoding.bson_codec import decode, encode, iterate
-from psdb_router.servers.gossip import Gossip
 from psdb_server.auth.time_proofs import NO_PROOF
 from psdb_server.dispatch import replies
+from psdb_server.peers.gossip import Gossip
 from psdb_wire.frames import CHECKSUM_PRESENT, build_op_msg, parse
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 from psdb_world.real import RealClock

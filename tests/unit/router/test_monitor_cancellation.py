@@ -4,7 +4,7 @@ import asyncio
 import gc
 
 from psdb_base.errors import Code, MongoError
-from psdb_router.servers.replica_set import _unless_woken
+from psdb_server.peers.replica_set import _unless_woken
 
 
 def test_a_failure_during_cancellation_is_not_logged():

@@ -7,8 +7,8 @@ from psdb_base.encoding.bson_codec import decode, encode, iterate
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
-from psdb_router.servers.messages import as_forwarded
 from psdb_server.optimizations import DISABLED, Optimizations
+from psdb_server.peers.messages import as_forwarded
 from psdb_server.prepared.compiler import Compiler
 from psdb_server.prepared.parts import PreparedParts
 from psdb_wire.frames import CHECKSUM_PRESENT, build_op_msg, parse

@@ -2,7 +2,7 @@
 
 import pytest
 
-from psdb_router.servers.priorities import Priority, RequestPriorities
+from psdb_server.peers.priorities import Priority, RequestPriorities
 
 
 @pytest.mark.parametrize("cursor", [[1], {}, "a"])

@@ -13,8 +13,8 @@ from bson.objectid import ObjectId
 
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
-from psdb_router.servers.replica_set import ReplicaSetShard
 from psdb_server.dispatch import replies
+from psdb_server.peers.replica_set import ReplicaSetShard
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message, build_op_msg, parse
 from psdb_wire.server import Server

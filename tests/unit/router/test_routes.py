@@ -12,7 +12,7 @@ from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.catalog.stale_retry import ATTEMPTS_MAX, retry_on_stale
 from psdb_router.commands.routes import ROUTES
 from psdb_router.commands.table import ROUTER_COMMANDS
-from psdb_router.servers.shards import StandaloneServer
+from psdb_server.peers.shards import StandaloneServer
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
 

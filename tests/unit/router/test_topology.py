@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 from bson.objectid import ObjectId
 
-from psdb_router.servers.selection import (
+from psdb_server.peers.selection import (
     Preference,
     allowed,
     may_retry,
     parse_preference,
     preference_of,
 )
-from psdb_router.servers.topology import ReplicaSet, described, unknown
+from psdb_server.peers.topology import ReplicaSet, described, unknown
 
 HOSTS = ["a:1", "b:1", "c:1"]
 

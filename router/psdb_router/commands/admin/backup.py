@@ -6,7 +6,7 @@ A backup takes no lock. It begins in two rounds:
 2. The router's clock has now passed all those checkpoints. Each server cuts its log at that time.
 
 The logs then form a state that the cluster could have had after a power failure, because no entry
-precedes its causes (see `psdb_router.servers.gossip`). Ordinary recovery resolves the transactions,
+precedes its causes (see `psdb_server.peers.gossip`). Ordinary recovery resolves the transactions,
 migrations and DDL operations that were in progress. A pin takes no lock, and expires if it is not
 used, so the router keeps no state and may die at any point.
 """
@@ -23,10 +23,10 @@ from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_router.commands.admin.maintenance import all_servers
 from psdb_router.commands.admin.settings import command_of
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
-from psdb_router.servers.shards import Shard
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.peers.messages import without_times
+from psdb_server.peers.shards import Shard
 
 _MEMBER = Field("member", "string", required=True)
 _ATTEMPTS: Final = 5

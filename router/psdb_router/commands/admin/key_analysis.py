@@ -17,8 +17,8 @@ from psdb_router.commands.admin.sharding import on_config
 from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import READS, WRITES
 from psdb_router.server import Router
-from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.peers.messages import STATEMENT_FIELDS
 
 
 async def configure(request: Request[Router]) -> Reply:

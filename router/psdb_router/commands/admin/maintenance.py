@@ -7,10 +7,10 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.server import Router
-from psdb_router.servers.shards import Shard
 from psdb_server.arguments.fields import CHECKS, Field, sample_rate
 from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_ms
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.peers.shards import Shard
 
 CONFIG: str = "config"
 """The shard name under which the config server is listed."""

@@ -13,8 +13,6 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
-from psdb_router.servers.shards import Shard
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.commands.session_commands import kill_all_sessions as kill_all_here
@@ -28,6 +26,8 @@ from psdb_server.commands.settings_fields import (
     WRITE_BLOCK,
 )
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.peers.messages import without_times
+from psdb_server.peers.shards import Shard
 
 _WRITE_BLOCK: Final = "user_writes_critical_sections"
 _SHAPES: Final = {"_id": "querySettings"}

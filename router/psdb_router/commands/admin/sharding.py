@@ -10,11 +10,11 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.commands.admin.settings import copy_settings_to
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.peers.messages import without_times
 
 
 async def on_config(request: Request[Router]) -> Document:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.peers.messages import without_times
 
 
 async def on_config(request: Request[Router]) -> Reply:

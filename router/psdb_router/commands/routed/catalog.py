@@ -19,10 +19,10 @@ from psdb_router.commands import routed
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.explain import for_shards, merged, single_shard_explain
 from psdb_router.server import Router
-from psdb_router.servers.messages import STATEMENT_FIELDS, without_times
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Request
+from psdb_server.peers.messages import STATEMENT_FIELDS, without_times
 
 
 async def run_on_shards(

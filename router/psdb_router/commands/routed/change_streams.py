@@ -18,11 +18,11 @@ from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error, truncate_batch
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.shards import Shard
 from psdb_server.arguments.numbers import at_least
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.error_labels import with_stream_label
 from psdb_server.dispatch.replies import close_body, cursor_elements, document_elements
+from psdb_server.peers.shards import Shard
 from psdb_server.sessions.cursors import Cursor, batch_size_of
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.hybrid_clock import timestamp_to_int

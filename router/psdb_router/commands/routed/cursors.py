@@ -12,11 +12,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_router.commands import routed
 from psdb_router.reads.batches import next_batch
 from psdb_router.server import Router
-from psdb_router.servers.shards import Shard
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.error_labels import with_stream_label
+from psdb_server.peers.shards import Shard
 from psdb_wire.frames import BODY_AT
 
 

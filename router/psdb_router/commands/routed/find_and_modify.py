@@ -12,10 +12,10 @@ from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import decoded, is_error, without_times
 from psdb_router.writes.document_moves import MOVED_FIELD_BYTES, needs_transaction
 from psdb_router.writes.keyless_writes import Retries, WriteAttempt, is_superseded, without_upsert
 from psdb_server.dispatch.command import Request
+from psdb_server.peers.messages import decoded, is_error, without_times
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT
 

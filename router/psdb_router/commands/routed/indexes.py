@@ -22,8 +22,8 @@ from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed.catalog import combined, on_all
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
 from psdb_server.dispatch.command import Request
+from psdb_server.peers.messages import without_times
 from psdb_world.futures import shield
 
 

@@ -24,9 +24,9 @@ from psdb_router.pipelines.execution import (
 from psdb_router.reads.batches import first_batch
 from psdb_router.reads.explain import server_info, shared_fields
 from psdb_router.server import Router
-from psdb_router.servers.messages import without_times
 from psdb_server.dispatch.command import Request
 from psdb_server.execution.scripting import Scripts
+from psdb_server.peers.messages import without_times
 from psdb_server.sessions.cursors import batch_size_of
 
 

@@ -14,10 +14,10 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import decoded
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.replies import close_body
 from psdb_server.execution.view_reads import as_aggregate, reply_from
+from psdb_server.peers.messages import decoded
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 
 

@@ -14,12 +14,12 @@ from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_router.servers.messages import STATEMENT_FIELDS
 from psdb_router.writes.document_moves import MOVED_FIELD, MOVED_FIELD_BYTES
 from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_router.writes.statements import REROUTE_WRITE_CODES, Result, Write, reply_of
 from psdb_server.arguments.writes import raw_documents
 from psdb_server.dispatch.command import Request
+from psdb_server.peers.messages import STATEMENT_FIELDS
 from psdb_wire.frames import BODY_AT, Message
 
 _STATEMENT_INTERRUPTIONS: Final = frozenset({Code.INTERRUPTED, Code.MAX_TIME_MS_EXPIRED})

@@ -7,7 +7,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_router.servers.topology import PRIMARY, SECONDARY, ReplicaSet, Server
+from psdb_server.peers.topology import PRIMARY, SECONDARY, ReplicaSet, Server
 from psdb_server.sessions.transactions import ENDING
 
 LATENCY_WINDOW_SECONDS: Final = 0.015

@@ -25,21 +25,15 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import split_address
-from psdb_router.servers import topology
-from psdb_router.servers.gossip import Gossip
-from psdb_router.servers.messages import NOT_OK, as_forwarded
-from psdb_router.servers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
-from psdb_router.servers.priorities import RequestPriorities
-from psdb_router.servers.selection import (
-    Preference,
-    allowed,
-    is_idempotent,
-    may_retry,
-    preference_of,
-)
-from psdb_router.servers.topology import ReplicaSet, Server
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.replies import cursor_id_of
+from psdb_server.peers import topology
+from psdb_server.peers.gossip import Gossip
+from psdb_server.peers.messages import NOT_OK, as_forwarded
+from psdb_server.peers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
+from psdb_server.peers.priorities import RequestPriorities
+from psdb_server.peers.selection import Preference, allowed, is_idempotent, may_retry, preference_of
+from psdb_server.peers.topology import ReplicaSet, Server
 from psdb_wire.channel import check_reply
 from psdb_wire.connection import Connection
 from psdb_wire.connectors import addresses

@@ -13,13 +13,13 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
-from psdb_router.servers.gossip import Gossip
-from psdb_router.servers.messages import as_forwarded
-from psdb_router.servers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
-from psdb_router.servers.priorities import RequestPriorities
-from psdb_router.servers.replica_set import ReplicaSetShard
 from psdb_server.auth import client_login
 from psdb_server.node import Node
+from psdb_server.peers.gossip import Gossip
+from psdb_server.peers.messages import as_forwarded
+from psdb_server.peers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
+from psdb_server.peers.priorities import RequestPriorities
+from psdb_server.peers.replica_set import ReplicaSetShard
 from psdb_wire.channel import LocalChannel, run_command
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message
