@@ -103,7 +103,7 @@ class Heartbeats:
         view.ping_ms += (elapsed_ms - view.ping_ms) * 0.2
         view.healthy, view.error, view.last_sent = True, "", now
         self.take(view, reply)
-        if reply.get("removed"):
+        if reply.get("removed") and reply.get("setId") == self._set.set_id:
             self._set.was_removed()
         if self.on_reply is not None:
             await self.on_reply(host, view, reply)

@@ -115,6 +115,8 @@ async def seed(request: Request[Member]) -> Reply:
 async def heartbeat(request: Request[Member]) -> Reply:
     """Record the sender's status and reply with this member's."""
     replica_set = replica_set_of(request)
+    if request.body.get("setId") not in (None, "", replica_set.set_id):
+        return describe(replica_set)  # the sender is of another set, and has a stale address
     await identity.heed(replica_set, request.body)
     await incarnations.heed(replica_set, request.body, is_request=True)
     replica_set.heartbeats.received(request.body)
