@@ -162,7 +162,8 @@ class RouterForeign:
     async def _command(self, pipeline: Pipeline, env: Env) -> Document:
         """Return the `aggregate` command that is equivalent to a sub-pipeline."""
         body: Document = {"aggregate": self._name, "pipeline": pipeline.spec, "$db": self._db}
-        if variables := pipeline.context.expressions.variables - {SEARCH_META}:
+        # Stages that use none of a join's variables run before those are bound.
+        if variables := (env.keys() & pipeline.context.expressions.variables) - {SEARCH_META}:
             body["let"] = {
                 name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
                 for name in sorted(variables)

@@ -116,6 +116,8 @@ def _group_scan(plan: Plan, ends: GroupEnds) -> GroupScan | None:
         or scan.index is plan.query.collection.id_index
     ):
         return None
+    if not same_collation(scan.index.collation, plan.query.collation):
+        return None  # it may provide an order of numbers, but its equal keys are not one group
     if isinstance(node, nodes.Covered) or not node.checked:
         return GroupScan(scan, None, ends)
     return GroupScan(scan, node.unanswered or plan.query.filter.tree, ends)

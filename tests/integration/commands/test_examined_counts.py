@@ -240,3 +240,11 @@ def test_a_repeated_page_after_a_key_keeps_the_bounds_of_its_or(member_client):
         assert [post["at"] for post in page] == [last - 1, last - 2, last - 3]
         assert examined() - before <= 12
     member_client.drop_database(posts.database)
+
+
+def test_an_index_of_another_collation_loses_no_group(blog):
+    blog.cased.create_index([("t", 1), ("s", 1)], collation=ENGLISH)
+    blog.cased.insert_many({"t": 1, "s": s} for s in "aaaaA")
+    group = {"$group": {"_id": "$s", "n": {"$first": "$t"}}}
+    results, *_ = run(blog.cased, [{"$match": {"t": {"$gte": 0}}}, {"$sort": {"t": 1}}, group])
+    assert sorted(row["_id"] for row in results) == ["A", "a"]

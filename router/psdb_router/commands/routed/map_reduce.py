@@ -10,6 +10,7 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.execution import run_pipeline
+from psdb_router.reads.collations import with_default_collation
 from psdb_router.server import Router
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request
@@ -34,8 +35,7 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
         for option in ("bypassDocumentValidation", "collation")
         if args.get(option)
     }
-    if isinstance(placement, ChunkMap) and placement.collation:
-        source.setdefault("collation", placement.collation)
+    source = await with_default_collation(source, placement)
     ports = router.pipeline_ports(Passthrough(request.connection, source, request.op))
     scripts = router.scripts()
     if scripts is None:

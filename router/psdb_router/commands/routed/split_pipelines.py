@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -22,6 +24,7 @@ from psdb_router.pipelines.execution import (
     target_shards,
 )
 from psdb_router.reads.batches import first_batch
+from psdb_router.reads.collations import with_default_collation
 from psdb_router.reads.explain import server_info, shared_fields
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
@@ -32,7 +35,7 @@ from psdb_server.sessions.cursors import batch_size_of
 
 async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> Any:
     """Run a pipeline on a sharded collection, or one that uses collections on other shards."""
-    router, body = request.node, request.body
+    router, body = request.node, await with_default_collation(request.body, placement)
     pipeline = body["pipeline"]
     context, env = router.contexts.for_command(body, request.op)
     name = body["aggregate"]
@@ -42,7 +45,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
     if isinstance(placement, ChunkMap) and is_local:
         return await router.forwarder.forward_to(request, shards[0], placement, opens_cursor=True)
-    passthrough = Passthrough.of(request)
+    passthrough = Passthrough.of(replace(request, body=body))
     if body.get("explain"):
         return await explain(router, passthrough, placement, "queryPlanner")
     if "cursor" not in body:
