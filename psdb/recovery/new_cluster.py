@@ -13,19 +13,17 @@ from typing import Any, Final
 
 from bson.objectid import ObjectId
 from msgspec import Struct
-from msgspec.structs import replace
 
 from psdb.cli.argument_types import SetAddress
 from psdb.launch.cluster_file import HOST
 from psdb.launch.data_directory import CONFIG, DirectoryError
+from psdb.recovery.new_config import initial_config
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.addresses import split_address
 from psdb_base.identifiers.cluster_ids import restored_id
 from psdb_configsvr.catalog.engines import UNCONFIRMED, confirmed
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
-from psdb_shardsvr.replication.config import ReplSetConfig
-from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_store.engine import Engine
 from psdb_wire.connectors import addresses, set_name
 
@@ -71,7 +69,7 @@ class NewCluster:
         self._hosts = _new_hosts(configs, placement)
         self._moved: dict[str, str] = {}  # new host strings, by set name or standalone's address
         self.configs = {
-            name: _initial_config(config, self._hosts.get(name))
+            name: initial_config(config, self._hosts.get(name), report)
             for name, config in configs.items()
             if config is not None
         }
@@ -183,22 +181,6 @@ def _new_hosts(configs: dict[str, Document | None], placement: Placement) -> dic
                 raise DirectoryError(f"two servers would have the address {host}")
             taken.add(split_address(host.lower()))
     return hosts
-
-
-def _initial_config(stored: Document, hosts: list[str] | None) -> Document:
-    """Return a set's configuration for `replSetInitiate`.
-
-    The members keep their priorities, votes and tags by position, unless their number changes.
-    """
-    config = ReplSetConfig.parse(stored)
-    members = config.members
-    if hosts is not None and len(hosts) == len(members):
-        members = tuple(replace(row, host=host) for row, host in zip(members, hosts, strict=True))
-    elif hosts is not None:
-        members = tuple(MemberConfig(number, host) for number, host in enumerate(hosts))
-    document = replace(config, version=1, term=-1, set_id=None, members=members).document()
-    ReplSetConfig.parse(document)  # the operator's hosts may be too many
-    return document
 
 
 def _documents(engine: Engine, db: str, name: str) -> list[Document]:

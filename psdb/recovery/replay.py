@@ -18,7 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from psdb.launch.data_directory import CONFIG, DirectoryError
-from psdb.recovery import catalog_log
+from psdb.recovery import catalog_log, dates
 from psdb.recovery.catalog_log import END_OF_TIME, CoordinatedChange
 from psdb.recovery.journals import SetLog, Source, read_tail
 from psdb.recovery.times import Limit, cluster_text, wall_text
@@ -169,9 +169,13 @@ def _cut(
     if until is None:
         cut = _common_end(_registered(sets, members, END_OF_TIME))
         return cut, _registered(sets, members, cut)
-    cut = _cluster_time(until, list(sets.values())) if until.is_wall else until.value
-    if (change := _named_change(sets, until)) is not None:
-        cut = min(cut, change.began)
+    change = _named_change(sets, until)
+    cut = END_OF_TIME if change is None else change.began
+    if until.is_wall:
+        start = max(one.backup.last_times[0] for one in sets.values()) + 1
+        cut = dates.cluster_time(until.value, [one.lines for one in sets.values()], start, cut)
+    else:
+        cut = min(cut, until.value)
     present = _registered(sets, members, cut)
     for one in present:
         if one.backup.last_times[0] >= cut:
@@ -215,26 +219,6 @@ def _common_end(sets: list[_Set]) -> int:
     if min(ends) <= max(one.backup.last_times[0] for one in sets):
         raise _unproven(min(sets, key=lambda one: one.last_times), "before the backup's end")
     return min(ends)
-
-
-def _cluster_time(until: Limit, sets: list[_Set]) -> int:
-    """Return the cluster time that corresponds to a wall time.
-
-    Sets that have not exchanged a message can order their entries differently by the two times. No
-    write from after the limit is restored in any case, and as many as possible from before it are.
-    """
-    after_earlier, first_later = max(one.backup.last_times[0] for one in sets) + 1, END_OF_TIME
-    for one in sets:
-        has_passed = False
-        for line in one.lines:
-            at, wall_ms = entry_times(line)
-            has_passed = has_passed or wall_ms >= until.value
-            if not has_passed:
-                after_earlier = max(after_earlier, at + 1)
-            elif any(effect.ns != "config.mongos" for effect in LogEntry.parse(line).effects):
-                first_later = min(first_later, at)
-                break
-    return min(after_earlier, first_later)
 
 
 def _named_change(sets: dict[str, _Set], until: Limit) -> CoordinatedChange | None:

@@ -1,0 +1,70 @@
+"""Translation of a date to the cluster time at which a restore cuts the logs.
+
+An entry records the wall clock of its primary. That clock can jump, and it differs between hosts.
+A date is accepted only if one cluster time separates all writes before it from all writes after it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from psdb.launch.data_directory import DirectoryError
+from psdb.recovery.times import cluster_text, wall_text
+from psdb_store.log.entry import LogEntry
+from psdb_store.log.history import entry_times
+
+_JITTER_MS: Final = 1000
+"""A smaller step backward, as after a failover, casts no doubt on the entries around it."""
+
+
+def cluster_time(date_ms: int, logs: Iterable[Sequence[bytes]], start: int, end: int) -> int:
+    """Return the first cluster time that a restore to a date excludes.
+
+    Args:
+        logs: The entries of each replica set after the backup.
+        start: The first cluster time after the backup.
+        end: A cluster time from which entries are excluded whatever their dates.
+
+    Raises DirectoryError, with the cluster times to choose from, if the date is ambiguous.
+    """
+    after_entries, after_writes, first_later = start, start, end
+    for lines in logs:
+        low, high = _bounds([entry_times(line)[1] for line in lines], date_ms)
+        first_later = min(first_later, _first_write(lines[low:]) or end)
+        after_writes = max(after_writes, _first_write(reversed(lines[:high])) + 1)
+        if high:
+            after_entries = max(after_entries, entry_times(lines[high - 1])[0] + 1)
+    if first_later < min(after_writes, end):
+        raise DirectoryError(
+            f"{wall_text(date_ms)} selects no exact state, because the servers' clocks contradict "
+            "the order of the writes around it. Give a cluster time: "
+            f"--until {cluster_text(first_later)} excludes every write that may be later, and "
+            f"--until {cluster_text(after_writes)} includes every write that may be earlier"
+        )
+    return min(after_entries, first_later)
+
+
+def _bounds(walls: list[int], date_ms: int) -> tuple[int, int]:
+    """Return the least and the greatest number of a log's entries that may precede a date."""
+    places = range(len(walls))
+    first = next((at for at in places if walls[at] >= date_ms), len(walls))
+    last = next((at for at in reversed(places) if walls[at] < date_ms), -1)
+    low, high = first, last + 1
+    if first < len(walls):  # the clock may have jumped past the date, and been corrected after it
+        lowest = min(places[first:], key=walls.__getitem__)
+        if walls[lowest] < walls[first] - _JITTER_MS:
+            high = max(high, lowest)
+    if last >= 0:  # it may also have been set back before the date
+        highest = max(places[last::-1], key=walls.__getitem__)
+        if walls[highest] > walls[last] + _JITTER_MS:
+            low = min(low, highest + 1)
+    return low, high
+
+
+def _first_write(lines: Iterable[bytes]) -> int:
+    """Return the time of the first entry that is more than a no-op or a router's ping, or 0."""
+    for line in lines:
+        if any(effect.ns != "config.mongos" for effect in LogEntry.parse(line).effects):
+            return entry_times(line)[0]
+    return 0
