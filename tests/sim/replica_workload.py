@@ -212,7 +212,7 @@ class Inserter(Worker):
             body["writeConcern"] = concern
         self.unknown |= dict.fromkeys(keys, True)
         reply = await self.client.write(DB, body)
-        # A write that reaches its wtimeout before it completes reports a count of 0 but continues.
+        # A write that reaches its wtimeout before it runs is canceled, and reports a count of 0.
         # In a multi-shard batch, this may apply to only some statements.
         counts = range(size + 1) if "writeConcernError" in reply else (size,)
         expect("writeErrors" not in reply and reply["n"] in counts, f"{self.name}: {reply}")

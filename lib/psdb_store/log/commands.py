@@ -25,12 +25,17 @@ class LoggedCommand:
 
     Args:
         routed_name: The name that a router gave the command. Any other value is ignored.
+
+    Attributes:
+        has_entries: The command has appended an entry.
+        has_documents: One of its entries changes documents.
     """
 
-    __slots__ = ("_field", "_is_running", "_token")
+    __slots__ = ("_field", "_is_running", "_token", "has_documents", "has_entries")
 
     def __init__(self, routed_name: object = None) -> None:
         self._field, self._is_running = b"", True
+        self.has_entries = self.has_documents = False
         if type(routed_name) is str and _ROUTED_NAME.fullmatch(routed_name):
             self._field = _FIELD % routed_name.encode()
 

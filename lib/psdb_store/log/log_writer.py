@@ -210,8 +210,11 @@ class LogWriter:
                 b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(undecided, 1 << 32)
             )
         command = CURRENT_COMMAND.get()
-        if command is not None and effects and self.entry_format >= WITH_COMMANDS:
-            fields.append(command.field(at))
+        if command is not None and effects:
+            command.has_entries = True
+            command.has_documents |= kind == "write"
+            if self.entry_format >= WITH_COMMANDS:
+                fields.append(command.field(at))
         if is_deferred:
             entry = self._append_unsealed(fields, effects, wall_ms, at)
         else:

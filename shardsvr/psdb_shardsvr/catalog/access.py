@@ -65,8 +65,7 @@ class CollectionAccess:
 
     async def throttle(self) -> None:
         """Apply backpressure between the batches of a long write; see `Engine.throttle`."""
-        with waiting():
-            await self._storage.engine.throttle()
+        await self._storage.engine.throttle()
 
     def check_granted(self, op: Operation, db: str, name: str, access: Access) -> None:
         """Raise Unauthorized (13) unless the grants of the operation cover a collection.
@@ -198,9 +197,15 @@ class CollectionAccess:
         self.check_granted(op, db, name, access)
         while True:
             collection = self._to_write(op, db, name)
-            if collection is None or collection.busy is None:
+            engine = self._storage.engine
+            pending = engine.state.catalog_index
+            if collection is None and op.snapshot is None and pending > engine.commit_index:
+                with waiting():  # it may be a rename to this name, whose `wtimeout` has expired
+                    await engine.committed(pending)
+            elif collection is None or collection.busy is None:
                 return collection
-            await self._until_free(op, collection)
+            else:
+                await self._until_free(op, collection)
 
     async def _until_free(self, op: Operation, collection: Collection) -> None:
         """Wait for the catalog change that holds a collection.

@@ -15,7 +15,7 @@ from psdb_server.arguments.namespaces import check_new_collection_name
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
 from psdb_shardsvr.catalog.timeseries import first_index
-from psdb_shardsvr.concurrency.write_timeout import waiting
+from psdb_shardsvr.concurrency.write_timeout import cancel_on_timeout, waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
@@ -49,6 +49,7 @@ class LocalCatalog:
             works: The change does long work, and marks its own waits with `waiting`.
         """
         task = self._tasks.detach(change)
+        cancel_on_timeout(task)
         try:
             with nullcontext() if works else waiting():
                 await yield_point()  # most changes end in their first step

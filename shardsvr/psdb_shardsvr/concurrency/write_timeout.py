@@ -2,7 +2,16 @@
 
 MongoDB executes a command first and waits for replication afterward. In PSDB a catalog change takes
 effect only when it commits, so a command may have to wait midway, for its own change or for an
-earlier one. Such waits count against `wtimeout`. Work, such as an index build, does not.
+earlier one. Such waits count against `wtimeout`. Work and backpressure do not.
+
+A command that went on after its reply could be overtaken by its client's next write. A wait is
+therefore cut short only while replication has stalled, and the outcome is then final:
+
+| The command has logged | Outcome |
+|---|---|
+| Nothing, or only the creation of its collection | It is canceled, and reports counts of zero |
+| The catalog change that it was sent for | The change commits ahead of all later writes |
+| Documents | It runs to its end, so that its counts are exact |
 """
 
 from __future__ import annotations
@@ -13,11 +22,14 @@ from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
 from psdb_server.dispatch.operations import shutting_down
+from psdb_store.engine import Engine
+from psdb_store.log.commands import CURRENT_COMMAND, LoggedCommand
 from psdb_world.background import BackgroundTasks
 
 T = TypeVar("T")
-_COMMIT_SECONDS: Final = 0.5
-"""The minimum wait. A healthy set commits within it, so a tiny `wtimeout` cuts no command short."""
+_STALL_SECONDS: Final = 0.5
+"""A healthy set commits within this time, so a tiny `wtimeout` cuts no command short."""
+_POLL_SECONDS: Final = 0.05
 
 
 class WriteTimeoutError(Exception):
@@ -29,53 +41,86 @@ class WriteTimeout:
 
     Attributes:
         left: The remaining seconds of waiting.
+        is_canceled: The command has timed out, and will never run.
     """
 
-    def __init__(self, seconds: float) -> None:
+    def __init__(self, engine: Engine, seconds: float) -> None:
         self.left = seconds
+        self.is_canceled = False
+        self._engine = engine
         self._loop = asyncio.get_running_loop()
         self._ended: asyncio.Future[None] = self._loop.create_future()
         self._waits = 0
         self._since = 0.0
         self._timer: asyncio.TimerHandle | None = None
+        self._task: asyncio.Task[Any] | None = None
+        self._command = LoggedCommand()
+        self._changes: list[asyncio.Task[Any]] = []
+        self._is_ddl = self._has_expired = False
 
-    async def run(self, tasks: BackgroundTasks, work: Coroutine[Any, Any, T]) -> T:
-        """Return the result of `work`, or raise WriteTimeoutError if it waits too long for commits.
-
-        The work then continues in the background, because a timeout does not undo a write.
-        """
+    async def run(self, tasks: BackgroundTasks, work: Coroutine[Any, Any, T], *, is_ddl: bool) -> T:
+        """Return the result of `work`, or raise WriteTimeoutError if it waits for too long."""
         token = _current.set(self)
         try:
-            task = tasks.detach(work)
-            task.add_done_callback(self._end)
+            self._task, self._is_ddl = tasks.detach(work), is_ddl
+            self._task.add_done_callback(self._end)
         finally:
             _current.reset(token)
         try:
             # `asyncio.wait` runs callbacks in an order that the simulator cannot reproduce.
             await self._ended
+            if self._has_expired:
+                raise WriteTimeoutError
+            if self._task.cancelled():
+                raise shutting_down()
+            result: T = self._task.result()
         except asyncio.CancelledError:
-            task.cancel()
+            self._task.cancel()
             raise
-        if not task.done():
-            task.remove_done_callback(self._end)
-            raise WriteTimeoutError
-        if task.cancelled():
-            raise shutting_down()
-        try:
-            return task.result()
         finally:
-            del task  # break the cycle: task, error, traceback, this frame
+            self._task, self._changes = None, []  # break the cycle: task, context, this object
+        return result
 
     def _end(self, _: Any = None) -> None:
         if not self._ended.done():
             self._ended.set_result(None)
 
+    def add_change(self, change: asyncio.Task[Any]) -> None:
+        if asyncio.current_task() is self._task:  # a coordinator's task only inherits the context
+            self._changes.append(change)
+
     def begin(self) -> None:
         """Start timing a wait for a commit."""
         self._waits += 1
-        if self._waits == 1 and not self._ended.done():
+        if self._waits == 1:
+            self._command = CURRENT_COMMAND.get() or self._command
             self._since = self._loop.time()
-            self._timer = self._loop.call_later(max(self.left, _COMMIT_SECONDS), self._end)
+            self._poll(self._engine.commit_index, self._since)
+
+    def _poll(self, commit_index: int, stalled_since: float) -> None:
+        if self._ended.done() or self._command.has_documents:
+            return
+        engine, now = self._engine, self._loop.time()
+        # MongoDB's `wtimeout` does not cover the primary's own disk either.
+        if not commit_index == engine.commit_index < engine.journal.durable.index:
+            stalled_since = now
+        if now - self._since >= self.left and now - stalled_since >= _STALL_SECONDS:
+            self._expire()
+        else:
+            self._timer = self._loop.call_later(
+                _POLL_SECONDS, self._poll, engine.commit_index, stalled_since
+            )
+
+    def _expire(self) -> None:
+        assert self._task is not None
+        self._has_expired = True
+        self.is_canceled = not (self._is_ddl and self._command.has_entries)
+        if self.is_canceled:
+            self._task.cancel()
+        if not self._command.has_entries:  # a logged change holds the catalog lock until its commit
+            for change in self._changes:
+                change.cancel()
+        self._end()
 
     def end(self) -> None:
         """Stop timing a wait for a commit."""
@@ -113,3 +158,9 @@ def waiting() -> _Wait:
     """Count the enclosed block against the current command's `wtimeout`, if it has one."""
     timeout = _current.get()
     return _UNTIMED if timeout is None else _Wait(timeout)
+
+
+def cancel_on_timeout(change: asyncio.Task[Any]) -> None:
+    """Cancel a catalog change if the current command times out before it has logged anything."""
+    if (timeout := _current.get()) is not None:
+        timeout.add_change(change)

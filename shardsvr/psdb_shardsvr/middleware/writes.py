@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from psdb_base.documents.values import Document
 from psdb_server.arguments.write_concerns import parse_write_concern
@@ -23,19 +23,6 @@ from psdb_store.log.commands import LoggedCommand
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
-
-_CATALOG_COMMANDS: Final = frozenset(
-    {
-        "collMod",
-        "create",
-        "createIndexes",
-        "drop",
-        "dropDatabase",
-        "dropIndexes",
-        "renameCollection",
-    }
-)
-"""They wait for their own commit, and read nothing that is newer than the last catalog change."""
 
 
 def _routed_name(request: Request) -> object:
@@ -81,7 +68,7 @@ class WriteLayers:
             with LoggedCommand(_routed_name(request)):
                 reply: Reply = await run(request)
             op, engine = request.op, self._storage.engine
-            if request.command.name in _CATALOG_COMMANDS:
+            if request.command.name in replicated_writes.CATALOG_COMMANDS:
                 op.write_time = engine.catalog_time
             elif op.write_time is None or not request.command.retryable:
                 op.write_time = engine.state.last_at

@@ -68,8 +68,8 @@ class OutExecutor(Struct):
         before = _definition_of(old)
         name = f"{OUT_PREFIX}{self.random.uuid().hex()}"
         self.catalog.check_database_case(target.database)
-        made = await self.catalog.create(target.database, name, options)
         try:
+            made = await self.catalog.create(target.database, name, options)
             for spec in before["indexes"]:
                 if spec["name"] not in made.indexes:
                     await self.catalog.change(self.storage.engine.create_index(made, spec))
@@ -89,9 +89,15 @@ class OutExecutor(Struct):
                 )
             )
         except BaseException:
-            if self.storage.engine.collection(target.database, name) is made:
-                await self.catalog.change(self.storage.engine.drop_collection(made))
+            await self.catalog.change(self._discard(target.database, name))
             raise
+
+    async def _discard(self, db: str, name: str) -> None:
+        engine = self.storage.engine
+        async with engine.catalog_lock:  # its creation or its rename may still be committing
+            temporary = engine.collection(db, name)
+        if temporary is not None:
+            await engine.drop_collection(temporary)
 
 
 @pausable

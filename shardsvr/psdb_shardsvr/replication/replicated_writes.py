@@ -33,6 +33,18 @@ from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
+CATALOG_COMMANDS: Final = frozenset(
+    {
+        "collMod",
+        "create",
+        "createIndexes",
+        "drop",
+        "dropDatabase",
+        "dropIndexes",
+        "renameCollection",
+    }
+)
+"""They wait for their own commit, and read nothing that is newer than the last catalog change."""
 _MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting"})
 """Routing lookups may return stale data, because shards reject requests with stale versions."""
 
@@ -74,7 +86,7 @@ class CommitWait(Struct):
                 engine.check_nothing_undone(self.undone)
                 return on_one_member(concern) if concern else None
             confirms = not self.has_logged and is_final(command.name)
-            limit = self.limit or write_timeout(concern)
+            limit = self.limit or write_timeout(self.storage, concern)
             failure = await settle(
                 replica_set, concern, self.term, limit, lone=self.lone, confirms=confirms
             )
@@ -98,16 +110,17 @@ async def execute(
     failed: MongoError | None = None
     reply: Any = None
     try:
-        if replica_set is None or (limit := write_timeout(concern)) is None:
+        if replica_set is None or (limit := write_timeout(storage, concern)) is None:
             reply = await run(request)
         else:
             wait.limit = limit
-            reply = await limit.run(replica_set.tasks, run(request))
+            is_ddl = request.command.name in CATALOG_COMMANDS
+            reply = await limit.run(replica_set.tasks, run(request), is_ddl=is_ddl)
     except MongoError as error:
         failed = error
     except WriteTimeoutError:
         assert replica_set is not None
-        return _unfinished(replica_set, request, concern, wait.term)
+        return _unfinished(replica_set, request, concern, wait)
     except asyncio.CancelledError as canceled:
         is_waiting = (
             replica_set is not None and storage.engine.commit_index < storage.engine.log_end
@@ -137,22 +150,23 @@ async def _confirm_leadership(
     return None
 
 
-def write_timeout(concern: Document) -> WriteTimeout | None:
+def write_timeout(storage: Storage, concern: Document) -> WriteTimeout | None:
     timeout_ms = int(concern.get("wtimeout", 0)) if concern else 0
-    return WriteTimeout(timeout_ms / 1000) if timeout_ms > 0 else None
+    return WriteTimeout(storage.engine, timeout_ms / 1000) if timeout_ms > 0 else None
 
 
-def _unfinished(replica_set: ReplicaSet, request: Request, concern: Document, term: int) -> Reply:
-    """Reply to a command that is still running when its `wtimeout` expires.
-
-    The counts report only confirmed work, so they are zero.
-    """
-    replica_set.waiters.check_term(term)
+def _unfinished(
+    replica_set: ReplicaSet, request: Request, concern: Document, wait: CommitWait
+) -> Reply:
+    """Reply to a command whose `wtimeout` has expired before it changed any document."""
+    replica_set.waiters.check_term(wait.term)
     replica_set.waiters.check_running()
-    # The client has its reply, so neither a disconnect nor `maxTimeMS` may stop the remainder.
+    # The client has its reply, so neither a disconnect nor `maxTimeMS` may stop a logged change.
     request.op.connection = request.op.deadline = None
     assert replica_set.config is not None
     failure = concerns.unsatisfiable(replica_set.config, concern) or concerns.timed_out(concern)
+    if wait.limit is not None and wait.limit.is_canceled:
+        failure["errmsg"] += "; the command was not executed"
     return with_failure(_nothing_done(request), failure)
 
 

@@ -19,7 +19,6 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.catalog.access import CollectionAccess
-from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
@@ -131,8 +130,7 @@ class InsertRun(Struct):
         collections, op, db = self.executor.collections, self.request.op, self.request.db
         uuid = self.request.args.get("collectionUUID")
         while True:
-            with waiting():
-                await self.executor.storage.engine.throttle()
+            await self.executor.storage.engine.throttle()
             try:
                 collections.check_uuid(op, db, self.name, uuid)
                 collection = await collections.for_write(op, db, self.name)

@@ -10,7 +10,7 @@ import bson
 import pytest
 from bson.int64 import Int64
 
-from integration.replication.test_interruptions import Node, begin, hold_replication, until
+from integration.replication.test_interruptions import Node, begin, hold_replication
 
 CONCERN = {"w": "majority", "wtimeout": 20}
 Case = tuple[str, dict[str, Any], dict[str, Any]]
@@ -71,7 +71,7 @@ async def _timed_out(node: Node, case: Case) -> None:
 
 
 @pytest.mark.long
-def test_every_write_honors_its_wtimeout_and_eventually_completes(tmp_path: Path) -> None:
+def test_every_write_honors_its_wtimeout_and_runs_before_its_reply_or_never(tmp_path: Path) -> None:
     async def main() -> None:
         primary, other = await begin(tmp_path)
         await _prepare(primary)
@@ -84,22 +84,13 @@ def test_every_write_honors_its_wtimeout_and_eventually_completes(tmp_path: Path
 
         await other.done("admin", {"configureFailPoint": "stopReplProducer", "mode": "off"})
         engine = primary.member.engine
-        await until(lambda: engine.collection("t", "renamed") is not None)
-
-        def count(name: str) -> int:
-            collection = engine.collection("t", name)
-            return -1 if collection is None else collection.count
-
-        done = {"made": 3, "upserted": 1, "found": 1, "bulk": 1, "out": 3, "new": 0,
-                "gone": -1, "old": -1}  # fmt: skip
-        await until(lambda: {name: count(name) for name in done} == done)
-        await until(lambda: "gone" not in engine.databases())
+        await primary.done("t", {"create": "last"})  # it queues behind all earlier changes
+        assert [c.name for c in engine.collections("t")] == ["gone", "last", "log", "old", "rows"]
+        assert "gone" in engine.databases()
         rows, log = engine.collection("t", "rows"), engine.collection("t", "log")
-        assert rows is not None
-        assert log is not None
-        await until(lambda: list(rows.indexes) == ["_id_", "v"])
-        await until(lambda: list(log.indexes) == ["_id_"])
-        await until(lambda: log.count == 2)
+        assert (list(rows.indexes), rows.building) == (["_id_"], {})
+        assert (list(log.indexes), log.count) == (["_id_", "v"], 1)
+        assert log.options["validationLevel"] == "moderate"
         for node in (other, primary):
             await node.member.stop()
 
