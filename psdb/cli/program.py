@@ -152,7 +152,9 @@ def _run_recovery_tool(options: argparse.Namespace) -> int:
             options.directory, options.dbpath, options.replayFrom, options.until, placement
         )
     if options.command == "journal":
-        return recovery.journal_listing.list_operations(options.dbpath or [options.directory])
+        listing = recovery.journal_listing
+        wanted = listing.Filter(options.operation, options.namespace, options.minDocuments)
+        return listing.list_operations(options.dbpath or [options.directory], wanted)
     return recovery.repair.repair(
         Path(options.dbpath or options.directory), dry_run=options.dry_run
     )

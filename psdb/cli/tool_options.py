@@ -299,7 +299,29 @@ def _add_repair_and_journal(commands: Any) -> None:
     )
     summary = "list the journal's drops, renames, deletes and bulk updates with their times"
     text = "data directory, which is only read; repeat it for the servers of a cluster"
-    _add_directory(_add_tool(commands, "journal", summary), text, "append")
+    journal = _add_tool(commands, "journal", summary)
+    _add_directory(journal, text, "append")
+    journal.add_argument(
+        "--operation",
+        action="append",
+        default=[],
+        choices=("delete", "drop", "dropDatabase", "dropIndexes", "renameCollection", "update"),
+        help="list only this kind of operation; may be repeated",
+    )
+    journal.add_argument(
+        "--namespace",
+        action="append",
+        default=[],
+        metavar="DB[.COLLECTION]",
+        help="list only the operations on this database or collection; may be repeated",
+    )
+    journal.add_argument(
+        "--minDocuments",
+        type=int,
+        metavar="N",
+        help="omit updates and deletes of fewer documents (default: omit only transactions that "
+        "do nothing but update fewer than 10)",
+    )
 
 
 def _add_directory(parser: argparse.ArgumentParser, text: str, action: str = "store") -> None:

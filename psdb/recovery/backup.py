@@ -24,8 +24,10 @@ from psdb.recovery.backup_files import SINGLE, Index
 from psdb.recovery.times import cluster_text
 from psdb.tools.connecting import arguments
 from psdb_base.documents.values import Document
+from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_store.files import manifest as manifests
 from psdb_store.files.durable import write_file
+from psdb_store.files.inventory import Inventory
 from psdb_store.files.snapshot import WITH_LOG
 from psdb_world.hybrid_clock import timestamp_to_int
 from psdb_world.ports import World
@@ -73,6 +75,8 @@ def _from_files(world: World, target: Path, dbpath: Path) -> Index:
         members = {name or SINGLE: member for name, member in found.members.items()}
         for member in members.values():
             member.check_has_data()
+        if kind == "server":
+            members[SINGLE] = _without_delayed_entries(members[SINGLE])
         size = backup_files.data_bytes(member.manifest for member in members.values())
         with Progress("psdb backup", size) as progress:
             for name, member in members.items():
@@ -84,6 +88,22 @@ def _from_files(world: World, target: Path, dbpath: Path) -> Index:
         )
     log_ends = {name: member.journal.end.index for name, member in members.items()}
     return asyncio.run(backup_files.write_index(world.disk, str(target), log_ends))
+
+
+def _without_delayed_entries(member: Inventory) -> Inventory:
+    """Return what a delayed member has applied. The rest may be the accident to recover from."""
+    if member.membership is None or member.member is None:
+        return member
+    row = ReplSetConfig.parse(member.membership).by_member_id(member.member["id"])
+    lines = member.journal.lines
+    pending = min(len(lines), member.journal.end.index - member.journal.applied)
+    if row is None or not row.delay_seconds or pending <= 0:
+        return member
+    _warn(
+        f"this member is delayed; the backup omits the {pending} entries that it has not applied, "
+        "which psdb restore --replayFrom can add"
+    )
+    return backup_files.with_log(member, lines[:-pending])
 
 
 def _from_uri(world: World, target: Path, uri: str) -> Index:

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import msgspec
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from psdb.cli.progress import Progress
 from psdb.launch.data_directory import BACKUP_INDEX, DISK, DirectoryError
@@ -28,8 +29,9 @@ from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.files import manifest as manifests
 from psdb_store.files.durable import make_durable_dirs, replace_file, write_file
 from psdb_store.files.inventory import JOURNAL, RESTORING, Inventory, verify_files
+from psdb_store.log.history import position_at
 from psdb_store.log.recovery import JournalContents, read_journal
-from psdb_store.log.segments import first_segment, header_line
+from psdb_store.log.segments import first_segment, header_line, is_membership
 from psdb_world.ports import Disk, World
 from psdb_world.real import RealDisk
 
@@ -107,6 +109,20 @@ async def inspect_member(disk: Disk, directory: str, index: Index, name: str) ->
             where, line, reason = journal.cut or (f"{path}/{JOURNAL}", 0, "the log is incomplete")
             raise StorageDamagedError(where, line, f"{reason}; it must end at entry {log_end}")
     return Inventory(path, None, manifest, True, journal)
+
+
+def with_log(member: Inventory, lines: list[bytes]) -> Inventory:
+    """Return a member whose log after the checkpoint is shortened or extended to `lines`."""
+    if len(lines) == len(member.journal.lines):
+        return member
+    journal = replace(
+        member.journal,
+        lines=lines,
+        landmarks=list(filter(is_membership, lines)),  # a restore needs no terms
+        last_line=lines[-1] if lines else b"",
+        end=position_at(lines[-1]) if lines else manifests.position_of(member.manifest),
+    )
+    return replace(member, journal=journal)
 
 
 # -- writing ---------------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from itertools import takewhile
 from typing import Final
 
 from msgspec import Struct, field
@@ -25,19 +26,28 @@ from msgspec import Struct, field
 from psdb.cli.messages import print_error, print_line
 from psdb.recovery import catalog_log
 from psdb.recovery.catalog_log import CATALOG_CHANGES, CoordinatedChange
-from psdb.recovery.journals import Source, sources_in
+from psdb.recovery.journals import Source, oldest_first, sources_in
 from psdb.recovery.times import cluster_text, wall_text
 from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_store.errors import StorageDamagedError
 from psdb_store.log import commands, history
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.log.history import entry_times
-from psdb_store.log.segments import START, WITH_COMMANDS, Position, entry_format, is_catalog
+from psdb_store.log.segments import (
+    START,
+    WITH_COMMANDS,
+    Position,
+    entry_format,
+    entry_index,
+    is_catalog,
+)
 from psdb_world.hybrid_clock import timestamp_to_int
 
 _AUTOMATIC: Final = ("capped", "migration", "rangeDeletion", "ttl")
 _RECORD_CHANGES: Final = {"d": "delete", "u": "update"}
 _SAME_COMMAND_MS: Final = 1000
+_BULK_UPDATES_MIN: Final = 10
+"""A transaction with fewer updates is an application's routine work, such as a transfer."""
 
 
 class Operation(Struct):
@@ -52,6 +62,7 @@ class Operation(Struct):
     wall_ms: int
     changes: Counter[tuple[str, str]] = field(default_factory=Counter)
     is_approximate: bool = False
+    is_transaction: bool = False
 
     @property
     def name(self) -> str:
@@ -68,17 +79,48 @@ class Operation(Struct):
         return self.changes.total()
 
 
-def list_operations(directories: Sequence[str]) -> int:
+class Filter(Struct, frozen=True):
+    """Selects the operations to list.
+
+    Attributes:
+        names, namespaces: If given, an operation must match one of each. A database matches its
+            collections.
+        documents_min: The least size of an update or delete. None omits only small transactions.
+    """
+
+    names: Sequence[str] = ()
+    namespaces: Sequence[str] = ()
+    documents_min: int | None = None
+
+    def matches(self, one: Operation) -> bool:
+        is_near = (
+            wanted in (ns, ns.partition(".")[0]) or ns == wanted.partition(".")[0]
+            for wanted in self.namespaces
+            for _, ns in one.changes
+        )
+        has_name = any(name in self.names for name, _ in one.changes)
+        return (has_name or not self.names) and (any(is_near) or not self.namespaces)
+
+    def is_large(self, one: Operation) -> bool:
+        if self.documents_min is not None:
+            return one.name in CATALOG_CHANGES or one.documents >= self.documents_min
+        return not one.is_transaction or one.name != "update" or one.documents >= _BULK_UPDATES_MIN
+
+
+def list_operations(directories: Sequence[str], wanted: Filter) -> int:
     """Print the operations, oldest first. Return the exit code, which is 1 after a gap."""
     logs = latest_logs(sources_in(directories))
     print_line(f"{'--until':<18}{'time':<26}{'operation':<18}{'documents':>9}  namespace")
-    operations = operations_in(logs)
+    matching = list(filter(wanted.matches, operations_in(logs)))
+    operations = list(filter(wanted.is_large, matching))
     for one in operations:
         names = ",".join(ns if ns.isprintable() else ascii(ns) for ns in one.namespaces)
         print_line(
             f"{cluster_text(one.at):<18}{wall_text(one.wall_ms):<26}{one.name:<18}"
             f"{one.documents or '':>9}  {names}{'  (approximate)' if one.is_approximate else ''}"
         )
+    if omitted := len(matching) - len(operations):
+        print_line(f"Omitted as small: {omitted}. --minDocuments 1 lists them.")
     if any(one.is_approximate for one in operations):
         print_line(
             "Approximate rows come from entries that do not record their command. Such a row may "
@@ -95,33 +137,44 @@ def list_operations(directories: Sequence[str]) -> int:
 class MemberLog:
     """The retained log of one member, which is read once here and again for its operations.
 
+    Args:
+        earlier: The log of another member, which supplies the entries that this one has trimmed.
+        starts: The positions at which other members' logs begin.
+
     Attributes:
         continued: The names of the commands that have more than one entry.
         changes: The drops and renames that it coordinates, if it is a config server.
+        reached: Those of `starts` that this log passes through.
         gap: The reason why it cannot be read to its end.
     """
 
-    def __init__(self, source: Source) -> None:
-        self.source = source
+    def __init__(self, source: Source, earlier: MemberLog | None, starts: list[Position]) -> None:
+        self.source, self._earlier = source, earlier
+        self.reached: list[Position] = []
         self.continued: set[bytes] = set()
         self.first_ms, self.gap = 0, ""
         self.end: Position = START
         self.size = 0
-        self.changes = catalog_log.coordinated_changes(self._survey())
+        self.changes = catalog_log.coordinated_changes(self._survey({one.index for one in starts}))
 
-    def _survey(self) -> Iterator[bytes]:
+    def _survey(self, starts: set[int]) -> Iterator[bytes]:
         line = b""
         for line in self.lines():
             self.first_ms = self.first_ms or entry_times(line)[1]
             self.size += 1
+            if entry_index(line) in starts:
+                self.reached.append(history.position_at(line))
             if name := commands.command_of(line):
                 self.continued.add(name)
             yield line
         self.end = history.position_at(line) if line else START
 
     def lines(self) -> Iterator[bytes]:
+        start = self.source.start if self._earlier else None
+        if self._earlier and start:
+            yield from takewhile(lambda one: entry_index(one) <= start.index, self._earlier.lines())
         try:
-            yield from history.entries_after(self.source.disk, self.source.path, None)
+            yield from history.entries_after(self.source.disk, self.source.path, start)
         except StorageDamagedError as error:
             self.gap = error.message
 
@@ -129,8 +182,11 @@ class MemberLog:
 def latest_logs(sources: Iterable[Source]) -> list[MemberLog]:
     """Return one log of each replica set: the most recent, which has no rolled-back entries."""
     sets: dict[str | Source, list[MemberLog]] = {}
-    for source in sources:
-        sets.setdefault(source.set_name or source, []).append(MemberLog(source))
+    starts = {source: source.start or START for source in oldest_first(sources)}
+    for source, start in starts.items():
+        logs = sets.setdefault(source.set_name or source, [])
+        earlier = next((log for log in logs if start in log.reached), None)
+        logs.append(MemberLog(source, earlier, list(starts.values())))
     return [
         max(logs, key=lambda log: (not log.gap, log.end.term, log.end.index, log.size))
         for logs in sets.values()
@@ -204,6 +260,7 @@ class _Listing:
         operation = self.operations.setdefault(command, Operation(at, entry.wall))
         operation.at, operation.wall_ms = min(operation.at, at), min(operation.wall_ms, entry.wall)
         operation.changes.update(changes)
+        operation.is_transaction |= effects[0].by == "commitTransaction" or entry.kind == "commit"
         operation.is_approximate |= entry.format < WITH_COMMANDS
 
     def _guess_command(

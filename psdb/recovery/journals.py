@@ -3,11 +3,14 @@
 One member's log can lag, or end in entries that the set has rolled back. It therefore proves only
 the entries up to the commit index that it records. Enough members to intersect every majority prove
 more: the most recent of their logs has every committed entry, and could be elected as it is.
+
+A log that has been trimmed continues any other that has the entry before its first. The hash chain
+proves that the two have the same history up to there.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -18,11 +21,11 @@ from psdb_base.documents.values import Document
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import manifest as manifests
-from psdb_store.files.inventory import LOCK_NAME
+from psdb_store.files.inventory import JOURNAL, LOCK_NAME
 from psdb_store.log import history
 from psdb_store.log.entry import membership_in
 from psdb_store.log.hard_state import read_member
-from psdb_store.log.segments import Position, is_membership
+from psdb_store.log.segments import START, Position, is_membership, parse_header
 from psdb_world.files.file_lock import is_locked
 from psdb_world.ports import Disk
 
@@ -53,6 +56,16 @@ class Source(Struct, frozen=True):
         return None
 
     @property
+    def start(self) -> Position | None:
+        """The position before its first retained entry, if that is legible."""
+        with suppress(StorageDamagedError, FileNotFoundError):
+            for name in history.segment_names(self.disk, self.path)[:1]:
+                path = f"{self.path}/{JOURNAL}/{name}"
+                if segment := parse_header(path, self.disk.read(path).partition(b"\n")[0]):
+                    return segment.before
+        return None
+
+    @property
     def member_id(self) -> str | None:
         with suppress(StorageDamagedError):
             return (read_member(self.disk, self.path) or {}).get("id")
@@ -70,6 +83,11 @@ def sources_in(directories: Iterable[str]) -> list[Source]:
             source = Source(data_directory.DISK, str(path), is_running, kind == "one process")
             found[path.resolve()] = source
     return list(found.values())
+
+
+def oldest_first(sources: Iterable[Source]) -> list[Source]:
+    """Sort members so that each log follows those that it may continue."""
+    return sorted(sources, key=lambda source: (source.start or START).index)
 
 
 class Tail(Struct):
@@ -91,12 +109,13 @@ class Tail(Struct):
         return bool(self.lines) or not self.gap
 
 
-def read_tail(source: Source, base: Position) -> Tail:
-    tail = Tail(base)
+def read_tail(source: Source, base: Position, known: Sequence[bytes] = ()) -> Tail:
+    """Read a log after `base`, of which other members have supplied the `known` entries."""
+    tail, start = Tail(base, list(known)), history.position_at(known[-1]) if known else base
     try:
         # First, because a running member may replace the entries beyond its commit index.
         commit = history.recorded_commit(source.disk, source.path)
-        tail.lines.extend(history.entries_after(source.disk, source.path, base))
+        tail.lines.extend(history.entries_after(source.disk, source.path, start))
     except StorageDamagedError as error:
         tail.gap = error.message
     except FileNotFoundError as error:
@@ -126,6 +145,15 @@ class SetLog:
         self._config = config
         self._whole: set[str | None] = set()
         self._latest = self._surest = Tail(base)
+
+    def read(self, source: Source) -> Tail:
+        """Return a member's tail, with the entries that it has trimmed if another has them."""
+        start = source.start or self.base
+        count = start.index - self.base.index
+        for lines in (self._latest.lines, self._surest.lines):
+            if 0 < count <= len(lines) and history.position_at(lines[count - 1]) == start:
+                return read_tail(source, self.base, lines[:count])
+        return read_tail(source, self.base)
 
     def add(self, source: Source, tail: Tail) -> None:
         """Take account of a member. Only the two tails that can matter stay in memory."""

@@ -56,6 +56,7 @@ class NewCluster:
 
     Attributes:
         configs: The configurations with which the sets are to be initiated.
+        stored_hosts: The connection strings that the rewritten members have of each other.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class NewCluster:
             if config is not None
         }
         self._members = list(configs)
+        self.stored_hosts: dict[str, str] = {}
 
     def check_names(self, external: Iterable[str] = ()) -> None:
         """Raise DirectoryError if the placement names a shard that does not exist."""
@@ -111,6 +113,8 @@ class NewCluster:
         _rewrite(engine, "config", "shards", self._shard)
         _rewrite(engine, "config", LOGINS, lambda row: {**row, "_id": self._new_host(row["_id"])})
         _rewrite(engine, "config", "mongos", lambda _: None)  # tools would contact these routers
+        _rewrite(engine, "config", "changelog", self._history)
+        _rewrite(engine, "config", "actionlog", self._history)
         version = engine.collection("config", "version") or await engine.create_collection(
             "config", "version", {}
         )
@@ -132,15 +136,26 @@ class NewCluster:
                 f"the external shard {name} ({old}) is not used until addShard is repeated for it"
             )
             return {**row, UNCONFIRMED: True}
-        self._moved[set_name(old) or old] = host
+        self._moved[set_name(old) or old] = self.stored_hosts[name] = host
         return {**row, "host": host}
 
     def _identity(self, row: Document) -> Document:
         if row["_id"] != SHARD_IDENTITY:
             return row
         host = self.host_string(CONFIG)
+        self.stored_hosts[CONFIG] = host or row.get("configsvrConnectionString", "")
         moved = {} if host is None else {"configsvrConnectionString": host}
         return {**row, **moved, "clusterId": self._id}
+
+    def _history(self, row: Document) -> Document:
+        """Return a row of the change log without the addresses at which it was written."""
+        if not self._hosts:
+            return row
+        details = dict(row.get("details", {}))
+        if "host" in details:
+            details["host"] = self.stored_hosts.get(details.get("name", ""), "")
+        identifier = str(row["_id"]).removeprefix(row.get("server", "")).lstrip("-")
+        return {**row, "_id": identifier, "server": "", "clientAddr": "", "details": details}
 
     def _new_host(self, host: str) -> str:
         return self._moved.get(set_name(host) or host, host)

@@ -52,5 +52,10 @@ def initial_config(
     return ReplSetConfig.parse(config).document()
 
 
+def seed_of(config: Document) -> int:
+    """Return the position of the member that gets the data: the first that can be elected."""
+    return next(number for number, row in enumerate(config["members"]) if row["priority"])
+
+
 def _only(document: Document, names: tuple[str, ...]) -> Document:
     return {name: document[name] for name in names if name in document}

@@ -15,20 +15,20 @@ from itertools import takewhile
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from psdb.launch.data_directory import CONFIG, DirectoryError
 from psdb.recovery import catalog_log, dates
+from psdb.recovery.backup_files import with_log
 from psdb.recovery.catalog_log import END_OF_TIME, CoordinatedChange
-from psdb.recovery.journals import SetLog, Source, read_tail
+from psdb.recovery.journals import SetLog, Source, oldest_first
 from psdb.recovery.times import Limit, cluster_text, wall_text
 from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
 from psdb_store.files import manifest as manifests
 from psdb_store.files.inventory import Inventory
 from psdb_store.log.entry import LogEntry
-from psdb_store.log.history import entry_times, position_at
+from psdb_store.log.history import entry_times
 from psdb_store.log.recovery import JournalContents
-from psdb_store.log.segments import START, WITH_CAUSAL_TIMES, is_catalog, is_membership
+from psdb_store.log.segments import START, WITH_CAUSAL_TIMES, is_catalog
 
 _EMPTY: Final = Inventory("", None, manifests.empty(), True, JournalContents(START, START))
 """What a backup holds of a shard that was added after it."""
@@ -52,18 +52,8 @@ class _Set(Struct):
 
     def before(self, cut: int) -> Inventory:
         """Return the backup with the entries before a cluster time."""
-        lines = list(takewhile(lambda line: entry_times(line)[0] < cut, self.lines))
-        if not lines:
-            return self.backup
-        old = self.backup.journal
-        journal = replace(
-            old,
-            lines=old.lines + lines,
-            landmarks=[*old.landmarks, *filter(is_membership, lines)],  # a restore needs no terms
-            last_line=lines[-1],
-            end=position_at(lines[-1]),
-        )
-        return replace(self.backup, journal=journal)
+        lines = takewhile(lambda line: entry_times(line)[0] < cut, self.lines)
+        return with_log(self.backup, [*self.backup.journal.lines, *lines])
 
 
 def roll_forward(
@@ -120,7 +110,7 @@ def _read_sets(members: dict[str, Inventory], sources: Sequence[Source]) -> dict
 
     A directory belongs to the set whose hash chain it continues, whatever its name.
     """
-    unused = dict(enumerate(sources))
+    unused = dict(enumerate(oldest_first(sources)))
     sets: dict[str, _Set] = {}
     reasons: dict[str, dict[int, str]] = {name: {} for name in members}
     for name, backup in members.items():
@@ -128,7 +118,7 @@ def _read_sets(members: dict[str, Inventory], sources: Sequence[Source]) -> dict
         set_name = backup.membership["_id"] if backup.membership and len(members) > 1 else None
         for number, source in list(unused.items()):
             if set_name is None or source.set_name in (None, set_name):
-                tail = read_tail(source, log.base)
+                tail = log.read(source)
                 if tail.continues:
                     log.add(unused.pop(number), tail)
                 else:
@@ -147,7 +137,7 @@ def _read_new_shard(name: str, sources: list[Source]) -> _Set:
     """Read the log of a shard that the backup lacks, from its first entry."""
     log = SetLog(START, None)
     for source in sources:
-        tail = read_tail(source, START)
+        tail = log.read(source)
         identities = catalog_log.effects_on(f"admin.{VERSION_COLLECTION}", tail.lines)
         if any((effect.document or {}).get("shardName") == name for _, effect in identities):
             log.add(source, tail)

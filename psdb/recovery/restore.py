@@ -15,17 +15,19 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb.cli.messages import print_line
 from psdb.cli.progress import Progress
 from psdb.launch.data_directory import CONFIG, DISK, DirectoryError
-from psdb.recovery import backup_files, replay, restored_layout
+from psdb.launch.shape import Shape
+from psdb.recovery import backup_files, replay, restored_layout, start_commands
 from psdb.recovery.journals import Source, sources_in
 from psdb.recovery.new_cluster import NewCluster, Placement
+from psdb.recovery.new_config import seed_of
+from psdb.recovery.start_commands import RestoredMember
 from psdb.recovery.times import Limit
 from psdb_base.documents import order
-from psdb_base.documents.values import Document
 from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION
 from psdb_store.engine import Engine
 from psdb_store.files import manifest as manifests
@@ -75,19 +77,26 @@ def restore(
             backup_files.clear(world.disk, str(target))
             (target / RESTORING).unlink()
             raise
-        restored_layout.write(target, {Path(one.dbpath): one.config for one in restored.values()})
+        configs = {Path(one.dbpath): one.config for one in restored.values()}
+        shape = restored_layout.write(target, configs)
         (target / RESTORING).unlink()
         world.disk.fsync_dir(str(target))
     finally:
         unlock()
+    print_line("start it as follows, adding the original's options for authentication and TLS:")
+    for command in _start_commands(target, restored, shape, placement):
+        print_line(f"  {command}")
     return 0
 
 
-class RestoredMember(Struct, frozen=True):
-    """A restored data directory, and the configuration of its replica set, if it has one."""
-
-    dbpath: str
-    config: Document | None
+def _start_commands(
+    target: Path, members: dict[str, RestoredMember], shape: Shape | None, placement: Placement
+) -> list[str]:
+    if any(member.host.endswith(":0") for member in members.values()):
+        shape = Shape()  # a single-process cluster
+    if shape is not None and not placement.addresses:
+        return [start_commands.with_psdb_up(target, members, shape, placement.port)]
+    return start_commands.of_servers(members, has_moved=bool(placement.addresses or placement.port))
 
 
 class Restore:
@@ -156,19 +165,23 @@ class Restore:
         """Restore the members into an empty directory. Return them by the name of their shard."""
         restored: dict[str, RestoredMember] = {}
         for name, member in self.members.items():
-            subdirectory = f"{name}-0" if self._has_member_names else name  # as in `psdb up`
+            config, host = self._cluster.configs.get(name), self._cluster.host_string(name)
+            seed = seed_of(config) if config else 0
+            subdirectory = f"{name}-{seed}" if self._has_member_names else name  # as in `psdb up`
             dbpath = f"{target}/{subdirectory}" if self._is_cluster else target
             with Progress("psdb restore", backup_files.data_bytes([member.manifest])) as progress:
                 backup_files.copy_member(self._disk, member, self._world, dbpath, progress)
             documents = await self._apply_log(name, dbpath)
             self._restart_log(dbpath)
-            config, host = self._cluster.configs.get(name), self._cluster.host_string(name)
             if config is not None and self._initiates:
                 restored_set.write(self._world.disk, dbpath, config)
             where = f", for {host}" if host and self._initiates else ""
             self._report(f"restored {documents} documents to {dbpath}{where}")
-            restored[name] = RestoredMember(dbpath, config)
-        return restored
+            restored[name] = RestoredMember(dbpath, config, host if host and where else "")
+        stored = self._cluster.stored_hosts
+        return {
+            name: replace(one, host=stored.get(name, one.host)) for name, one in restored.items()
+        }
 
     async def _apply_log(self, name: str, dbpath: str) -> int:
         """Load a member, which checks it, and checkpoint its log. Return its number of documents.
