@@ -4,7 +4,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 SERVER_STAMP := $(VENV)/.server-installed
-PIP_INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check
+# Compiling every module of every package would take most of the time. Python compiles what it imports.
+PIP_INSTALL = $(BIN)/python -m pip install --no-compile --quiet --disable-pip-version-check
 # More workers than a two-core machine has, because tests of servers spend much time waiting.
 WORKERS ?= 4
 SEED ?= 0
@@ -15,7 +16,7 @@ SHORT_TESTS = --external omit -m "not soak and not workload"
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run demo quick test test-external test-slice test-all test-image test-windows coverage replay soak compat \
+.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-image test-windows coverage replay soak compat \
   parity tools lint format docs bench bench-scale lock clean
 
 help:
@@ -26,6 +27,7 @@ help:
 	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
 	@echo "make test-slice   run the workloads and a quarter of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
+	@echo "make test-lowest  run make quick and the fixtures' tests with the lowest allowed dependencies"
 	@echo "make test-image   build the container image, and test it with compose.yaml"
 	@echo "make test-windows run the tests of Windows support under Wine"
 	@echo "make coverage     run make test and report branch coverage, including servers"
@@ -56,7 +58,8 @@ define CREATE_VENV
     || { echo "$$PY lacks venv. On Debian or Ubuntu, run: sudo apt install python3-venv"; exit 1; }; \
   $$PY -m venv $(VENV); }
 @# Older checkouts installed the distribution as "psdb", whose import paths would conflict.
-@$(BIN)/python -m pip uninstall -qq --disable-pip-version-check --yes psdb 2>/dev/null || true
+@! ls -d $(VENV)/lib/*/site-packages/psdb-*-info >/dev/null 2>&1 \
+  || $(BIN)/python -m pip uninstall -qq --disable-pip-version-check --yes psdb
 endef
 
 $(STAMP): pyproject.toml requirements.lock
@@ -100,6 +103,15 @@ test-slice: install
 
 test-all: lint tools
 	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
+
+# The lowest versions shadow the locked ones, also in the servers that the tests start.
+test-lowest: install .cache/lowest
+	PYTHONPATH=$(CURDIR)/.cache/lowest $(MAKE) quick
+	PYTHONPATH=$(CURDIR)/.cache/lowest $(PYTEST) --external omit tests/e2e/testing $(ARGS)
+
+.cache/lowest: pyproject.toml | install
+	rm -rf $@
+	$(BIN)/python tests/lowest_versions.py | $(PIP_INSTALL) --no-deps --target $@ -r /dev/stdin
 
 test-image: install
 	$(BIN)/python -m pytest -q tests/image $(ARGS)
