@@ -5,6 +5,8 @@ The limits that clients can observe are those of the "MongoDB Limits and Thresho
 
 from typing import Final
 
+from psdb_base.mongodb_versions import LATEST
+
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
 """Largest document a client may store."""
 DOCUMENT_INTERNAL_BYTES_MAX: Final = DOCUMENT_BYTES_MAX + 16 * 1024
@@ -40,10 +42,7 @@ YIELD_BYTES: Final = 1024 * 1024
 """Work that encodes documents also yields after this many bytes."""
 
 WIRE_VERSION_MIN: Final = 0
-WIRE_VERSION_MAX: Final = 28
-"""MongoDB 8.3."""
-MONGODB_VERSION: Final = "8.3.0"
-MONGODB_VERSION_ARRAY: Final = (8, 3, 0, 0)
+MONGODB_VERSION: Final = LATEST.release
 PROFILING_MODES: Final = ("off", "slowOp", "all")
 """`operationProfiling.mode` by profiling level."""
 EXPANDED_BYTES_MAX: Final = 125 * 1024 * 1024

@@ -17,7 +17,10 @@ from msgspec.structs import replace
 
 from psdb_base.documents.order import Collation as Collation  # noqa: PLC0414 -- exported
 from psdb_base.documents.values import Document, Symbol
+from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import paced
+from psdb_base.version_errors import unavailable
 
 Env: TypeAlias = dict[str, Any]
 """Runtime variables by name, without `$$`.
@@ -96,6 +99,8 @@ class CompileContext(Struct, frozen=True):
         clock: Returns the time for `$currentDate`. None rejects it.
         javascript: The script engine for `$function` and `$where`. None disables scripting.
         api_strict: Whether to reject operators outside the Stable API (`apiStrict: true`).
+        version: The version of MongoDB whose answers are given.
+        syntax: The version whose features are accepted. Stored and rewritten queries may use all.
         fold: Whether to fold constants. Disabling it must not change the results.
         fold_raises: Whether an error in constant folding is raised at once, or at run time.
         current_rebound: Whether `$$CURRENT` may differ from `$$ROOT`, which is then in the `Env`.
@@ -113,6 +118,8 @@ class CompileContext(Struct, frozen=True):
     clock: Callable[[], DatetimeMS] | None = None
     javascript: ScriptEngine | None = None
     api_strict: bool = False
+    version: Version = LATEST
+    syntax: Version = LATEST
     fold: bool = True
     fold_raises: bool = True
     current_rebound: bool = False
@@ -121,6 +128,14 @@ class CompileContext(Struct, frozen=True):
     report_scan: Callable[[Document], None] | None = None
     vectorized: bool = True
     note_vectorized: Callable[[], None] = lambda: None
+
+    def require(self, since: Version, feature: str, code: int, *, api_v1: bool = True) -> None:
+        """Reject a feature that the client cannot use. An older version raises `code` for it."""
+        if since > self.syntax:
+            raise unavailable(code, feature, since, self.syntax)
+        if self.api_strict and not api_v1:
+            message = f"{feature} is not allowed with 'apiStrict: true' in API Version 1"
+            raise MongoError(Code.API_STRICT_ERROR, message)
 
     def binding(self, *names: str) -> CompileContext:
         """Return a copy of this context with additional variables in scope."""

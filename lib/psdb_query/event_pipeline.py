@@ -7,11 +7,15 @@ stream that is waiting for events holds no resources.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from itertools import takewhile
 from typing import Any
+
+from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
+from psdb_base.mongodb_versions import Version
 from psdb_query.context import CompileContext
 from psdb_query.event_prefilter import Prefilter
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -52,7 +56,7 @@ class EventPipeline:
         )
         first = whole.stages[0]
         assert isinstance(first, ChangeStreamStage)
-        self.wanted: ChangeStreamOptions = first.wanted
+        self.wanted: ChangeStreamOptions = replace(first.wanted, version=context.version)
         self._rest = compile_pipeline(
             spec[1:], context, database=database, collection=collection or "", place="internal"
         )
@@ -109,8 +113,11 @@ def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
         )
 
 
-def with_full_document(event: Document, document: Document | None) -> Document:
-    """Return the event with `fullDocument` as its last field, as in MongoDB."""
+def with_full_document(event: Document, document: Document | None, version: Version) -> Document:
+    """Add `fullDocument` in MongoDB's place: last, or before 8.3 ahead of `ns`."""
+    if version < Version.V8_3:
+        head = dict(takewhile(lambda field: field[0] != "ns", event.items()))
+        return {**head, "fullDocument": document, **event}
     return {**event, "fullDocument": document}
 
 

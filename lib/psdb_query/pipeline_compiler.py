@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import PIPELINE_STAGES_MAX
+from psdb_base.mongodb_versions import OLDEST
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
@@ -27,7 +28,7 @@ from psdb_query.stages.model import (
 )
 from psdb_query.stages.namespaces import has_valid_namespaces
 from psdb_query.stages.pipeline import Pipeline, needed_paths
-from psdb_query.stages.table import STAGES, find_stage, stage_name
+from psdb_query.stages.table import STAGES, UNKNOWN, find_stage, stage_name
 
 if TYPE_CHECKING:
     from psdb_query.stages.grouping.facet import FacetStage
@@ -185,11 +186,8 @@ def _parse_stage(element: Document, context: StageContext) -> list[Stage]:
     name = stage_name(element)
     spec = element[name]
     row = find_stage(name)
-    if context.expressions.api_strict and not row.api_v1:
-        raise MongoError(
-            Code.API_STRICT_ERROR,
-            f"stage {name} is not allowed with 'apiStrict: true' in API Version 1",
-        )
+    unknown = row.disabled_code if context.expressions.syntax > OLDEST else UNKNOWN
+    context.expressions.require(row.since, f"stage {name}", unknown, api_v1=row.api_v1)
     module = _import_module(f"psdb_query.stages.{row.module}")
     stages: list[Stage] = module.PARSERS[name](spec, context)
     if (

@@ -100,6 +100,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "maxTimeMSForHedgedReads": Parameter(150, "int", least=0, idle=_ONE_COPY),
     "maxTransactionLockRequestTimeoutMillis": Parameter(5, "int"),
     "minSnapshotHistoryWindowInSeconds": Parameter(300, "int", least=0),
+    "mongodbVersion": Parameter("8.3", "string", at_runtime=False),
     "notablescan": Parameter(False, "bool"),
     "orphanCleanupDelaySecs": Parameter(3600, "int"),
     "periodicNoopIntervalSecs": Parameter(10, "int", at_runtime=False, least=1),

@@ -9,19 +9,22 @@ import orjson
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base import mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import truthy
 from psdb_server.arguments.numbers import coerced, is_number
 from psdb_server.diagnostics import verbosity
-from psdb_server.optimizations import OPTIMIZATIONS
+from psdb_server.optimizations import DISABLED, OPTIMIZATIONS
 from psdb_server.parameter_table import PARAMETERS, Parameter
 
 __all__ = ["PARAMETERS", "Parameter", "Parameters", "check_names"]
 
 LOG_LEVEL: Final = "logLevel"
 COMPONENTS: Final = "logComponentVerbosity"
+_ONLY_FOR_LATEST: Final = ("fastPath", "preparedStatements", "vectorized")
+"""These optimizations bypass the code that knows the older versions of MongoDB."""
 
 
 def _failed(name: str, error: ValueError) -> MongoError:
@@ -189,9 +192,11 @@ class Parameters:
 
     Attributes:
         followers: By name, the parameters of other nodes that receive a change too.
+        version: The version of MongoDB that clients see.
     """
 
     def __init__(self, initial: Document) -> None:
+        self.version = mongodb_versions.LATEST
         self.followers: dict[str, list[Parameters]] = {}
         self.values: Document = {name: row.default for name, row in PARAMETERS.items()}
         for name, value in initial.items():
@@ -202,6 +207,12 @@ class Parameters:
                     "PSDB does not implement",
                 )
             self._set(name, _from_text(name, value), "startup")
+        try:
+            self.version = mongodb_versions.parse(self.values[mongodb_versions.PARAMETER])
+        except ValueError as error:
+            raise _failed(mongodb_versions.PARAMETER, error) from None
+        self.values["featureCompatibilityVersion"] = {"version": str(self.version)}
+        self._set(DISABLED, self.values[DISABLED], "startup")
 
     def __getitem__(self, name: str) -> Any:
         return self.values[name]
@@ -229,6 +240,8 @@ class Parameters:
         checked = KINDS[row.kind](name, value, old)
         if row.kind in _BOUNDED:
             _check_bounds(name, row, checked)
+        if name == DISABLED and self.version < mongodb_versions.LATEST:
+            checked = sorted({*checked, *_ONLY_FOR_LATEST})
         self.values[name] = checked
         # `logLevel` and the root of `logComponentVerbosity` are the same setting.
         if name == LOG_LEVEL:

@@ -14,7 +14,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.errors import MongoError
-from psdb_base.limits import MONGODB_VERSION
+from psdb_base.mongodb_versions import Version
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.query_sampler import QuerySampler
 from psdb_world.ports import World
@@ -27,8 +27,14 @@ class Heartbeat:
     """Reports a router to the config server; `host` returns the router's current address."""
 
     def __init__(
-        self, world: World, routing: RoutingTable, sampler: QuerySampler, host: Callable[[], str]
+        self,
+        world: World,
+        routing: RoutingTable,
+        sampler: QuerySampler,
+        host: Callable[[], str],
+        version: Version,
     ) -> None:
+        self._version = version
         self._clock = world.clock
         self._log = world.log.bind(component="SHARDING")
         self._routing = routing
@@ -57,7 +63,7 @@ class Heartbeat:
                 "_configsvrReportRouter": 1,
                 "id": self._host(),
                 "created": DatetimeMS(self._started_ms),
-                "mongoVersion": MONGODB_VERSION,
+                "mongoVersion": self._version.release,
                 "ping": DatetimeMS(self._clock.now_ms()),
                 "up": Int64(self._clock.monotonic() - self._started),
             },

@@ -9,6 +9,7 @@ from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, Env, make_env
@@ -36,7 +37,9 @@ class QueryContexts:
         scripts: Callable[[], Scripts | None],
         moment: Callable[[Operation | None], tuple[DatetimeMS, Timestamp]],
         optimizations: Optimizations,
+        version: Version = LATEST,
     ) -> None:
+        self.version = version
         self.optimizations = optimizations
         self._random = random
         self._scripts = scripts
@@ -55,6 +58,7 @@ class QueryContexts:
             identifiers=self._random,
             clock=lambda: self._moment(None)[0],
             api_strict=bool(body.get("apiStrict", False)),
+            version=self.version,
             javascript=self._scripts(),
             vectorized=self.optimizations.vectorizes,
         )

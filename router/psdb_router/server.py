@@ -82,7 +82,9 @@ class Router(Node):
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = self.routing_table(config, connect, self._foreign_database, clock)
         self.accounts = RoutedAccounts(config, world.clock, self.parameters)
-        self.contexts = QueryContexts(world.random, self.scripts, self.moment, self.optimizations)
+        self.contexts = QueryContexts(
+            world.random, self.scripts, self.moment, self.optimizations, self.parameters.version
+        )
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
         history = ShardHistory(routing, world.clock, clock)
@@ -95,7 +97,9 @@ class Router(Node):
         )
         self.new_indexes: list[tuple[str, list[str]]] = []
         self.sampler = QuerySampler(world, config)
-        self.heartbeat = Heartbeat(world, routing, self.sampler, lambda: self.host)
+        self.heartbeat = Heartbeat(
+            world, routing, self.sampler, lambda: self.host, self.parameters.version
+        )
         self._all_cursors = CursorDirectory(self.cursors, self.owners)
         self._refresher = SessionRefresher(world.clock, routing, self.sessions, self._all_cursors)
         self._pins = Pins(self._all_cursors, self.transactions, self.services)

@@ -498,7 +498,7 @@ class Member(Node):
     async def parameter(self, name: str) -> Any:
         """Return a value for `getParameter`. The feature compatibility version is stored data."""
         if name == compatibility.IDENTITY:
-            return {"version": compatibility.version_of(self.engine)}
+            return {"version": compatibility.version_of(self.engine, self.parameters.version)}
         return await super().parameter(name)
 
     def parameter_changed(self, name: str) -> None:
@@ -546,6 +546,7 @@ class Member(Node):
             self.fsync_lock,
             self.transactions.metrics,
             repl=repl,
+            version=self.parameters.version,
             durability=durability,
         )
 

@@ -18,7 +18,8 @@ from msgspec import Struct
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX
-from psdb_query.accumulators.table import ACCUMULATORS
+from psdb_base.mongodb_versions import OLDEST
+from psdb_query.accumulators.table import ACCUMULATORS, SINCE
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.expressions.core import ARRAY_LITERAL, CONSTANT, FIELD_PATH, OBJECT_LITERAL, Expr
 from psdb_query.sorting import Sorter, column_of
@@ -246,6 +247,7 @@ def compile_accumulator(
         raise MongoError(40237, f"The {name} accumulator is a unary operator")
     if name not in ACCUMULATORS:
         raise MongoError(15952, f"unknown {what} '{name}'")
+    ctx.require(SINCE.get(name, OLDEST), f"The accumulator {name}", 15952)
     return compile_named_accumulator(name, argument, ctx)
 
 

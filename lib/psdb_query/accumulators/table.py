@@ -6,6 +6,8 @@ dict from name to `compile(argument, context) -> Accumulator`.
 
 from typing import Final
 
+from psdb_base.mongodb_versions import Version
+
 ACCUMULATORS: Final[dict[str, str | None]] = {
     "$accumulator": "javascript",
     "$addToSet": "collected",
@@ -33,6 +35,9 @@ ACCUMULATORS: Final[dict[str, str | None]] = {
     "$top": "top_bottom",
     "$topN": "top_bottom",
 }
+
+SINCE: Final = dict.fromkeys(("$concatArrays", "$setUnion"), Version.V8_3)
+"""The first supported version of MongoDB with each of those that the oldest lacks."""
 
 VECTORIZED: Final = frozenset(
     ("$addToSet", "$avg", "$count", "$first", "$last", "$max", "$min", "$push", "$sum")

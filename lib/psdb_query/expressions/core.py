@@ -25,6 +25,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import MISSING, UNDEFINED
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import LATEST, OLDEST, Version
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import (
     CHUNK,
@@ -34,7 +35,7 @@ from psdb_base.scheduling.pausing import (
     paced,
     with_pause_points,
 )
-from psdb_query import steps
+from psdb_query import older_versions, steps
 from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env, Evaluate
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
@@ -98,11 +99,13 @@ class Operator(Struct, frozen=True):
         compile: `(argument, context) -> Expr`. Sets `is_constant` if all operands are constant.
         folds: Whether the operator may be constant-folded.
         api_v1: Whether the operator is part of Stable API version 1.
+        since: The first of the supported versions of MongoDB that has it.
     """
 
     compile: Callable[[Any, CompileContext], Expr]
     folds: bool = True
     api_v1: bool = True
+    since: Version = OLDEST
 
 
 def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
@@ -188,10 +191,9 @@ def _operator_of(spec: dict[str, Any], ctx: CompileContext) -> tuple[Operator, A
         )
     ((name, argument),) = spec.items()
     operator = find_operator(name)
-    if ctx.api_strict and not operator.api_v1:
-        raise MongoError(
-            Code.API_STRICT_ERROR, f"{name} is not allowed with 'apiStrict: true' in API Version 1"
-        )
+    if ctx.api_strict or ctx.syntax is not LATEST:
+        ctx.require(operator.since, name, Code.INVALID_PIPELINE_OPERATOR, api_v1=operator.api_v1)
+        older_versions.check_argument(name, argument, ctx)
     return operator, argument
 
 
@@ -418,6 +420,8 @@ def walk_path(value: Any, parts: tuple[str, ...], start: int) -> Any:
 def _compile_variable(text: str, ctx: CompileContext) -> Expr:
     name, _, rest = text.partition(".")
     check_readable_name(name)
+    if name == "IDX":
+        ctx.require(Version.V8_3, "$$IDX", 17276)
     if name not in ctx.variables and name not in table.SYSTEM_VARIABLES:
         raise MongoError(17276, f"Use of undefined variable: {name}")
     if text.endswith("."):

@@ -11,6 +11,7 @@ from typing import Any, Final
 from bson.binary import UUID_SUBTYPE, Binary
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import Expr, Operator
 
@@ -60,8 +61,10 @@ def _compile_create_object_id(spec: Any, ctx: CompileContext) -> Expr:
 
 
 OPERATORS: Final[dict[str, Operator]] = {
-    "$createObjectId": Operator(_compile_create_object_id, folds=False, api_v1=False),
-    "$createUUID": Operator(_compile_create_uuid, folds=False, api_v1=False),
-    "$currentDate": Operator(_compile_current_date, folds=False, api_v1=False),
+    "$createObjectId": Operator(
+        _compile_create_object_id, folds=False, api_v1=False, since=Version.V8_3
+    ),
+    "$createUUID": Operator(_compile_create_uuid, folds=False, api_v1=False, since=Version.V8_3),
+    "$currentDate": Operator(_compile_current_date, folds=False, api_v1=False, since=Version.V8_3),
     "$rand": Operator(_compile_rand, folds=False),
 }

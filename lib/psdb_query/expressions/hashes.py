@@ -11,9 +11,11 @@ import xxhash
 from bson.binary import Binary
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
+from msgspec.structs import replace
 
 from psdb_base.documents.values import raw_bytes
 from psdb_base.errors import MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.sharding.shard_hash import hash64
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import NamedOperands, Operator, is_nullish, named, whole_operand
@@ -86,7 +88,12 @@ def _with_mongodb_integers(value: Any) -> Any:
 
 
 OPERATORS: Final[dict[str, Operator]] = {
-    "$hash": named(NamedOperands.standard("$hash", ("input", "algorithm")), _hash),
-    "$hexHash": named(NamedOperands.standard("$hexHash", ("input", "algorithm")), _hex_hash),
+    "$hash": replace(
+        named(NamedOperands.standard("$hash", ("input", "algorithm")), _hash), since=Version.V8_3
+    ),
+    "$hexHash": replace(
+        named(NamedOperands.standard("$hexHash", ("input", "algorithm")), _hex_hash),
+        since=Version.V8_3,
+    ),
     "$toHashedIndexKey": whole_operand(_hashed_index_key),
 }

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
@@ -138,7 +139,7 @@ def compile_literal(spec: Any, _ctx: CompileContext) -> Expr:
 
 OPERATORS: Final[dict[str, Operator]] = {
     "$const": Operator(compile_literal),
-    "$expr": Operator(compile_expression),
+    "$expr": Operator(compile_expression, since=Version.V8_0),
     "$let": Operator(_compile_let),
     "$literal": Operator(compile_literal),
 }

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import OLDEST
 from psdb_base.scheduling.pausing import paced
 from psdb_query import geo, jsonschema
 from psdb_query.context import CompileContext
@@ -68,7 +69,22 @@ def parse_filter(spec: Any, ctx: CompileContext, *, literal: bool = False) -> tr
 
     With `literal`, nested `$and`s and an `$or` with one child are not simplified.
     """
-    return parse_document(spec, Scope(ctx, literal=literal))
+    node = parse_document(spec, Scope(ctx, literal=literal))
+    return node if literal or ctx.version > OLDEST else _matching_undefined(node)
+
+
+def _matching_undefined(node: tree.Node) -> tree.Node:
+    """Return a filter in which null also matches undefined, as it did before 8.0."""
+    match node:
+        case tree.And() | tree.Or() | tree.Nor() | tree.ElemMatchValue():
+            return replace(node, children=tuple(map(_matching_undefined, node.children)))
+        case tree.Not() | tree.ElemMatchObject():
+            return replace(node, child=_matching_undefined(node.child))
+        case tree.Compare(op="$eq" | "$gte" | "$lte", value=None):
+            return tree.In(node.path, (None, UNDEFINED))
+        case tree.In() if None in node.values:
+            return replace(node, values=(*node.values, UNDEFINED))
+    return node
 
 
 def parse_document(spec: Document, scope: Scope) -> tree.Node:

@@ -16,6 +16,7 @@ from msgspec import Struct, field
 from psdb_base.documents.paths import PathSet
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, code_name
+from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
@@ -186,6 +187,8 @@ class _Parser(Struct):
             return True
         if operator not in table.OPERATORS:
             return False
+        if self.ctx.syntax is not LATEST and self.kind != "addition":
+            self.ctx.require(find_operator(operator).since, operator, 31325)
         self.compute(parts, value, parent)
         return True
 

@@ -9,6 +9,7 @@ from psdb_base.documents import order, paths
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NESTING_STORED_MAX
+from psdb_base.mongodb_versions import Version
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, split_path, truthy
@@ -207,6 +208,8 @@ def _parse_geo_near(spec: Any, context: StageContext) -> list[Stage]:
     for name, value in spec.items():
         _check_option(name, value)
     if "distanceField" not in spec:
+        code = 16606 if context.expressions.syntax < Version.V8_0 else 25278
+        context.expressions.require(Version.V8_3, "$geoNear without distanceField", code)
         # The router needs a distance field to merge the shards' results.
         stage = GeoNearStage({**spec, "distanceField": _DISTANCE}, near, context)
         return [stage, *PROJECTIONS["$unset"](_DISTANCE, context)]

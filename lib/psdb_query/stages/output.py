@@ -6,9 +6,12 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.describe import type_name
@@ -30,6 +33,10 @@ async def merge_all(
     written. The first error is then raised.
     """
     key = await ports.merge_key(target)
+    if (
+        target.version < Version.V8_3
+    ):  # every key needed a value, as that of a sparse index still does
+        key = replace(key, sparse=True)
     failed: MongoError | None = None
     count = 0
     async for batch in batches:
@@ -179,6 +186,7 @@ def _parse_merge(spec: Any, context: StageContext) -> list[Stage]:
         tuple(context.expressions.variables),
         not_matched,
         context.expressions.collation,
+        context.expressions.version,
     )
     return [MergeStage(spec, target)]
 

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import MongoError
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr
 
@@ -110,6 +111,7 @@ class MergeTarget(Struct, frozen=True):
     outer: tuple[str, ...]
     when_not_matched: str
     collation: Any = None
+    version: Version = LATEST
 
     def statements(self, batch: list[Document], env: Env, key: MergeKey) -> list[MergeStatement]:
         """Return the statement for each document.
@@ -121,6 +123,9 @@ class MergeTarget(Struct, frozen=True):
     def _statement(self, doc: Document, query: Document, env: Env) -> MergeStatement:
         if self.when_matched == "fail":
             return MergeStatement("insert", doc, query)
+        if self.version < Version.V8_3 and self.when_matched in ("keepExisting", "merge"):
+            # The document was inserted by the operators' upsert, which orders fields by name.
+            doc = {name: doc[name] for name in ("_id", *query, *sorted(doc)) if name in doc}
         update: Document | list[Document] = doc
         constants: Document | None = None
         if self.when_matched == "keepExisting":

@@ -14,8 +14,10 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import OLDEST, Version
 
 NOT_FIRST: Final = 40602
+UNKNOWN: Final = 40324
 
 
 class StageDefinition(Struct, frozen=True):
@@ -45,6 +47,8 @@ class StageDefinition(Struct, frozen=True):
         of_database: Accepts both `{aggregate: 1}` and a collection name.
         of_change_streams: Requires a preceding `$changeStream`; otherwise IllegalOperation (20).
         api_v1: Belongs to Stable API version 1.
+        since: The first of the supported versions of MongoDB that has it.
+        disabled_code: The error code of 8.0 for a later stage, which it may know but not enable.
         vectorized: The module of `psdb_query.columnar.stages` with its vectorized form, if any.
         selects: Can drop, reorder or aggregate documents after reading only some of their fields.
         blocks: Has a vectorized form that reads its whole input before it outputs anything.
@@ -72,6 +76,8 @@ class StageDefinition(Struct, frozen=True):
     of_database: bool = False
     of_change_streams: bool = False
     api_v1: bool = True
+    since: Version = OLDEST
+    disabled_code: int = UNKNOWN
     vectorized: str | None = None
     selects: bool = False
     blocks: bool = False
@@ -90,12 +96,13 @@ def _server(
     collectionless: bool = False,
     on_every_shard: bool = False,
     api_v1: bool = False,
+    since: Version = OLDEST,
 ) -> StageDefinition:
     """Return the row of a stage whose documents the server generates."""
     return StageDefinition(
         module, on_shard=on_every_shard, first_only=True, source=True, in_facet=False,
         on_every_shard=on_every_shard, in_view=in_view, in_transaction=False,
-        collectionless=collectionless, api_v1=api_v1,
+        collectionless=collectionless, api_v1=api_v1, since=since,
     )  # fmt: skip
 
 
@@ -124,6 +131,7 @@ _FUSION: Final = StageDefinition(
     in_facet=False,
     in_view=False,
     api_v1=False,
+    since=Version.V8_3,
 )
 
 STAGES: Final[dict[str, StageDefinition]] = {
@@ -158,7 +166,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$group": StageDefinition("grouping.group", vectorized="group", selects=True, blocks=True),
     "$indexStats": _server(on_every_shard=True),
     "$limit": StageDefinition("streaming.slicing", vectorized="selection"),
-    "$listClusterCatalog": _server(collectionless=True, in_view=False),
+    "$listClusterCatalog": _server(collectionless=True, in_view=False, since=Version.V8_0),
     "$listLocalSessions": _server("diagnostics", collectionless=True, in_view=False),
     "$listSampledQueries": _server(collectionless=True, in_view=False),
     "$listSearchIndexes": replace(_server("search"), on_shard=True),
@@ -175,15 +183,17 @@ STAGES: Final[dict[str, StageDefinition]] = {
     ),
     "$planCacheStats": _server("diagnostics", on_every_shard=True),
     "$project": _PROJECTION,
-    "$querySettings": _server("diagnostics", collectionless=True, in_view=False),
+    "$querySettings": _server(
+        "diagnostics", collectionless=True, in_view=False, since=Version.V8_0,
+    ),
     "$queryStats": _server(collectionless=True, in_view=False),
-    "$rankFusion": _FUSION,
+    "$rankFusion": replace(_FUSION, disabled_code=Code.QUERY_FEATURE_NOT_ALLOWED),
     "$redact": StageDefinition("streaming.redact"),
     "$replaceRoot": _PROJECTION,
     "$replaceWith": _PROJECTION,
     "$rerank": StageDefinition(None, api_v1=False),
     "$sample": StageDefinition("streaming.slicing", vectorized="selection", selects=True),
-    "$score": StageDefinition("score", on_shard=False, api_v1=False),
+    "$score": StageDefinition("score", on_shard=False, api_v1=False, since=Version.V8_3),
     "$scoreFusion": _FUSION,
     "$search": _search(),
     "$searchMeta": _search(),
@@ -219,7 +229,7 @@ def find_stage(name: str) -> StageDefinition:
     """
     row = STAGES.get(name)
     if row is None:
-        raise MongoError(40324, f"Unrecognized pipeline stage name: '{name}'")
+        raise MongoError(UNKNOWN, f"Unrecognized pipeline stage name: '{name}'")
     if row.module is None:
         raise MongoError(Code.NOT_IMPLEMENTED, f"The stage {name} is not supported")
     return row

@@ -16,7 +16,8 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_query import numeric
+from psdb_base.mongodb_versions import LATEST, Version
+from psdb_query import numeric, older_versions
 from psdb_query.context import CompileContext
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE, MS_SECOND
 from psdb_query.dates.timezones import find_zone
@@ -62,6 +63,7 @@ class Bounds(Struct, frozen=True):
     upper: Any = UNBOUNDED
     by_range: bool = False
     unit: str | None = None
+    version: Version = LATEST
 
     def windows(self, count: int, sort_values: list[Any]) -> Iterator[Window]:
         """Yield the window of each position in a partition. Neither end ever moves backward.
@@ -127,7 +129,7 @@ class Bounds(Struct, frozen=True):
         if not 0 < len(values) <= _PLAIN_ROWS_MAX:
             return None
         if self.unit is not None:
-            if set(map(type, values)) != {DatetimeMS}:
+            if set(map(type, values)) != {DatetimeMS} or self.version is not LATEST:
                 return None
             values = list(map(int, values))
         if not set(map(type, values)) <= {float, int, Int64} or (total := sum(values)) != total:
@@ -170,7 +172,9 @@ class Bounds(Struct, frozen=True):
             return numeric.decimal128(numeric.CONTEXT.add(left, right))
         amount = numeric.as_integer(difference) or 0
         moved = date_arithmetic.add(int(base), self.unit, amount, find_zone("UTC"))
-        return numeric.date_plus(moved)
+        return numeric.date_plus(
+            moved + older_versions.date_error_ms(self.version, int(base), self.unit)
+        )
 
     def _check(self, base: Any) -> None:
         is_date = type(base) is DatetimeMS
@@ -277,7 +281,13 @@ def _parse_range(spec: Document, sorter: Sorter | None, ctx: CompileContext) -> 
         return value
 
     lower, upper = _pair("range", spec["range"])
-    bounds = Bounds(_bound(lower, ctx, check), _bound(upper, ctx, check), by_range=True, unit=unit)
+    bounds = Bounds(
+        _bound(lower, ctx, check),
+        _bound(upper, ctx, check),
+        by_range=True,
+        unit=unit,
+        version=ctx.version,
+    )
     _check_bound_order(bounds)
     if unit is not None:
         check_unit(unit)

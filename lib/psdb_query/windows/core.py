@@ -13,12 +13,14 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, field
 
+from psdb_base.errors import Code
+from psdb_base.mongodb_versions import OLDEST
 from psdb_query.accumulators.core import Values
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import Expr
 from psdb_query.sorting import Sorter
 from psdb_query.windows.bounds import WHOLE_PARTITION, Bounds, Window, parse_bounds, parse_error
-from psdb_query.windows.table import FUNCTIONS
+from psdb_query.windows.table import FUNCTIONS, SINCE
 
 _UNKNOWN: Final = "Window function found an unknown argument: {field}"
 
@@ -120,6 +122,8 @@ def compile_window_function(
             continue
         if function not in FUNCTIONS:
             raise parse_error(f"Unrecognized window function, {function}")
+        since = SINCE.get(function, OLDEST)
+        ctx.require(since, f"The window function {function}", Code.FAILED_TO_PARSE)
         module = importlib.import_module(f"psdb_query.windows.{FUNCTIONS[function]}")
         others = {key: value for key, value in spec.items() if key != function}
         context = WindowContext(function, others, sorter, sort_path, ctx)

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
+from psdb_base.documents import order
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
+from psdb_base.mongodb_versions import Version
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import values_of
+from psdb_query.context import Collation
 from psdb_query.describe import text_of
 from psdb_query.expressions.core import compile_expression
 from psdb_query.numeric import as_int32, bson_integer
@@ -36,6 +41,15 @@ def _number(_column: list[Any], partition: Partition) -> Iterator[Any]:
         yield bson_integer(position)
 
 
+def _by_values(
+    compute: Compute, collation: Collation | None, column: list[Any], partition: Partition
+) -> Iterator[Any]:
+    """Rank as before 8.0: by values, of which null and missing differ, instead of sort keys."""
+    values = paced(partition.sort_values)
+    keys = [b"" if value is MISSING else order.key(value, collation) for value in values]
+    return compute(column, Partition(partition.count, sort_keys=keys))
+
+
 def _ranking(compute: Compute) -> Callable[[Any, WindowContext], WindowFunction]:
     def parse(argument: Any, context: WindowContext) -> WindowFunction:
         if context.others:
@@ -48,6 +62,9 @@ def _ranking(compute: Compute) -> Callable[[Any, WindowContext], WindowFunction]
                 f"{context.name} must be specified with a top level sortBy expression with exactly "
                 "one element",
             )
+        if context.expressions.version < Version.V8_0 and context.sort_path is not None:
+            by_values = partial(_by_values, compute, context.expressions.collation)
+            return WindowFunction(None, by_values, frozenset(), wants_sort_values=True)
         return WindowFunction(None, compute, frozenset(), wants_sort_keys=True)
 
     return parse

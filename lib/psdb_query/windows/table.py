@@ -6,6 +6,8 @@ WindowFunction`.
 
 from typing import Final
 
+from psdb_base.mongodb_versions import Version
+
 FUNCTIONS: Final[dict[str, str]] = {
     "$addToSet": "aggregates",
     "$avg": "aggregates",
@@ -44,6 +46,11 @@ FUNCTIONS: Final[dict[str, str]] = {
     "$top": "aggregates",
     "$topN": "aggregates",
 }
+
+SINCE: Final = dict.fromkeys(
+    ("$concatArrays", "$mergeObjects", "$minMaxScaler", "$setUnion"), Version.V8_3
+)
+"""The first supported version of MongoDB with each of those that the oldest lacks."""
 
 VECTORIZED: Final = frozenset(
     (

@@ -136,7 +136,7 @@ def _describe(request: Request) -> Document:
         "logicalSessionTimeoutMinutes": limits.SESSION_IDLE_MINUTES,
         "connectionId": connection.id,
         "minWireVersion": limits.WIRE_VERSION_MIN,
-        "maxWireVersion": limits.WIRE_VERSION_MAX,
+        "maxWireVersion": node.parameters.version.value,
         "readOnly": False,
     }
     if connection.is_balanced:

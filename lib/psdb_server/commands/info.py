@@ -11,6 +11,7 @@ from bson.int64 import Int64
 from psdb_base import limits
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.version import PSDB_VERSION
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.accounts import role_documents
@@ -30,25 +31,23 @@ async def ping(_request: Request) -> Reply:
 
 async def build_info(request: Request) -> Reply:
     """Report the MongoDB version that PSDB emulates, and PSDB's own version."""
+    version = request.node.parameters.version
     is_anonymous = request.node.enforces_auth and request.connection.account is None
     if is_anonymous and request.node.parameters["buildInfoAuthMode"] == "versionOnlyIfPreAuth":
-        return {
-            "version": limits.MONGODB_VERSION,
-            "versionArray": list(limits.MONGODB_VERSION_ARRAY),
-        }
+        return {"version": version.release, "versionArray": version.array}
     return {
-        "version": limits.MONGODB_VERSION,
+        "version": version.release,
         "gitVersion": "psdb",
         "modules": [],
         "allocator": "python",
         "javascriptEngine": "quickjs",
         "sysInfo": "deprecated",
-        "versionArray": list(limits.MONGODB_VERSION_ARRAY),
+        "versionArray": version.array,
         "openssl": {"running": "disabled", "compiled": "disabled"},
         "buildEnvironment": process_info.build_environment(),
         "bits": 64,
         "debug": False,
-        "maxBsonObjectSize": Int64(limits.DOCUMENT_BYTES_MAX),
+        "maxBsonObjectSize": (Int64 if version is LATEST else int)(limits.DOCUMENT_BYTES_MAX),
         "storageEngines": ["psdb"],
         "psdb": {"version": PSDB_VERSION},
     }
@@ -96,6 +95,8 @@ async def connection_status(request: Request) -> Reply:
         privileges = {} if account is None else account.effective.privileges
         info["authenticatedUserPrivileges"] = describe(privileges)
     state = request.connection.state
+    if request.node.parameters.version < Version.V8_3:
+        return {"authInfo": info}
     if "uuid" not in state:
         state["uuid"] = Binary(request.node.world.random.uuid(), 4)
     return {"authInfo": info, "uuid": state["uuid"]}

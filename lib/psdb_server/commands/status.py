@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base import limits
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.filters.operands import is_true
@@ -51,7 +50,7 @@ def _status(node: Node, wanted: Document) -> Document:
     uptime_ms = int((node.world.clock.monotonic() - node.started) * 1000)
     document: Document = {
         "host": node.host,
-        "version": limits.MONGODB_VERSION,
+        "version": node.parameters.version.release,
         "process": node.role,
         "service": ["router" if node.role == "mongos" else "shard"],
         "pid": Int64(process_info.process_id()),

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.large_requests import as_large_request, retain
 from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
 from psdb_server.arguments.generic_values import Generic
@@ -68,9 +69,9 @@ class CommandNode(NodeBase):
     ) -> None:
         """Install the middleware stack, and optionally another for transaction statements."""
         self.stack = stack
-        auth = self.enforces_auth
-        self.chains = stack.chains(self.table, enforces_auth=auth)
-        self.transaction_chains = (in_transactions or stack).chains(self.table, enforces_auth=auth)
+        flags = {"enforces_auth": self.enforces_auth, "is_older": self.parameters.version < LATEST}
+        self.chains = stack.chains(self.table, **flags)
+        self.transaction_chains = (in_transactions or stack).chains(self.table, **flags)
 
     def handle(
         self, connection: Connection, message: Message

@@ -29,6 +29,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
+from psdb_server import dispatch
 from psdb_server.auth.authorization import authorize, guard_cursors, is_restricted
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
@@ -102,19 +103,25 @@ class MiddlewareStack:
         self._admissions = admissions
         self._middleware = middleware
 
-    def chains(self, table: CommandTable, *, enforces_auth: bool = False) -> HandlerChains:
-        """Return the chains of a table's commands."""
-        return HandlerChains(lambda name: self._chain(table[name], enforces_auth))
+    def chains(
+        self, table: CommandTable, *, enforces_auth: bool = False, is_older: bool = False
+    ) -> HandlerChains:
+        """Return the chains of a table's commands. `is_older` follows `--mongodb-version`."""
+        return HandlerChains(lambda name: self._chain(table[name], enforces_auth, is_older))
 
-    def _chain(self, command: Command, enforces_auth: bool) -> HandlerChain:
+    def _chain(self, command: Command, enforces_auth: bool, is_older: bool) -> HandlerChain:
         assert command.run is not None
         run: Run = command.run
+        if is_older:
+            run = dispatch.older_versions.checking_queries(run)
         for step in reversed(self._middleware):
             if step.applies_to(command):
                 run = step.wrap(run)
         if enforces_auth:
             run = guard_cursors(command, run)
         checks = [step.check for step in self._admissions if step.applies_to(command)]
+        if is_older:
+            checks.insert(0, dispatch.older_versions.check_fields)
         if is_restricted(command, enforces_auth=enforces_auth):
             checks.insert(0, authorize)
         return HandlerChain(tuple(checks), run)

@@ -160,7 +160,7 @@ class MergedEvents:
         events = [bson_codec.decode(raw) for raw in raws]
         if looks_up:
             events = [
-                with_full_document(event, await self._look_up(event))
+                with_full_document(event, await self._look_up(event), pipeline.wanted.version)
                 if event["operationType"] == "update"
                 else event
                 for event in events

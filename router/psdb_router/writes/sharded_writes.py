@@ -28,11 +28,13 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, is_interruption
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import chunks, pace, paced, pausable
 from psdb_base.sharding.shard_keys import cross_shard_upsert_error
 from psdb_base.sharding.shard_versions import RoutingMetadata, original_uuid
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
+from psdb_router.catalog.older_targeting import check_single_write
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
@@ -238,6 +240,9 @@ class WriteBatch:
         pace(30)
         ranges = targeting.prepared_ranges(contexts, placement, spec, options)
         shards = placement.shards_of(ranges) or placement.owners[:1]
+        if contexts.version < Version.V8_0 and not write.multi:
+            context = contexts.for_command(options)[0]
+            check_single_write(write.kind, write.document, placement, shards, context)
         return placement.owners if write.document.get("upsert") and shards[1:] else shards
 
     def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:

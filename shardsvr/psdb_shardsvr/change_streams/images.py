@@ -25,7 +25,7 @@ def added(event: Document, change: Change, wanted: ChangeStreamOptions, since_ms
                 change, "pre-image for all update, delete and replace events", "pre-image"
             )
         event["fullDocumentBeforeChange"] = before
-    return with_full_document(event, after) if shows_after else event
+    return with_full_document(event, after, wanted.version) if shows_after else event
 
 
 def _missing(change: Change, what: str, kind: str) -> MongoError:

@@ -334,7 +334,9 @@ class ChangeStreamSource:
         if self._wanted.needs_images and change.key is not None and change.kind != "insert":
             event = images.added(event, change, self._wanted, self._images_since())
         if self._looks_up(change):
-            event = with_full_document(event, None if current is None else current.document())
+            event = with_full_document(
+                event, None if current is None else current.document(), self._wanted.version
+            )
         return event
 
     def _images_since(self) -> int:

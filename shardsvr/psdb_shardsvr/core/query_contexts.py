@@ -12,6 +12,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.extjson import document_line
+from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation import spec as collations
 from psdb_query.context import Collation, CompileContext, Env, make_env
@@ -74,6 +75,7 @@ class QueryContexts:
         *,
         api_strict: bool = False,
         scripts: bool = False,
+        is_write: bool = False,
     ) -> CompileContext:
         """Return the compile context of one command, with a script engine if `scripts` is set."""
         return CompileContext(
@@ -83,6 +85,8 @@ class QueryContexts:
             identifiers=self._random,
             clock=lambda: self._moment(None)[0],
             api_strict=api_strict,
+            version=self._parameters.version,
+            syntax=self._parameters.version if is_write else LATEST,
             javascript=self._scripts() if scripts else None,
             table_scans=not self._parameters["notablescan"],
             skip_scans=self._parameters["enableIndexSkipScans"],

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
+from psdb_base.mongodb_versions import Version
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
@@ -27,12 +28,13 @@ def sections(
     *,
     repl: Document | None,
     durability: str,
+    version: Version,
 ) -> Document:
     """Return the sections; `repl` is the section of that name, or None on a standalone."""
     # A standalone applies entries only during recovery, which is not replication.
     applied = {} if repl is None else engine.state.applier.effects
     ttl = {"deletedDocuments": Int64(monitor.deleted), "passes": Int64(monitor.passes)}
-    major, minor = compatibility.version_of(engine).split(".")
+    major, minor = compatibility.version_of(engine, version).split(".")
     return {
         **({} if repl is None else {"repl": repl}),
         "catalogStats": _catalog(engine.catalog.all()),

@@ -85,7 +85,11 @@ class StatementCompiler:
         is_used = context is None or (context.javascript is not None and context.javascript.used)
         if context is None or is_used or collation is not self._collation:
             context = self._context = self.command.contexts.context(
-                collation, self.command.let, api_strict=self._api_strict, scripts=True
+                collation,
+                self.command.let,
+                api_strict=self._api_strict,
+                scripts=True,
+                is_write=True,
             )
             self._collation = collation
         spec, hint = source["q"], source.get("hint")

@@ -10,6 +10,7 @@ from psdb_base.documents import order, paths
 from psdb_base.documents.native_order import is_native, position_of, sorted_by
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.n_argument import check_n
@@ -257,7 +258,7 @@ def _first_ranked(name: str, parse_codes: Sequence[int], not_array: int, *, last
 
         return derive(evaluate, (source,))
 
-    return Operator(compile_first, api_v1=False)
+    return Operator(compile_first, api_v1=False, since=Version.V8_3)
 
 
 def _n_ranked(
@@ -291,7 +292,7 @@ def _n_ranked(
 
         return derive(evaluate, (source, count))
 
-    return Operator(compile_n, api_v1=False)
+    return Operator(compile_n, api_v1=False, since=Version.V8_3)
 
 
 # $firstN, $lastN, $maxN, $minN

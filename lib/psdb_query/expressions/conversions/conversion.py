@@ -11,6 +11,7 @@ import math
 import re
 import struct
 from collections.abc import Callable
+from functools import cache
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -23,7 +24,8 @@ from msgspec.structs import replace
 from psdb_base.documents.values import MISSING, raw_bytes
 from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
-from psdb_query import numeric
+from psdb_base.mongodb_versions import LATEST, Version
+from psdb_query import numeric, older_versions
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates.scanner import scan_date
 from psdb_query.dates.timezones import UTC
@@ -123,7 +125,7 @@ def _overflow(text: str) -> MongoError:
     return _failure(f"Conversion would overflow target type {_NO_HANDLER}: {text}")
 
 
-def convert(value: Any, target: Target) -> Any:
+def convert(value: Any, target: Target, version: Version = LATEST) -> Any:
     """Convert a value that is not nullish.
 
     Raises ConversionFailure (241), or Location18537 for a date outside the years 0 to 9999.
@@ -140,6 +142,8 @@ def convert(value: Any, target: Target) -> Any:
         raise _failure(
             f"Unsupported conversion from {type_name(value)} to {target.type} {_NO_HANDLER}"
         )
+    if version is not LATEST:
+        older_versions.check_conversion(version, type_name(value), target.type)
     return converter(value, target)
 
 
@@ -430,7 +434,9 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
     byte_order = operands.get("byteOrder")
     base = operands.get("base")
     on_error = operands.get("onError")
-    on_null = operands.get("onNull")
+    on_null, version = operands.get("onNull"), ctx.version
+    if type(operands["to"].value) is dict:
+        ctx.require(Version.V8_0, "$convert with an object in 'to'", Code.FAILED_TO_PARSE)
 
     def evaluate(doc: Any, env: Env) -> Any:
         target = read_target(doc, env)
@@ -446,7 +452,7 @@ def _compile_convert(spec: Any, ctx: CompileContext) -> Expr:
         if byte_order is not None:
             target = replace(target, byte_order=_byte_order(byte_order.evaluate(doc, env)))
         try:
-            return convert(value, target)
+            return convert(value, target, version)
         except MongoError as error:
             if on_error is None or error.code != Code.CONVERSION_FAILURE:
                 raise
@@ -564,15 +570,16 @@ def _subtype_operand(value: Any) -> int:
 
 
 def _short_form(name: str, target: Target) -> Operator:
-    def function(value: Any) -> Any:
-        return None if is_nullish(value) else convert(value, target)
-
-    operator = unary(name, function)
+    @cache
+    def operator(version: Version) -> Operator:
+        return unary(
+            name, lambda value: None if is_nullish(value) else convert(value, target, version)
+        )
 
     def compile_short(spec: Any, ctx: CompileContext) -> Expr:
         if type(spec) is list and len(spec) != 1:
             raise MongoError(50723, f"{name} requires a single argument, got {len(spec)}")
-        return operator.compile(spec, ctx)
+        return operator(ctx.version).compile(spec, ctx)
 
     return Operator(compile_short)
 
@@ -591,17 +598,19 @@ def _subtype(value: Any) -> int | None:
 OPERATORS: Final[dict[str, Operator]] = {
     "$convert": Operator(_compile_convert),
     "$isNumber": unary("$isNumber", numeric.is_number),
-    "$subtype": replace(unary("$subtype", _subtype), api_v1=False),
-    "$toArray": _short_form("$toArray", Target("array")),
+    "$subtype": replace(unary("$subtype", _subtype), api_v1=False, since=Version.V8_3),
+    "$toArray": replace(_short_form("$toArray", Target("array")), since=Version.V8_3),
     "$toBool": _short_form("$toBool", Target("bool")),
     "$toDate": _short_form("$toDate", Target("date")),
     "$toDecimal": _short_form("$toDecimal", Target("decimal")),
     "$toDouble": _short_form("$toDouble", Target("double")),
     "$toInt": _short_form("$toInt", Target("int")),
     "$toLong": _short_form("$toLong", Target("long")),
-    "$toObject": _short_form("$toObject", Target("object")),
+    "$toObject": replace(_short_form("$toObject", Target("object")), since=Version.V8_3),
     "$toObjectId": _short_form("$toObjectId", Target("objectId")),
     "$toString": _short_form("$toString", _TO_STRING),
-    "$toUUID": _short_form("$toUUID", Target("binData", UUID_SUBTYPE, "uuid")),
+    "$toUUID": replace(
+        _short_form("$toUUID", Target("binData", UUID_SUBTYPE, "uuid")), since=Version.V8_0
+    ),
     "$type": unary("$type", type_name),
 }

@@ -20,10 +20,12 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
+from msgspec.structs import replace
 
 from psdb_base.documents.values import MISSING, UNDEFINED, DBPointer, Document, Symbol, raw_bytes
 from psdb_base.encoding.exact_codec import make_regex, regex_options
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates import calendar
@@ -340,6 +342,10 @@ def _operator(name: str, convert: Callable[..., Any], defaults: Document) -> Ope
 
 
 OPERATORS: Final[dict[str, Operator]] = {
-    "$deserializeEJSON": _operator("$deserializeEJSON", _deserialize, {}),
-    "$serializeEJSON": _operator("$serializeEJSON", _serialize_input, {"relaxed": True}),
+    "$deserializeEJSON": replace(
+        _operator("$deserializeEJSON", _deserialize, {}), since=Version.V8_3
+    ),
+    "$serializeEJSON": replace(
+        _operator("$serializeEJSON", _serialize_input, {"relaxed": True}), since=Version.V8_3
+    ),
 }

@@ -12,6 +12,8 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import LATEST
+from psdb_query import older_versions
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates import calendar
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE, MS_SECOND
@@ -146,7 +148,7 @@ def _date_add_operator(name: str, sign: int) -> Operator:
         operands = compile_named(spec, ctx, fields)
         read_start, read_amount = operands["startDate"].evaluate, operands["amount"].evaluate
         read_unit = parsed_operand(operands, "unit", partial(unit_operand, name=name), "")
-        read_zone = zone_reader(operands)
+        read_zone, version = zone_reader(operands), ctx.version
 
         def evaluate(doc: Any, env: Env) -> Any:
             start = read_start(doc, env)
@@ -159,7 +161,14 @@ def _date_add_operator(name: str, sign: int) -> Operator:
             if is_nullish(amount):
                 return None
             zone = read_zone(doc, env)
-            return None if zone is None else _evaluate_add(name, sign, start, unit, amount, zone)
+            if zone is None:
+                return None
+            date = _evaluate_add(name, sign, start, unit, amount, zone)
+            if version is not LATEST and type(start) is DatetimeMS:
+                return DatetimeMS(
+                    int(date) + older_versions.date_error_ms(version, int(start), unit)
+                )
+            return date
 
         return derive(evaluate, operands.values())
 
@@ -295,6 +304,7 @@ def _compile_trunc(spec: Any, ctx: CompileContext) -> Expr:
     )
     read_size = parsed_operand(operands, "binSize", _bin_size, 1)
     read_zone = parsed_operand(operands, "timezone", partial(_zone, name="$dateTrunc"), UTC)
+    truncated = older_versions.function_of("$dateTrunc", _evaluate_trunc, ctx.version)
 
     def evaluate(doc: Any, env: Env) -> Any:
         date = read_date(doc, env)
@@ -308,7 +318,7 @@ def _compile_trunc(spec: Any, ctx: CompileContext) -> Expr:
         if unit is None or weekday is None:
             return None
         zone = read_zone(doc, env)
-        return None if zone is None else _evaluate_trunc(date, unit, size, weekday, zone)
+        return None if zone is None else truncated(date, unit, size, weekday, zone)
 
     return derive(evaluate, operands.values())
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates.format import ISO_LOCAL, ISO_UTC, TO_STRING_LETTERS, format_date, parse_format
 from psdb_query.dates.format_parser import LETTERS, read_date
@@ -68,6 +69,7 @@ def _compile_to_string(spec: Any, ctx: CompileContext) -> Expr:
     form = operands.get("format")
     read_zone = zone_reader(operands)
     on_null = operands.get("onNull")
+    local_format = ISO_LOCAL if ctx.version >= Version.V8_0 else ISO_UTC
 
     def evaluate(doc: Any, env: Env) -> Any:
         value = date(doc, env)
@@ -81,7 +83,7 @@ def _compile_to_string(spec: Any, ctx: CompileContext) -> Expr:
         if zone is None or (text is None and form is not None):
             return None
         if text is None:
-            text = ISO_UTC if zone.is_utc else ISO_LOCAL
+            text = ISO_UTC if zone.is_utc else local_format
         return format_date(date_ms(value), zone, text)
 
     return derive(evaluate, operands.values())

@@ -16,9 +16,11 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
+from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
-from psdb_query import decimal_quad, numeric
+from psdb_base.mongodb_versions import Version
+from psdb_query import decimal_quad, numeric, older_versions
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.describe import format_double, type_name
 from psdb_query.expressions.core import (
@@ -520,6 +522,10 @@ def _round_double(value: float, digits: int) -> float:
     return round(value, digits) if math.isfinite(value) else value
 
 
+def _compile_mod(spec: Any, ctx: CompileContext) -> Expr:
+    return binary("$mod", older_versions.function_of("$mod", _mod, ctx.version)).compile(spec, ctx)
+
+
 OPERATORS: Final[dict[str, Operator]] = {
     "$abs": numeric_unary("$abs", _abs),
     "$add": Operator(_compile_add),
@@ -530,11 +536,11 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$ln": numeric_unary("$ln", _logarithm("$ln", 28766, math.log, decimal_quad.ln)),
     "$log": binary("$log", _log),
     "$log10": numeric_unary("$log10", _logarithm("$log10", 28761, math.log10, decimal_quad.log10)),
-    "$mod": binary("$mod", _mod),
+    "$mod": Operator(_compile_mod),
     "$multiply": Operator(_compile_multiply),
     "$pow": binary("$pow", _pow),
     "$round": _rounding("$round", _round_double, decimal.ROUND_HALF_EVEN),
-    "$sigmoid": whole_operand(_sigmoid),
+    "$sigmoid": replace(whole_operand(_sigmoid), since=Version.V8_3),
     "$sqrt": numeric_unary("$sqrt", _sqrt),
     "$subtract": binary("$subtract", _subtract),
     "$trunc": _rounding("$trunc", _truncate_double, decimal.ROUND_DOWN),

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.errors import MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query import numeric
 from psdb_query.context import CompileContext, Env
@@ -90,7 +91,7 @@ def _similarity(
 
         return derive(evaluate, operands)
 
-    return Operator(compile_similarity, api_v1=False)
+    return Operator(compile_similarity, api_v1=False, since=Version.V8_3)
 
 
 OPERATORS: Final[dict[str, Operator]] = {

@@ -11,6 +11,7 @@ from bson.regex import Regex
 from psdb_base.documents.values import RawRegex
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pace
+from psdb_query import older_versions
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import (
@@ -85,9 +86,14 @@ def _replace_matches(name: str, text: str, pattern: Any, replacement: str, count
 
 
 def _searching(
-    function: Callable[..., Any], operands: Sequence[Expr], sought: Expr, ctx: CompileContext
+    name: str,
+    function: Callable[..., Any],
+    operands: Sequence[Expr],
+    sought: Expr,
+    ctx: CompileContext,
 ) -> Expr:
     """Build an expression that searches for `sought`, which is slow if it is a pattern."""
+    function = older_versions.function_of(name, function, ctx.version)
     evaluates = [operand.evaluate for operand in operands]
     expr = derive(lambda doc, env: function(*[read(doc, env) for read in evaluates]), operands)
     is_plain = sought.is_constant and type(sought.value) not in _REGEX_TYPES
@@ -96,7 +102,7 @@ def _searching(
 
 def _compile_split(spec: Any, ctx: CompileContext) -> Expr:
     operands = compile_args(spec, ctx, "$split", 2, 2)
-    return _searching(_split, operands, operands[1], ctx)
+    return _searching("$split", _split, operands, operands[1], ctx)
 
 
 def _replace_operator(name: str, count: int) -> Operator:
@@ -135,7 +141,7 @@ def _replace_operator(name: str, count: int) -> Operator:
     def compile_replace(spec: Any, ctx: CompileContext) -> Expr:
         operands = compile_named(spec, ctx, fields)
         ordered = [operands[field] for field in fields.required]
-        return _searching(replace, ordered, operands["find"], ctx)
+        return _searching(name, replace, ordered, operands["find"], ctx)
 
     return Operator(compile_replace)
 

@@ -15,6 +15,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
 from psdb_base.identifiers.resume_tokens import ResumeToken
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query.stages.model import REPLACED, ModifiedPaths, Stage, StageContext
 from psdb_query.stages.specs import check_object
 from psdb_query.stages.table import STAGES
@@ -62,6 +63,7 @@ class ChangeStreamOptions(Struct, frozen=True):
     expanded: bool = False
     after: ResumeToken | None = None
     start: int | None = None
+    version: Version = LATEST
 
     @property
     def needs_images(self) -> bool:

@@ -13,11 +13,13 @@ from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
+from msgspec.structs import replace
 
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_query import numeric
+from psdb_base.mongodb_versions import LATEST, Version
+from psdb_query import numeric, older_versions
 from psdb_query.accumulators.keys import key_of
 from psdb_query.dates.timezones import find_zone
 from psdb_query.describe import type_name
@@ -41,13 +43,16 @@ class Range(Struct, frozen=True):
     step: Any
     unit: str | None
     bounds: Any
+    version: Version = LATEST
 
     def after(self, value: Any) -> Any:
         """Return the value plus one step."""
         if self.unit is None:
             return numeric.add(value, self.step)
         moved = date_arithmetic.add(int(value), self.unit, int(self.step), find_zone("UTC"))
-        return numeric.date_plus(moved)
+        return numeric.date_plus(
+            moved + older_versions.date_error_ms(self.version, int(value), self.unit)
+        )
 
     def widened(self, value: Any) -> Any:
         """Return a value in the numeric type that adding a step would give it."""
@@ -315,6 +320,11 @@ def _parse_densify(spec: Any, context: StageContext) -> list[Stage]:
             "One cannot specify the bounds as 'partition' without specifying a non-empty array of "
             "partitionByFields. You may have meant to specify 'full' bounds.",
         )
+    range_ = replace(range_, version=context.expressions.version)
+    if range_.version < Version.V8_0 and type(range_.bounds) is tuple:
+        low, high = range_.bounds
+        if order.equal(low, high):  # an empty range generated its bound
+            range_ = replace(range_, bounds=(low, range_.after(low)))
     stage = DensifyStage(spec, spec["field"], partition, range_, context.expressions.collation)
     return [*stage.sort_stages(context), stage]
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import Field, is_number, type_name
@@ -81,6 +82,10 @@ def _check_before_creation(
 ) -> list[Document]:
     """Return the validated specifications, so that a failed command creates no collection."""
     specs = request.args["indexes"]
+    if request.node.parameters.version < Version.V8_3:
+        for spec in specs:
+            if type(spec.get("key")) is dict and "2dsphere" in spec["key"].values():
+                spec.setdefault("2dsphereIndexVersion", 3)
     ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
     checked = [specifications.check(spec, ignore_unknown=ignore_unknown) for spec in specs]
     for spec in checked:

@@ -190,11 +190,12 @@ async def set_user_write_block_mode(request: Request[Member]) -> Reply:
 
 async def set_feature_compatibility_version(request: Request[Member]) -> Reply:
     """Store the feature compatibility version. Every change starts or ends at the latest one."""
-    if request.target not in compatibility.VERSIONS:
+    server = request.node.parameters.version
+    if request.target not in compatibility.VERSIONS[server]:
         raise MongoError(
             4926900,
             f"Invalid feature compatibility version value '{request.target}'; expected "
-            f"{' or '.join(map(repr, compatibility.VERSIONS))}.",
+            f"{' or '.join(map(repr, compatibility.VERSIONS[server]))}.",
         )
     if not request.args.get("confirm") and not request.args.get("fromConfigServer"):
         raise MongoError(
@@ -205,8 +206,8 @@ async def set_feature_compatibility_version(request: Request[Member]) -> Reply:
         )
     member = request.node
     collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
-    current = compatibility.version_of(member.engine)
-    if current != request.target and compatibility.LATEST not in (current, request.target):
+    current = compatibility.version_of(member.engine, server)
+    if current != request.target and str(server) not in (current, request.target):
         raise MongoError(
             5147403,
             f"cannot set featureCompatibilityVersion to '{request.target}' while "

@@ -1,0 +1,195 @@
+"""The check of a client's command against `--mongodb-version`.
+
+Only the server that the client talks to makes it, before views are expanded or queries rewritten.
+Stored definitions and the commands between servers can therefore use every feature. The statements
+of a write are the exception: each fails by itself, so they are checked where they are compiled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from psdb_base.documents import order
+from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode
+from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
+from psdb_base.scheduling.pausing import paced, pausable
+from psdb_base.version_errors import is_unavailable, unavailable
+from psdb_query.context import CompileContext
+from psdb_query.expressions.core import compile_expression
+from psdb_query.filters.parse import parse_filter
+from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.projection import compile_projection
+from psdb_server.dispatch.command import Handler, Request
+from psdb_wire.channel import LocalChannel
+from psdb_wire.states import PeerKind
+
+V8_0, V8_3 = Version.V8_0, Version.V8_3
+_UNKNOWN_FIELD: Final = 40415
+
+
+class Addition(NamedTuple):
+    """A command, a field or a field's value that older versions reject with `code`.
+
+    Attributes:
+        path: The field, which may lie in documents and arrays. It is empty for the command itself.
+        value: The only new value of the field, if the field itself is not new.
+    """
+
+    since: Version
+    code: int = Code.COMMAND_NOT_FOUND
+    path: str = ""
+    value: object = None
+
+    def describe(self, command: str) -> str:
+        feature = f"{command} with {self.path}" if self.path else command
+        return feature if self.value is None else f"{feature}: {self.value}"
+
+
+_ERROR_AND_LOG: Final = Addition(V8_3, Code.BAD_VALUE, "validationAction", "errorAndLog")
+GENERIC: Final = (Addition(V8_3, _UNKNOWN_FIELD, "rawData"),)
+ADDITIONS: Final[dict[str, tuple[Addition, ...]]] = {
+    "abortMoveCollection": (Addition(V8_0),),
+    "abortRewriteCollection": (Addition(V8_3),),
+    "abortUnshardCollection": (Addition(V8_0),),
+    "autoCompact": (Addition(V8_0),),
+    "bulkWrite": (Addition(V8_0, Code.COMMAND_NOT_SUPPORTED),),
+    "collMod": (_ERROR_AND_LOG,),
+    "commitShardRemoval": (Addition(V8_3),),
+    "create": (_ERROR_AND_LOG,),
+    "createIndexes": (Addition(V8_3, Code.CANNOT_CREATE_INDEX, "indexes.2dsphereIndexVersion", 4),),
+    "distinct": (Addition(V8_0, _UNKNOWN_FIELD, "hint"),),
+    "getClusterParameter": (
+        Addition(V8_0, Code.NO_SUCH_KEY, "getClusterParameter", "defaultMaxTimeMS"),
+    ),
+    "moveCollection": (Addition(V8_0),),
+    "removeQuerySettings": (Addition(V8_0),),
+    "reshardCollection": (
+        Addition(V8_0, _UNKNOWN_FIELD, "forceRedistribution"),
+        Addition(V8_0, _UNKNOWN_FIELD, "shardDistribution"),
+    ),
+    "rewriteCollection": (Addition(V8_3),),
+    "setClusterParameter": (
+        Addition(V8_0, Code.NO_SUCH_KEY, "setClusterParameter.defaultMaxTimeMS"),
+    ),
+    "setQuerySettings": (Addition(V8_0),),
+    "setUserWriteBlockMode": (Addition(V8_0, _UNKNOWN_FIELD, "reason"),),
+    "shardDrainingStatus": (Addition(V8_3),),
+    "startShardDraining": (Addition(V8_3),),
+    "stopShardDraining": (Addition(V8_3),),
+    "transitionFromDedicatedConfigServer": (Addition(V8_0),),
+    "unshardCollection": (Addition(V8_0),),
+    "update": (Addition(V8_0, _UNKNOWN_FIELD, "updates.sort"),),
+}
+
+
+_WITH_QUERIES: Final = frozenset(
+    (
+        "aggregate", "bulkWrite", "collMod", "count", "create", "delete", "distinct", "find",
+        "findAndModify", "listCollections", "listDatabases", "mapReduce", "update",
+    )
+)  # fmt: skip
+
+
+def check_fields(request: Request) -> None:
+    """Reject a newer command or field. Like other syntax errors, this aborts no transaction."""
+    if (body := _clients_command(request)) is None:
+        return
+    name, version = next(iter(body)), request.node.parameters.version
+    for row in (*ADDITIONS.get(name, ()), *GENERIC):
+        if row.since > version:
+            path = (row.path or name).split(".")
+            found = _values_at(body, path)
+            if sequence := dict(request.message.sequences).get(path[0]):
+                found = _values_at([*map(decode, paced(sequence))], path[1:])
+            if any(row.value in (None, value) for value in found):
+                raise unavailable(row.code, row.describe(name), row.since, version)
+
+
+def checking_queries(run: Handler) -> Handler:
+    """Wrap a handler, to reject newer stages and operators."""
+
+    async def checked(request: Request[Any]) -> Any:
+        if (body := _clients_command(request)) is not None:
+            if next(iter(body)) in _WITH_QUERIES:
+                _check_queries(request, body)
+            elif request.command.name == "dropIndexes":
+                await _require_indexes(request)
+        return await run(request)
+
+    return checked
+
+
+def _clients_command(request: Request) -> Document | None:
+    """Return the command that a client runs or explains, or None if a server has sent it."""
+    if request.connection.kind is PeerKind.SERVER or request.message.internal:
+        return None
+    explained = request.target if request.command.name == "explain" else None
+    return explained if type(explained) is dict and explained else request.body
+
+
+@pausable
+def _check_queries(request: Request, body: Document) -> None:
+    node = request.node
+    ctx = CompileContext(
+        random=node.world.random.random,
+        javascript=node.scripts(),
+        version=node.parameters.version,
+        syntax=node.parameters.version,
+        fold_raises=False,
+    )
+    for compile_part in _queries_of(body, request.db, ctx):
+        try:
+            compile_part()
+        except MongoError as error:
+            if is_unavailable(error):  # the command itself reports other errors, in its own order
+                raise
+
+
+async def _require_indexes(request: Request[Any]) -> None:
+    """Raise IndexNotFound (27) for a missing index. Between servers, a drop must be repeatable."""
+    channel = LocalChannel(request.node.handle, lambda: 0)
+    try:
+        reply = await channel.command(request.db, {"listIndexes": request.target})
+    except MongoError:
+        return  # the command fails too
+    indexes, given = reply["cursor"]["firstBatch"], request.body.get("index")
+    known = ["*", *(index[field] for index in indexes for field in ("name", "key"))]
+    for wanted in given if type(given) is list else [given]:
+        if type(wanted) in (str, dict) and not any(order.equal(wanted, each) for each in known):
+            feature = f"index not found with name [{wanted}]: dropping a missing index"
+            raise unavailable(Code.INDEX_NOT_FOUND, feature, V8_3, request.node.parameters.version)
+
+
+def _values_at(value: Any, path: list[str]) -> Iterator[Any]:
+    for item in paced(value) if type(value) is list else (value,):
+        if not path:
+            yield item
+        elif type(item) is dict and path[0] in item:
+            yield from _values_at(item[path[0]], path[1:])
+
+
+def _queries_of(body: Document, db: str, ctx: CompileContext) -> Iterator[Callable[[], object]]:
+    if type(variables := body.get("let")) is dict:
+        ctx = ctx.binding(*variables)
+        yield partial(compile_expression, list(variables.values()), ctx)
+    for field in ("filter", "query", "validator"):
+        if type(body.get(field)) is dict:
+            yield partial(parse_filter, body[field], ctx)
+    for field in ("projection", "fields"):
+        if type(body.get(field)) is dict:
+            yield partial(compile_projection, body[field], ctx)
+    if "pipeline" in body:
+        target = next(iter(body.values()))
+        collection = target if type(target) is str else None
+        yield partial(
+            compile_pipeline,
+            body["pipeline"],
+            ctx,
+            database=db,
+            collection=collection,
+            optimize=False,
+        )

@@ -1,0 +1,37 @@
+"""The writes of one document that MongoDB 7.0 refuses, because they lack the shard key."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code
+from psdb_base.mongodb_versions import Version
+from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_base.version_errors import unavailable
+from psdb_query.context import CompileContext
+from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.targeting import upsert_key
+
+_ID: Final = KeyPattern({"_id": 1})
+
+
+def check_single_write(
+    name: str, statement: Document, chunk_map: ChunkMap, shards: list[str], ctx: CompileContext
+) -> None:
+    """Check a statement of the command `name`, whose filter may match on `shards`."""
+    spec, update = statement.get("q", statement.get("query", {})), statement.get("u")
+    is_replacement = type(update) is dict and not next(iter(update), "").startswith("$")
+    if type(spec) is not dict:
+        return
+    code = Code.SHARD_KEY_NOT_FOUND
+    if statement.get("upsert") and (name == "update" or shards[1:]):
+        if upsert_key(chunk_map.pattern, spec, ctx) is not None:
+            return
+    elif not shards[1:] or is_replacement:
+        return
+    elif name != "findAndModify" and upsert_key(_ID, spec, ctx) is not None:
+        return
+    elif name == "update":
+        code = Code.INVALID_OPTIONS
+    raise unavailable(code, f"This {name} without the shard key", Version.V8_0, ctx.version)
