@@ -55,6 +55,7 @@ nav:
       - reference/python-api.md
       - reference/parameters.md
       - reference/errors.md
+      - reference/versions.md
       - reference/differences.md
       - reference/differences-appendix.md
       - reference/compatibility.md

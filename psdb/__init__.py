@@ -24,7 +24,9 @@ class OpenError(RuntimeError):
     """A data directory could not be opened. The message gives the reason."""
 
 
-def open(path: StrPath | None = None, **options: Any) -> EmbeddedClient:  # noqa: A001
+def open(  # noqa: A001
+    path: StrPath | None = None, *, mongodb_version: str | None = None, **options: Any
+) -> EmbeddedClient:
     """Open the database in a directory, and return a `pymongo.MongoClient` for it.
 
     The first client of a directory starts a server in a child process. Further clients, in any
@@ -34,25 +36,32 @@ def open(path: StrPath | None = None, **options: Any) -> EmbeddedClient:  # noqa
     Args:
         path: The data directory, which is created if necessary. Without it, the database is
             temporary and is removed when the client is closed.
+        mongodb_version: The version of MongoDB to behave as: "7.0", "8.0" or "8.3". The default is
+            that of the directory's running server, or else 8.3.
         options: Keyword arguments for `MongoClient`, such as `tz_aware=True`.
 
     Raises:
-        OpenError: The directory is inaccessible, damaged, or in use by another kind of server.
+        OpenError: The directory is inaccessible, damaged, or in use by another kind of server,
+            or by one with another `mongodb_version`.
     """
     from psdb.embedded.lease import acquire
 
     # The driver is imported while the server starts.
-    lease = acquire(path, meanwhile=lambda: __import__("psdb.embedded.client"))
+    lease = acquire(
+        path, meanwhile=lambda: __import__("psdb.embedded.client"), version=mongodb_version
+    )
     from psdb.embedded.client import EmbeddedClient
 
     return EmbeddedClient(lease, options)
 
 
-def open_async(path: StrPath | None = None, **options: Any) -> PendingClient:
+def open_async(
+    path: StrPath | None = None, *, mongodb_version: str | None = None, **options: Any
+) -> PendingClient:
     """Open a database as `open` does, for a `pymongo.AsyncMongoClient`.
 
     Use the result with `await` or `async with`. Requires PyMongo 4.9 or newer.
     """
     from psdb.embedded.async_client import PendingClient
 
-    return PendingClient(path, options)
+    return PendingClient(path, mongodb_version, options)

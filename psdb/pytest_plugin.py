@@ -5,6 +5,8 @@
 | `psdb_standalone`, `psdb_replica_set`, `psdb_cluster` | session | a running deployment |
 | `mongo_db` | function | an empty PyMongo `Database`, private to the test |
 | `async_mongo_db` | function | the same as an `AsyncDatabase`, for pytest-asyncio and anyio |
+| `mongo_uri`, `mongo_client` | function | a connection string and a client for that database |
+| `mongo_server_uri` | session | the connection string of its server |
 | `psdb_faults` | function | the deployment behind `mongo_db`; its faults end with the test |
 | `psdb_clock` | function | the application clock of that deployment |
 
@@ -16,14 +18,18 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import re
+import warnings
 from collections.abc import AsyncIterator, Generator, Iterator
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 import pytest
 
 import psdb
+from psdb import pytest_settings as settings
 from psdb_base import libraries
 
 if TYPE_CHECKING:
@@ -33,107 +39,108 @@ if TYPE_CHECKING:
 
     from psdb.testing.clock import Clock
     from psdb.testing.deployments import Deployment, ReplicaSet, ShardedCluster, Standalone
+    from psdb.testing.hosts import Host
+    from psdb.testing.leftovers import Leftovers
     from psdb.testing.scans import ScanReport
 
-D = TypeVar("D", bound="Standalone | ReplicaSet | ShardedCluster")
-_KINDS: Final = ("standalone", "replica_set", "cluster")
-_SETTINGS: Final = {
-    "psdb_deployment": "deployment behind `mongo_db`: standalone, replica_set (default) or cluster",
-    "psdb_durability": "disk (default), or none: acknowledge writes before they reach the disk",
-    "psdb_members": "number of replica set members (default: 3)",
-    "psdb_port": "port of the deployment behind `mongo_db` (default: any free port)",
-    "psdb_replicas": "number of members in each shard (default: 1)",
-    "psdb_routers": "number of routers (default: 1)",
-    "psdb_shards": "number of shards (default: 2)",
-    "psdb_uri": "run the tests against this server (same as --psdb-uri)",
-}
-_NUMBERS: Final = {
-    "psdb_members": 3,
-    "psdb_port": 0,
-    "psdb_replicas": 1,
-    "psdb_routers": 1,
-    "psdb_shards": 2,
-}
 _FIXTURES: Final = frozenset(
     {"_psdb_breakable", "_psdb_server", "psdb_cluster", "psdb_replica_set", "psdb_standalone"}
 )
 """The fixtures behind all others. A project may well have its own fixture named `mongo_db`."""
 _NAME_CHARACTERS_MAX: Final = 30
+_NEEDS_PSDB: Final = "needs a server that PSDB has started; the tests run against --psdb-uri"
 _numbers = itertools.count(1)
+
+
+class _Run:
+    """The plugin's state in one pytest process.
+
+    Attributes:
+        token: Distinguishes the names of its databases from those of other runs and workers.
+        deployments: The running deployments, by kind and by whether they are shared.
+        hosts: The servers in use, by connection string.
+        in_test: Whether a test or one of its function-scoped fixtures is running.
+    """
+
+    def __init__(self) -> None:
+        self.token = os.urandom(4).hex()
+        self.deployments: dict[tuple[str, bool], Deployment] = {}
+        self.hosts: dict[str, Host] = {}
+        self.scans: ScanReport | None = None
+        self.leftovers: Leftovers | None = None
+        self.in_test = False
+
+    @contextlib.contextmanager
+    def phase(self, *, in_test: bool) -> Iterator[None]:
+        before, self.in_test = self.in_test, in_test
+        try:
+            yield
+        finally:
+            self.in_test = before
+
+    def observe(self) -> Leftovers:
+        if self.leftovers is None:
+            self.leftovers = psdb.testing.leftovers.Leftovers(lambda: self.in_test)
+            libraries.pymongo.monitoring.register(self.leftovers)
+        return self.leftovers
+
+    def undo_leftovers(self, database: str | None = None) -> None:
+        if self.leftovers is not None:
+            undos = self.leftovers.take(database)
+            self.leftovers.end_faults()
+            for host in self.hosts.values():
+                host.undo(undos)
+
+
 # pytest's own `Config.stash` is missing before version 7, where this module must load too.
-_OWN_DEPLOYMENTS: Final[WeakKeyDictionary[pytest.Config, list[Deployment]]] = WeakKeyDictionary()
-"""The running deployments that this process does not share with other workers."""
-_SCANS: Final[WeakKeyDictionary[pytest.Config, ScanReport]] = WeakKeyDictionary()
+_RUNS: Final[WeakKeyDictionary[pytest.Config, _Run]] = WeakKeyDictionary()
+
+
+def _run_of(config: pytest.Config) -> _Run:
+    return _RUNS.get(config) or _RUNS.setdefault(config, _Run())
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Register the command-line options and the ini settings."""
-    group = parser.getgroup("psdb", "servers for tests (PSDB)")
-    group.addoption("--psdb-uri", metavar="URI", help="use this server instead of starting PSDB")
-    group.addoption(
-        "--psdb-deployment",
-        choices=_KINDS,
-        help="deployment behind `mongo_db` (default: replica_set)",
-    )
-    group.addoption(
-        "--psdb-share",
-        action="store_true",
-        default=False,
-        help="with pytest-xdist: share one deployment among all workers",
-    )
-    group.addoption(
-        "--psdb-forbid-scans",
-        action="store_true",
-        default=False,
-        help="fail a test if one of its queries scans a whole collection",
-    )
-    for name, text in _SETTINGS.items():
-        parser.addini(name, text)
-    parser.addini("psdb_share", "same as --psdb-share", type="bool", default=False)
-    parser.addini("psdb_forbid_scans", "same as --psdb-forbid-scans", type="bool", default=False)
+    settings.register(parser)
+
+
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Listen on `psdb_port` before a conftest.py or a test module imports the application."""
+    config = early_config
+    only_informs = any(settings.option(config, name) for name in ("help", "version", "markers"))
+    if (
+        only_informs
+        or settings.text(config, "psdb_uri", "")
+        or not settings.number(config, "psdb_port")
+    ):
+        return
+    is_worker = "PYTEST_XDIST_WORKER" in os.environ
+    has_workers = bool(settings.option(config, "numprocesses") or settings.option(config, "tx"))
+    if has_workers and is_worker == _is_shared(config):
+        _run_of(config).observe()
+        return  # the controller starts a shared deployment, and a worker its own
+    _watch_scans(config)
+    with contextlib.suppress(psdb.testing.DeploymentError):  # a fixture reports the error
+        where = psdb.testing.control.path() if has_workers and not is_worker else None
+        _start(config, settings.kind(config), where)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Reject invalid settings before any test runs."""
-    _kind(config)
-    _durability(config)
-    for name in _NUMBERS:
-        _number(config, name)
+    settings.check(config)
     config.addinivalue_line("markers", "psdb_allow_scans: exempt a test from --psdb-forbid-scans")
-    if _is_on(config, "psdb_forbid_scans"):
-        _watch_scans(config)
+    config.addinivalue_line("markers", "psdb_seed(*directories): fill mongo_db from their files")
+    _watch_scans(config)
 
 
-def _is_on(config: pytest.Config, name: str) -> bool:
-    return bool(config.getoption(name) or config.getini(name))
-
-
-def _setting(config: pytest.Config, name: str, default: str) -> str:
-    """Return a setting. The command line takes precedence over the configuration file."""
-    given = config.getoption(name, default=None)
-    return str(given or config.getini(name) or default)
-
-
-def _number(config: pytest.Config, name: str) -> int:
-    text = _setting(config, name, str(_NUMBERS[name]))
-    if not text.isdigit():
-        raise pytest.UsageError(f"{name} must be a number, not '{text}'")
-    return int(text)
-
-
-def _durability(config: pytest.Config) -> Any:
-    found = _setting(config, "psdb_durability", "disk")
-    if found not in ("disk", "none"):
-        raise pytest.UsageError(f"psdb_durability must be disk or none, not '{found}'")
-    return found
-
-
-def _kind(config: pytest.Config) -> str:
-    """Return the kind of deployment behind `mongo_db`."""
-    kind = _setting(config, "psdb_deployment", "replica_set")
-    if kind not in _KINDS:
-        raise pytest.UsageError(f"psdb_deployment must be one of {', '.join(_KINDS)}, not '{kind}'")
-    return kind
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    skipped = terminalreporter.stats.get("skipped", ())
+    if count := sum(_NEEDS_PSDB in str(report.longrepr) for report in skipped):
+        terminalreporter.write_line(
+            f"--psdb-uri skipped {count} test(s) that need PSDB's own servers. "
+            "The fixtures mongo_db, mongo_uri and mongo_client work with any server.",
+            yellow=True,
+        )
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -141,7 +148,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     requested = _FIXTURES.intersection(getattr(item, "fixturenames", ()))
     config = item.config
     runs = not (config.option.collectonly or config.option.showfixtures)
-    if requested and runs and not _setting(config, "psdb_uri", ""):
+    if requested and runs and not settings.text(config, "psdb_uri", ""):
         with contextlib.suppress(psdb.testing.DeploymentError):  # the fixture reports the error
             psdb.testing.control.begin()
 
@@ -150,27 +157,37 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def _watch_scans(config: pytest.Config) -> None:
-    if _setting(config, "psdb_uri", ""):
+    if _run_of(config).scans is not None or not settings.is_on(config, "psdb_forbid_scans"):
+        return
+    if settings.text(config, "psdb_uri", ""):
         raise pytest.UsageError("--psdb-forbid-scans needs PSDB's own servers, not --psdb-uri")
-    report = _SCANS[config] = psdb.testing.scans.ScanReport.activate()
+    report = _run_of(config).scans = psdb.testing.scans.ScanReport.activate()
     config.add_cleanup(report.close)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """Fail a test whose own queries, as opposed to those of its fixtures, scanned a collection."""
-    report = _SCANS.get(item.config)
-    if report is None or item.get_closest_marker("psdb_allow_scans"):
+    run = _run_of(item.config)
+    if run.scans is not None:
+        run.scans.skip()
+    with run.phase(in_test=True):
         yield
-        return
-    report.skip()
-    outcome = yield
-    if outcome.excinfo is None and (scans := report.describe()):
-        message = (
-            f"Queries scanned a whole collection:\n{scans}\n"
-            "Add an index, or mark the test with @pytest.mark.psdb_allow_scans."
-        )
-        outcome.force_exception(pytest.fail.Exception(message, pytrace=False))
+
+
+@pytest.hookimpl(tryfirst=True, hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, Any, None]:
+    """Fail a test whose own queries, as opposed to those of its fixtures, scanned a collection."""
+    report = _run_of(item.config).scans
+    if report is not None and call.when == "call" and call.excinfo is None:
+        if not item.get_closest_marker("psdb_allow_scans") and (scans := report.describe()):
+            message = (
+                f"Queries scanned a whole collection:\n{scans}\n"
+                "Add an index, or mark the test with @pytest.mark.psdb_allow_scans."
+            )
+            # Before pluggy 1.1, a wrapper of the call itself cannot replace its outcome.
+            failed = call.from_call(lambda: pytest.fail(message, pytrace=False), "call")
+            call.excinfo = failed.excinfo
+    yield
 
 
 # -- pytest-xdist ----------------------------------------------------------------------------------
@@ -180,7 +197,7 @@ _SHARED: Final = "psdb_testserver"
 
 def _is_shared(config: pytest.Config) -> bool:
     """Return whether workers share servers. A shared server cannot attribute scans to tests."""
-    return _is_on(config, "psdb_share") and not _is_on(config, "psdb_forbid_scans")
+    return settings.is_on(config, "psdb_share") and not settings.is_on(config, "psdb_forbid_scans")
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -199,71 +216,81 @@ def _worker(config: pytest.Config) -> dict[str, Any]:
 # -- deployments -----------------------------------------------------------------------------------
 
 
-def _run(config: pytest.Config, deployment: D, shared: tuple[str, str] | None) -> D:
-    """Start a deployment for a fixture. A startup failure is reported without a traceback.
+def _start(config: pytest.Config, kind: str, where: str | None) -> Deployment:
+    """Return a running deployment, which is shared if `where` is a test server's control socket.
 
     The deployment outlives all fixtures and hooks, which may still close clients or delete data.
     """
-    if shared is not None:
-        deployment.share(*shared)
-    try:
+    run, is_shared = _run_of(config), where is not None
+    if (kind, is_shared) not in run.deployments:
+        has_port = kind == settings.kind(config) and (is_shared or _SHARED not in _worker(config))
+        deployment = _make(config, kind, settings.number(config, "psdb_port") if has_port else 0)
+        deployment._on_fault = run.observe().note_fault  # noqa: SLF001
+        if where is not None:
+            deployment.share(kind, where)
         deployment.start()
+        config.add_cleanup(deployment.stop)
+        run.deployments[kind, is_shared] = deployment
+        _host(config, deployment.uri, deployment)
+    return run.deployments[kind, is_shared]
+
+
+def _make(config: pytest.Config, kind: str, port: int) -> Deployment:
+    common: dict[str, Any] = {
+        "port": port,
+        "durability": settings.durability(config),
+        "mongodb_version": settings.mongodb_version(config),
+        "users": settings.users(config),
+    }
+    if kind == "standalone":
+        return psdb.testing.Standalone(**common)
+    if kind == "replica_set":
+        return psdb.testing.ReplicaSet(settings.number(config, "psdb_members"), **common)
+    sizes = [settings.number(config, f"psdb_{name}") for name in ("shards", "replicas", "routers")]
+    return psdb.testing.ShardedCluster(*sizes, **common)
+
+
+def _deployment(config: pytest.Config, kind: str, *, may_share: bool = True) -> Any:
+    """Return a deployment for a fixture. A startup failure is reported without a traceback."""
+    if settings.text(config, "psdb_uri", ""):
+        pytest.skip(_NEEDS_PSDB)
+    try:
+        return _start(config, kind, _worker(config).get(_SHARED) if may_share else None)
     except psdb.testing.DeploymentError as error:
-        pytest.fail(str(error), pytrace=False)
-    config.add_cleanup(deployment.stop)
-    if shared is None:
-        _OWN_DEPLOYMENTS.setdefault(config, []).append(deployment)
-    return deployment
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef: Any, request: Any) -> Generator[None, Any, None]:
+    """What a fixture of a wider scope sets up is meant to outlast the test."""
+    with _run_of(request.config).phase(in_test=fixturedef.scope == "function"):
+        yield
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
-    """Reset the clocks after each test, however the test has reached them."""
+    """Undo a test's leftovers and reset the clocks, however the test has reached the servers."""
     yield
-    for deployment in _OWN_DEPLOYMENTS.get(item.config, ()):
-        with contextlib.suppress(psdb.testing.DeploymentError):  # the test has stopped it
-            deployment.clock.reset()
-
-
-def _make(config: pytest.Config, kind: str, *, any_port: bool = False) -> Any:
-    """Create the configured deployment, unstarted. `any_port` overrides `psdb_port`."""
-    if _setting(config, "psdb_uri", ""):
-        pytest.skip("needs a server that PSDB has started; the tests run against --psdb-uri")
-    durability = _durability(config)
-    port = 0 if any_port or kind != _kind(config) else _number(config, "psdb_port")
-    if kind == "standalone":
-        return psdb.testing.Standalone(port=port, durability=durability)
-    if kind == "replica_set":
-        return psdb.testing.ReplicaSet(
-            _number(config, "psdb_members"), port=port, durability=durability
-        )
-    return psdb.testing.ShardedCluster(
-        _number(config, "psdb_shards"),
-        _number(config, "psdb_replicas"),
-        _number(config, "psdb_routers"),
-        port=port,
-        durability=durability,
-    )
-
-
-def _shared(config: pytest.Config, kind: str) -> tuple[str, str] | None:
-    """Return the arguments for `Deployment.share`, or None if workers do not share servers."""
-    where = _worker(config).get(_SHARED)
-    return None if where is None else (kind, where)
+    run = _run_of(item.config)
+    run.undo_leftovers()
+    for (_, is_shared), deployment in run.deployments.items():
+        if not is_shared:
+            with contextlib.suppress(psdb.testing.DeploymentError):  # the test has stopped it
+                deployment.clock.reset()
 
 
 @pytest.fixture(scope="session")
 def psdb_standalone(pytestconfig: pytest.Config) -> Standalone:
     """A running standalone server, shared by all tests of the session."""
-    deployment: Standalone = _make(pytestconfig, "standalone")
-    return _run(pytestconfig, deployment, _shared(pytestconfig, "standalone"))
+    deployment: Standalone = _deployment(pytestconfig, "standalone")
+    return deployment
 
 
 @pytest.fixture(scope="session")
 def psdb_replica_set(pytestconfig: pytest.Config) -> ReplicaSet:
     """A running replica set of `psdb_members` members (default 3), shared by the session."""
-    deployment: ReplicaSet = _make(pytestconfig, "replica_set")
-    return _run(pytestconfig, deployment, _shared(pytestconfig, "replica_set"))
+    deployment: ReplicaSet = _deployment(pytestconfig, "replica_set")
+    return deployment
 
 
 @pytest.fixture(scope="session")
@@ -272,17 +299,17 @@ def psdb_cluster(pytestconfig: pytest.Config) -> ShardedCluster:
 
     The settings `psdb_shards`, `psdb_replicas` and `psdb_routers` determine its size.
     """
-    deployment: ShardedCluster = _make(pytestconfig, "cluster")
-    return _run(pytestconfig, deployment, _shared(pytestconfig, "cluster"))
+    deployment: ShardedCluster = _deployment(pytestconfig, "cluster")
+    return deployment
 
 
 @pytest.fixture(scope="session")
 def _psdb_breakable(request: pytest.FixtureRequest) -> Any:
     """The deployment for tests that inject faults or move the clock. It is never shared."""
-    kind = _kind(request.config)
-    if _shared(request.config, kind) is None:
+    kind = settings.kind(request.config)
+    if _SHARED not in _worker(request.config):
         return request.getfixturevalue(f"psdb_{kind}")
-    return _run(request.config, _make(request.config, kind, any_port=True), None)
+    return _deployment(request.config, kind, may_share=False)
 
 
 @pytest.fixture
@@ -302,81 +329,104 @@ def psdb_clock(_psdb_breakable: Any) -> Clock:
 # -- databases -------------------------------------------------------------------------------------
 
 
-class _Server:
-    """The host of the test databases: a deployment, or the server named by --psdb-uri."""
+def _host(config: pytest.Config, uri: str, deployment: Deployment | None = None) -> Host:
+    run, hosts = _run_of(config), psdb.testing.hosts
+    if uri not in run.hosts:
+        run.observe()
+        options = settings.client_options(config)
+        if deployment is None:
+            run.hosts[uri] = hosts.Host(uri, options)
+        else:
+            run.hosts[uri] = hosts.DeploymentHost(deployment, options)
+        config.add_cleanup(run.hosts[uri].close)
+    return run.hosts[uri]
 
-    def __init__(self, uri: str, deployment: Any = None) -> None:
-        self.uri = uri
-        self.options: dict[str, Any] = {
-            "heartbeatFrequencyMS": psdb.testing.deployments.HEARTBEAT_MS
-        }
-        self._deployment = deployment
-        self._client: MongoClient[dict[str, Any]] | None = None
 
-    def client(self) -> MongoClient[dict[str, Any]]:
-        """Return the client for `mongo_db`. A deployment closes its clients before it stops."""
-        if self._client is None and self._deployment is not None:
-            self._client = self._deployment.client()
-        elif self._client is None:
-            self._client = libraries.pymongo.MongoClient(self.uri, **self.options)
-        return self._client
+def _host_for(request: pytest.FixtureRequest, *, needs_own: bool) -> Host:
+    if uri := settings.text(request.config, "psdb_uri", ""):
+        return _host(request.config, uri)
+    name = "_psdb_breakable" if needs_own else f"psdb_{settings.kind(request.config)}"
+    deployment = request.getfixturevalue(name)
+    return _host(request.config, deployment.uri, deployment)
 
-    def close(self) -> None:
-        """Close the client unless a deployment owns it."""
-        if self._client is not None and self._deployment is None:
-            self._client.close()
+
+@pytest.fixture
+def _psdb_server(request: pytest.FixtureRequest) -> Host:
+    """The server that hosts this test's database."""
+    return _host_for(request, needs_own="_psdb_breakable" in request.fixturenames)
+
+
+@pytest.fixture
+def _psdb_name(request: pytest.FixtureRequest, _psdb_server: Host) -> Iterator[str]:
+    """The name of the test's database, which is seeded before the test and dropped after it."""
+    run = _run_of(request.config)
+    test = re.sub(r"\W+", "_", request.node.name, flags=re.ASCII)[:_NAME_CHARACTERS_MAX]
+    name = f"{test}_{run.token}_{next(_numbers)}"
+    _psdb_server.prepare(name)
+    try:
+        for directory in _seed_directories(request):
+            _seed(_psdb_server.admin[name], directory)
+        yield name
+    finally:
+        run.undo_leftovers(name)
+        _psdb_server.drop(name)
+
+
+def _seed_directories(request: pytest.FixtureRequest) -> list[Path]:
+    if (marker := request.node.get_closest_marker("psdb_seed")) is not None:
+        if marker.kwargs:
+            pytest.fail("psdb_seed takes only directories, and no keywords", pytrace=False)
+        return [Path(request.node.reportinfo()[0]).parent / name for name in marker.args]
+    config = request.config
+    name = settings.text(config, "psdb_seed", "")
+    return [(config.inipath.parent if config.inipath else config.rootpath) / name] if name else []
+
+
+def _seed(database: Database[Any], directory: Path) -> None:
+    try:
+        for warning in psdb.testing.seeding.seed(database, directory):
+            warnings.warn(warning, stacklevel=1)
+    except psdb.testing.seeding.SeedError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+@pytest.fixture
+def mongo_db(_psdb_server: Host, _psdb_name: str) -> Database[dict[str, Any]]:
+    """A new database that is private to the test and dropped after it."""
+    return _psdb_server.shared_client()[_psdb_name]
+
+
+@pytest.fixture
+def mongo_uri(_psdb_server: Host, _psdb_name: str) -> str:
+    """A connection string whose default database is that of `mongo_db`."""
+    return psdb.testing.hosts.with_database(_psdb_server.uri, _psdb_name)
+
+
+@pytest.fixture
+def mongo_client(
+    pytestconfig: pytest.Config, _psdb_server: Host, _psdb_name: str
+) -> Iterator[MongoClient[dict[str, Any]]]:
+    """A client of `mongo_uri` that is private to the test."""
+    with _psdb_server.client(_psdb_name) as client:
+        yield client
+        _run_of(pytestconfig).undo_leftovers(_psdb_name)  # a fail point can delay the close
 
 
 @pytest.fixture(scope="session")
-def _psdb_servers() -> Iterator[dict[str, _Server]]:
-    """The servers that host test databases, by connection string."""
-    servers: dict[str, _Server] = {}
-    yield servers
-    for server in servers.values():
-        server.close()
-
-
-@pytest.fixture
-def _psdb_server(request: pytest.FixtureRequest, _psdb_servers: dict[str, _Server]) -> _Server:
-    """The server that hosts this test's database."""
-    deployment = None
-    uri = _setting(request.config, "psdb_uri", "")
-    if not uri:
-        needs_own = "_psdb_breakable" in request.fixturenames
-        name = "_psdb_breakable" if needs_own else f"psdb_{_kind(request.config)}"
-        deployment = request.getfixturevalue(name)
-        uri = deployment.uri
-    return _psdb_servers.setdefault(uri, _Server(uri, deployment))
-
-
-@pytest.fixture
-def _psdb_name(request: pytest.FixtureRequest) -> str:
-    """A database name that is unique across all tests and workers."""
-    test = re.sub(r"\W+", "_", request.node.name, flags=re.ASCII)[:_NAME_CHARACTERS_MAX]
-    worker = _worker(request.config).get("workerid", "main")
-    return f"{test}_{worker}_{next(_numbers)}"
-
-
-@pytest.fixture
-def mongo_db(_psdb_server: _Server, _psdb_name: str) -> Iterator[Database[dict[str, Any]]]:
-    """An empty database that is private to the test and dropped after it."""
-    client = _psdb_server.client()
-    yield client[_psdb_name]
-    client.drop_database(_psdb_name)
+def mongo_server_uri(request: pytest.FixtureRequest) -> str:
+    """The connection string of the server behind `mongo_db`, for fixtures of any scope."""
+    return _host_for(request, needs_own=False).uri
 
 
 def _async_fixture(*, for_asyncio: bool) -> Any:
     """Create the async database fixture for either pytest-asyncio or anyio."""
 
     async def database(
-        _psdb_server: _Server, _psdb_name: str
+        pytestconfig: pytest.Config, _psdb_server: Host, _psdb_name: str
     ) -> AsyncIterator[AsyncDatabase[dict[str, Any]]]:
-        client: libraries.pymongo.AsyncMongoClient[dict[str, Any]]
-        async with libraries.pymongo.AsyncMongoClient(
-            _psdb_server.uri, **_psdb_server.options
-        ) as client:
+        async with _psdb_server.async_client() as client:
             yield client[_psdb_name]
-            await client.drop_database(_psdb_name)
+            _run_of(pytestconfig).undo_leftovers(_psdb_name)  # a fail point can delay the close
 
     if for_asyncio:
         # Equivalent to pytest_asyncio.fixture, which strict mode requires, without importing it.
@@ -390,9 +440,11 @@ _psdb_asyncio_db = _async_fixture(for_asyncio=True)
 
 @pytest.fixture
 def async_mongo_db(
-    request: pytest.FixtureRequest, _psdb_server: _Server
+    request: pytest.FixtureRequest, _psdb_server: Host
 ) -> AsyncDatabase[dict[str, Any]]:
     """Like `mongo_db`, but an `AsyncDatabase`. Requires pytest-asyncio or anyio."""
+    if not hasattr(libraries.pymongo, "AsyncMongoClient"):
+        pytest.fail("async_mongo_db needs PyMongo 4.9 or newer", pytrace=False)
     library = "anyio" if "anyio_backend" in request.fixturenames else "asyncio"
     found: Any = request.getfixturevalue(f"_psdb_{library}_db")
     if hasattr(found, "__anext__"):

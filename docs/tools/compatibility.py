@@ -294,7 +294,7 @@ UNLISTED: Final = {
 
 @dataclass
 class Entry:
-    """A feature. `state` is yes, partly, no, or beyond (not in MongoDB 8.3 Community Server)."""
+    """A feature. `state` is yes, partly, no, or beyond (outside the counted features)."""
 
     name: str
     state: str
@@ -454,7 +454,8 @@ def _check_names(catalog: Mapping[str, Any], known: Mapping[str, Mapping[str, bo
 
 HEAD: Final = """# Supported features
 
-This page lists the features of MongoDB 8.3 Community Server and their status in PSDB. `make docs`
+This page lists the features of MongoDB 8.3 Community Server, other than Queryable Encryption, and
+their status in PSDB. `make docs`
 generates it from the code and from a running server. See also
 [Differences from MongoDB](differences.md).
 
@@ -494,7 +495,7 @@ def _section_text(section: Section) -> str:
         parts.append(_table("Unsupported", "Note", missing))
     beyond = [f"{code(entry.name)} ({entry.note})" for _group, entry in section.of("beyond")]
     if beyond:
-        parts.append(f"Not part of MongoDB 8.3 Community Server: {', '.join(beyond)}.\n")
+        parts.append(f"Not counted: {', '.join(beyond)}.\n")
     return "\n".join(parts)
 
 

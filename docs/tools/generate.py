@@ -21,6 +21,7 @@ import mongod_options
 import performance
 import probes
 import python_reference
+import versions
 from pymongo import MongoClient
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -53,6 +54,7 @@ def pages(answers: compatibility.Answers) -> dict[Path, str]:
         REFERENCE / "mongod-options.md": mongod_options.page(),
         REFERENCE / "performance.md": performance.page(),
         REFERENCE / "python-api.md": python_reference.page(),
+        REFERENCE / "versions.md": versions.page(),
         ROOT / "docs/pictures/versus.svg": performance.chart(),
         README: performance.with_headline(README.read_text("utf-8"), performance.headline()),
     }

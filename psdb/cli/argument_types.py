@@ -7,6 +7,7 @@ import codecs
 import os
 from typing import Any, Final, NamedTuple
 
+import psdb
 from psdb.tools.addresses import addresses_of
 
 _AUTO_ROUTERS_MAX: Final = 8
@@ -133,5 +134,12 @@ def seed_list(text: str) -> list[str]:
     """Parse a list of addresses or a connection string."""
     try:
         return addresses_of(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def test_user(text: str) -> dict[str, Any]:
+    try:
+        return psdb.testing.users.parse(text)
     except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from None

@@ -17,6 +17,7 @@ from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
 from psdb.cli.tool_options import add_tools
 from psdb.launch import first_user
 from psdb.launch.shape import Shape
+from psdb_base import mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.version import PSDB_VERSION
@@ -65,6 +66,9 @@ def parse(
         if options.command == "up":
             options.first_user = first_user.from_environment(os.environ)
             options.auth = options.auth or options.first_user is not None
+        if getattr(options, "mongodb_version", None) and hasattr(options, "parameters"):
+            chosen = {mongodb_versions.PARAMETER: options.mongodb_version}
+            options.parameters = (options.parameters or {}) | chosen
         if options.command in DEFAULT_PORTS:
             notices += mongodb_options.notices_for(rest)
             notices += mongodb_parameters.remove_unimplemented(options.parameters or {})

@@ -10,7 +10,9 @@ from psdb_base import libraries
 
 REDACTED: Final = "<password>"
 KEY_PASSWORDS: Final = ("tlsCertificateKeyFilePassword", "tlsClusterPassword")
-_PASSWORD_FLAGS: Final = frozenset({"-p", "--password", *(f"--{flag}" for flag in KEY_PASSWORDS)})
+_PASSWORD_FLAGS: Final = frozenset(
+    {"-p", "--password", "--user", *(f"--{flag}" for flag in KEY_PASSWORDS)}
+)
 _USER_INFO: Final = re.compile(r"((?:^|://)[^/:]*:)(?!//).*@", re.DOTALL)
 """`user:password@`. The tools also accept it without a scheme and with an unescaped `@`."""
 _URI_OPTION: Final = re.compile(r"(?<=[?&;])([^?&;=]+)=[^&]*")

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from psdb.cli import argument_types as types
 from psdb.cli import tls_options
+from psdb_base import mongodb_versions
 from psdb_base.limits import CONNECTIONS_MAX
 
 DEFAULT_PORTS: Final = {"up": 27017, "router": 27017, "shardsvr": 27018, "configsvr": 27019}
@@ -59,6 +60,11 @@ def add_set_parameter(parser: Any) -> None:
         dest="parameters",
         metavar="NAME=VALUE",
         help="set a server parameter; may be repeated",
+    )
+    parser.add_argument(
+        mongodb_versions.FLAG,
+        choices=list(mongodb_versions.CHOICES),
+        help=f"behave as this version of MongoDB (default: {mongodb_versions.LATEST})",
     )
 
 

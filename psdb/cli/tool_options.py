@@ -10,6 +10,7 @@ from psdb.cli.server_options import add_set_parameter
 from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_export_flags, add_import_flags
 from psdb.recovery.times import parse_limit
+from psdb_base.mongodb_versions import CHOICES, FLAG, LATEST
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
 
@@ -149,6 +150,16 @@ def _add_test_server(commands: Any) -> None:
         help="'none' skips fsync, which speeds up writes (default: %(default)s)",
     )
     add_set_parameter(parser)
+    parser.add_argument(
+        "--user",
+        type=types.test_user,
+        action="append",
+        default=[],
+        dest="users",
+        metavar="NAME:PASSWORD:ROLES",
+        help="create a user, such as app:secret:readWrite@shop, and enforce authorization; may be "
+        "repeated; the connection string has the first user",
+    )
     parser.add_argument("--print-uri", action="store_true", help="print only the connection string")
     parser.add_argument(
         "program",
@@ -400,6 +411,12 @@ def _add_compat(commands: Any) -> None:
         metavar="URI",
         help="connection string of any MongoDB-compatible server; the suite creates and drops "
         "the database psdb_compat (default: %(default)s)",
+    )
+    parser.add_argument(
+        FLAG,
+        choices=list(CHOICES),
+        default=str(LATEST),
+        help="expect the answers of this version of MongoDB (default: %(default)s)",
     )
     parser.add_argument(
         "--area",

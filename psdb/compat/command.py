@@ -17,6 +17,7 @@ from psdb.compat.report import describe, score_table
 from psdb.compat.runner import Runner, SetupError
 from psdb.tools.connecting import arguments
 from psdb_base.documents.values import Document
+from psdb_base.mongodb_versions import CHOICES
 
 _PROGRAM: Final = "psdb compat"
 _SELECT_MS: Final = 5000
@@ -24,6 +25,7 @@ _SELECT_MS: Final = 5000
 
 def run(options: argparse.Namespace) -> int:
     """Replay the suite and print the score. Return 0 if every case passed."""
+    version = CHOICES[options.mongodb_version]
     known = recordings.areas()
     unknown = sorted(set(options.areas) - set(known))
     if unknown:
@@ -40,7 +42,7 @@ def run(options: argparse.Namespace) -> int:
                 print_error(f"{problem}; drop it first", _PROGRAM)
                 return EXIT_FAILED
             try:
-                scores = [replay(runner, area) for area in options.areas or known]
+                scores = [replay(runner, area, version) for area in options.areas or known]
             finally:
                 runner.drop_database()
     except SetupError as error:
@@ -53,7 +55,7 @@ def run(options: argparse.Namespace) -> int:
         for score in scores:
             for failure in score.failures[: options.show]:
                 print_line("\n".join([*describe(*failure), ""]))
-        print_line(f"Agreement with the recorded answers of MongoDB ({runner.topology}):")
+        print_line(f"Agreement with the recorded answers of MongoDB {version} ({runner.topology}):")
         print_line("\n".join(score_table(scores)))
     return EXIT_FAILED if any(score.failures for score in scores) else 0
 

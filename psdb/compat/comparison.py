@@ -61,6 +61,8 @@ def _agree(step: Step, expected: Document, actual: Document) -> bool:
         return _same(expected["error"], actual["error"], ())
     if list(expected) != list(actual):
         return False
+    if "listCollections" in step.command or "listIndexes" in step.command:
+        expected, actual = _without_icu_version(expected), _without_icu_version(actual)
     if step.view in (View.EVENTS, View.OPLOG):
         expected, actual = _with_sorted_removals(expected), _with_sorted_removals(actual)
     if step.view is View.EVENTS and Leeway.INTERNAL_SESSION in step.leeway:
@@ -74,6 +76,17 @@ def _agree(step: Step, expected: Document, actual: Document) -> bool:
         else _same(value, actual[name], step.leeway)
         for name, value in expected.items()
     )
+
+
+def _without_icu_version(value: Any) -> Any:
+    """Mask the version in collations, which is that of the ICU library in a build of MongoDB."""
+    if isinstance(value, list):
+        return [_without_icu_version(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    if value.keys() >= {"locale", "version"}:
+        return value | {"version": ""}
+    return {name: _without_icu_version(field) for name, field in value.items()}
 
 
 def _without_sessions(answer: Document) -> Document:

@@ -1,4 +1,8 @@
-"""The recorded suite: one file for each area, holding xz-compressed BSON documents."""
+"""The recorded suite: one file for each area, holding xz-compressed BSON documents.
+
+The files have the cases and the answers of the latest version of MongoDB. A subdirectory for each
+older version has the answers that differ there.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +16,8 @@ import msgspec
 
 from psdb.compat.cases import Batch, Topology, to_document
 from psdb.compat.connection import CODEC
+from psdb_base.documents.values import Document
+from psdb_base.mongodb_versions import LATEST, Version
 
 DIRECTORY: Final = Path(__file__).with_name("recordings")
 _SUFFIX: Final = ".bson.xz"
@@ -35,13 +41,25 @@ def areas() -> list[str]:
     return sorted(path.name.removesuffix(_SUFFIX) for path in DIRECTORY.glob(f"*{_SUFFIX}"))
 
 
-def read(area: str) -> Iterator[Recording]:
-    data = lzma.decompress((DIRECTORY / f"{area}{_SUFFIX}").read_bytes())
-    for document in bson.decode_iter(data, CODEC):
+def read(area: str, version: Version = LATEST) -> Iterator[Recording]:
+    changes = [] if version is LATEST else _load(area, version)
+    changed = {(row["batch"], row["topology"]): row["answers"] for row in changes}
+    for number, document in enumerate(_load(area, LATEST)):
+        for topology, answers in document["answers"].items():
+            for position, answer in changed.get((number, topology), ()):
+                answers[position] = answer
         yield msgspec.convert(document, Recording)
 
 
-def write(area: str, recordings: Iterable[Recording]) -> None:
-    data = b"".join(bson.encode(to_document(recording)) for recording in recordings)
-    compressed = lzma.compress(data, preset=6 | lzma.PRESET_EXTREME)
-    (DIRECTORY / f"{area}{_SUFFIX}").write_bytes(compressed)
+def write(area: str, documents: Iterable[Recording | Document], version: Version = LATEST) -> None:
+    data = b"".join(bson.encode(to_document(document)) for document in documents)
+    _path(area, version).parent.mkdir(exist_ok=True)
+    _path(area, version).write_bytes(lzma.compress(data, preset=6 | lzma.PRESET_EXTREME))
+
+
+def _load(area: str, version: Version) -> list[Document]:
+    return bson.decode_all(lzma.decompress(_path(area, version).read_bytes()), CODEC)
+
+
+def _path(area: str, version: Version) -> Path:
+    return DIRECTORY / ("" if version is LATEST else str(version)) / f"{area}{_SUFFIX}"

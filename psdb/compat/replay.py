@@ -8,6 +8,7 @@ from psdb.compat import recordings
 from psdb.compat.cases import Answers, Case, Collection
 from psdb.compat.comparison import Difference, first_difference, with_approximate_functions
 from psdb.compat.runner import Runner, SetupError
+from psdb_base.mongodb_versions import LATEST, Version
 
 
 class Score(Struct):
@@ -28,10 +29,10 @@ class Score(Struct):
         return self.passed + len(self.failures)
 
 
-def replay(runner: Runner, area: str) -> Score:
+def replay(runner: Runner, area: str, version: Version = LATEST) -> Score:
     """Run the cases of an area that apply to the runner's deployment."""
     score = Score(area)
-    for recording in recordings.read(area):
+    for recording in recordings.read(area, version):
         batch, answers = recording.batch, recording.answers.get(runner.topology)
         if answers is None or (batch.needs_two_shards and len(runner.shards) < 2):
             score.skipped += len(batch.cases)

@@ -24,6 +24,7 @@ from psdb.container import health_settings, user
 from psdb.container.command_lines import DATA, as_psdb, with_program
 from psdb.container.initdb import initialize
 from psdb.launch import data_directory, first_user
+from psdb.launch.environment import version_flags
 from psdb.mongod.link import PROGRAMS
 from psdb.mongod.program import main as launcher
 from psdb_base.errors import MongoError
@@ -44,6 +45,7 @@ def main(
     try:
         arguments = as_psdb(arguments)
         if arguments[0] == "psdb" and len(arguments) > 1 and arguments[1] in DEFAULT_PORTS:
+            arguments = [*arguments[:2], *version_flags(), *arguments[2:]]
             root = first_user.from_environment(os.environ)
             # `psdb up` reads the variables itself.
             if root is not None and arguments[1] != "up" and "--auth" not in arguments:

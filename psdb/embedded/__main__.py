@@ -1,4 +1,4 @@
-"""Entry point of the embedded server: `python -m psdb.embedded DIRECTORY [--temporary]`."""
+"""Entry point of the embedded server: `python -m psdb.embedded DIR [VERSION] [--temporary]`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from pathlib import Path
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK
 from psdb.launch.imports import importing_server
+from psdb_base.mongodb_versions import CHOICES, LATEST
 from psdb_world.files import ownership
 from psdb_world.files.file_lock import lock_file
 
 
-def main(directory: Path, *, temporary: bool) -> int:
+def main(directory: Path, version: str, *, temporary: bool) -> int:
     """Serve a directory unless it already has an embedded server, and return the exit code."""
     lock = directory / LOCK
     is_first = not lock.exists()
@@ -30,7 +31,7 @@ def main(directory: Path, *, temporary: bool) -> int:
             from psdb.embedded.server import is_usable, run
 
         if is_usable(directory):
-            return run(directory, held, temporary=temporary)
+            return run(directory, held, version, temporary=temporary)
         if is_first:
             lock.unlink()  # a refusal leaves the directory as it was
         return EXIT_FAILED
@@ -42,6 +43,7 @@ def main(directory: Path, *, temporary: bool) -> int:
 
 
 if __name__ == "__main__":
-    code = main(Path(sys.argv[1]), temporary="--temporary" in sys.argv[2:])
+    chosen = next((word for word in sys.argv[2:] if word in CHOICES), str(LATEST))
+    code = main(Path(sys.argv[1]), chosen, temporary="--temporary" in sys.argv[2:])
     sys.stderr.flush()
     os._exit(code)  # the last client is waiting, and has no use for the interpreter's cleanup

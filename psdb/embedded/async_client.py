@@ -39,16 +39,18 @@ class AsyncEmbeddedClient(AsyncMongoClient[dict[str, Any]]):
     aclose = close
 
 
-async def _open(path: StrPath | None, options: dict[str, Any]) -> AsyncEmbeddedClient:
+async def _open(
+    path: StrPath | None, version: str | None, options: dict[str, Any]
+) -> AsyncEmbeddedClient:
     # After a cancellation the thread's result is discarded, which closes the lease's socket.
-    return AsyncEmbeddedClient(await asyncio.to_thread(acquire, path), options)
+    return AsyncEmbeddedClient(await asyncio.to_thread(acquire, path, version=version), options)
 
 
 class PendingClient(Coroutine[Any, Any, AsyncEmbeddedClient]):
     """A coroutine that opens a client, and is also an asynchronous context manager for it."""
 
-    def __init__(self, path: StrPath | None, options: dict[str, Any]) -> None:
-        self._opening = _open(path, options)
+    def __init__(self, path: StrPath | None, version: str | None, options: dict[str, Any]) -> None:
+        self._opening = _open(path, version, options)
 
     def __await__(self) -> Generator[Any, None, AsyncEmbeddedClient]:
         return self._opening.__await__()

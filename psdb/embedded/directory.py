@@ -40,6 +40,7 @@ class Endpoint(NamedTuple):
     lease_port: int
     lease_request: str
     lease_reply: str
+    mongodb_version: str = "8.3"  # the servers of earlier releases publish none
 
     @property
     def uri(self) -> str:
@@ -55,7 +56,7 @@ class Endpoint(NamedTuple):
     def read(cls, directory: Path) -> Endpoint | None:
         """Return the published endpoint, or None if there is no complete one."""
         try:
-            fields = json.loads((directory / ENDPOINT).read_bytes())
+            fields = cls._field_defaults | json.loads((directory / ENDPOINT).read_bytes())
             return cls(*(fields[name] for name in cls._fields))
         except (OSError, ValueError, KeyError, TypeError):
             return None

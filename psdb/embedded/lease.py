@@ -29,6 +29,7 @@ from psdb.embedded.directory import (
 )
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.environment import server_environment
+from psdb_base import mongodb_versions
 from psdb_world.files.file_lock import is_locked
 from psdb_world.supervision.detached import start_detached
 
@@ -53,6 +54,7 @@ class Lease:
         self, connection: socket.socket, endpoint: Endpoint, directory: Path, *, temporary: bool
     ) -> None:
         self.uri = endpoint.uri
+        self.mongodb_version = endpoint.mongodb_version
         self.directory = directory
         self._connection = connection
         self._server_pid = endpoint.pid
@@ -96,13 +98,17 @@ def _receive(connection: socket.socket, patience: Patience) -> bytes:
                 raise
 
 
-def acquire(path: StrPath | None, meanwhile: Callable[[], object] = lambda: None) -> Lease:
+def acquire(
+    path: StrPath | None, meanwhile: Callable[[], object] = lambda: None, version: str | None = None
+) -> Lease:
     """Return a lease on the server of a directory, starting the server if none is running.
 
     Args:
         path: The data directory, or None for a new temporary one.
         meanwhile: Work to do while a new server starts.
+        version: The version of MongoDB that the server must behave as.
     """
+    wanted = str(mongodb_versions.parse(mongodb_versions.LATEST if version is None else version))
     if path is not None and not os.fspath(path):
         raise OpenError("the path is empty; omit it to open a temporary database")
     if not sys.executable or getattr(sys, "frozen", False):
@@ -110,19 +116,28 @@ def acquire(path: StrPath | None, meanwhile: Callable[[], object] = lambda: None
     try:
         directory = Path(tempfile.mkdtemp(prefix="psdb-") if path is None else path).absolute()
         directory.mkdir(0o700, parents=True, exist_ok=True)
-        return _acquire(directory, meanwhile, temporary=path is None)
+        lease = _acquire(directory, meanwhile, wanted, temporary=path is None)
     except OSError as error:
         where = "a temporary database" if path is None else path
         raise OpenError(f"cannot open {where}: {error.strerror or error}") from error
+    if version is not None and lease.mongodb_version != wanted:
+        lease.release()
+        raise OpenError(
+            f"cannot open {directory} as MongoDB {wanted}: "
+            f"other clients are using it as MongoDB {lease.mongodb_version}"
+        )
+    return lease
 
 
-def _acquire(directory: Path, meanwhile: Callable[[], object], *, temporary: bool) -> Lease:
+def _acquire(
+    directory: Path, meanwhile: Callable[[], object], version: str, *, temporary: bool
+) -> Lease:
     patience = _patience(directory, "starting")
     while True:
         if is_locked(str(directory / LOCK)):  # a server is starting, running or stopping
             lease = _connect(directory, temporary=temporary)
         else:
-            lease = _start(directory, meanwhile, temporary=temporary)
+            lease = _start(directory, meanwhile, version, temporary=temporary)
         if lease is not None:
             return lease
         if patience.has_run_out():
@@ -150,9 +165,11 @@ def _connect(directory: Path, *, temporary: bool) -> Lease | None:
     return None
 
 
-def _start(directory: Path, meanwhile: Callable[[], object], *, temporary: bool) -> Lease | None:
+def _start(
+    directory: Path, meanwhile: Callable[[], object], version: str, *, temporary: bool
+) -> Lease | None:
     """Start a server and request a lease. Returns None if another process was faster."""
-    arguments = [sys.executable, "-P", "-m", "psdb.embedded", str(directory)]
+    arguments = [sys.executable, "-P", "-m", "psdb.embedded", str(directory), version]
     child = start_detached(arguments + ["--temporary"] * temporary, server_environment())
     assert child.stdin is not None
     assert child.stdout is not None

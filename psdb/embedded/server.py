@@ -16,6 +16,7 @@ from psdb.embedded.leases import Leases
 from psdb.launch import data_directory
 from psdb.launch.serve import serve
 from psdb_base.errors import MongoError
+from psdb_base.mongodb_versions import FLAG
 from psdb_server.auth.accounts import Name
 from psdb_server.auth.ephemeral import WithEphemeralUser
 from psdb_server.node import Node
@@ -36,14 +37,14 @@ def is_usable(directory: Path) -> bool:
     return True
 
 
-def run(directory: Path, lock: FileIdentity, *, temporary: bool) -> int:
+def run(directory: Path, lock: FileIdentity, version: str, *, temporary: bool) -> int:
     """Serve a directory whose lock this process holds, and return the exit code."""
     with suppress(OSError):
         (directory / files.LOG).replace(directory / files.PREVIOUS_LOG)
     RealDisk().open(str(directory / files.LOG)).close()  # with the directory's owner
     arguments = ["up", f"--dbpath={directory}", f"--logpath={directory / files.LOG}"]
     arguments += ["--port=0", f"--bind_ip={files.HOST}", "--quiet", "--auth"]
-    arguments += ["--setParameter", "enableLocalhostAuthBypass=false"]
+    arguments += ["--setParameter", "enableLocalhostAuthBypass=false", FLAG, version]
     if temporary:  # the data does not outlive the process
         arguments += ["--durability", "none"]
     options = parse(arguments, build_up_parser())
@@ -60,7 +61,8 @@ async def _serve_leases(
     owner = Name(files.USER_DATABASE, files.USER)
     router.accounts = WithEphemeralUser(router.accounts, owner, password, secrets)
     leases = Leases(request, reply, stopped.set)
-    endpoint = files.Endpoint(os.getpid(), port, password, leases.port, request, reply)
+    version = str(router.parameters.version)
+    endpoint = files.Endpoint(os.getpid(), port, password, leases.port, request, reply, version)
     published = directory / files.ENDPOINT
     replace_file(RealDisk(durable=False), published.as_posix(), endpoint.encode())
     granting = asyncio.create_task(leases.serve())

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from psdb_base.documents.values import Document
-from psdb_base.limits import MONGODB_VERSION
+from psdb_base.mongodb_versions import Version
 from psdb_base.version import PSDB_VERSION
 
 
-def build_info() -> Document:
+def build_info(version: Version) -> Document:
     return {
-        "version": MONGODB_VERSION,
+        "version": version.release,
         "gitVersion": "psdb",
         "modules": [],
         "allocator": "python",

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from typing import Final
 
+from psdb_base import mongodb_versions
+
 _INHERITED: Final = frozenset(
     {
         "PYTHONDONTWRITEBYTECODE",
@@ -26,3 +28,9 @@ def server_environment() -> dict[str, str]:
         if not name.startswith(("COV_CORE_", "COVERAGE_PROCESS_", "MONGO_INITDB_ROOT_"))
         and (name in _INHERITED or not name.startswith("PYTHON"))
     }
+
+
+def version_flags() -> list[str]:
+    """Return the flag for the version of MongoDB that the environment selects, if it does."""
+    chosen = os.environ.get(mongodb_versions.VARIABLE)
+    return [mongodb_versions.FLAG, chosen] if chosen else []

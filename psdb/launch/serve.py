@@ -220,7 +220,7 @@ async def _serve(
     stopped = _handle_signals(front, output, supervised=options.supervised)
     dbpath = getattr(options, "dbpath", None)
     log.info(23285, "PSDB starting", pid=os.getpid(), role=options.command, dbPath=dbpath)
-    log.info(23403, "Build Info", buildInfo=build_info())
+    log.info(23403, "Build Info", buildInfo=build_info(front.parameters.version))
     # The loop would track each stage of each pipeline, only to close those left at exit.
     sys.set_asyncgen_hooks(firstiter=None)
     collector.keep_pauses_short()

@@ -11,6 +11,7 @@ from typing import Final
 from psdb.cli import config_file
 from psdb.cli.config_file import flag_value
 from psdb.cli.config_reader import ConfigError
+from psdb.launch.environment import version_flags
 
 MONGOD_PORT: Final = 27017
 _WITHOUT_AUTH: Final = ("--noauth", "--transitionToAuth")
@@ -50,7 +51,7 @@ class CommandLine:
 
     def for_subcommand(self, command: str, dbpath: str) -> list[str]:
         """Return the arguments of `psdb`. `--dbpath` among the flags overrides `dbpath`."""
-        defaults = []
+        defaults = version_flags()
         if command != "router" and flag_value(self.flags, "--dbpath") is None:
             defaults += ["--dbpath", dbpath]
         if command == "shardsvr" and not self.role:

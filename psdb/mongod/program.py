@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from psdb.cli.config_file import flag_value
 from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
 from psdb.cli.messages import print_error, print_line
@@ -14,7 +15,9 @@ from psdb.cli.options import as_document, build_parser, parse
 from psdb.cli.passwords import hide_passwords, without_passwords
 from psdb.cli.program import run_server
 from psdb.launch.build_info import build_info
+from psdb.launch.environment import version_flags
 from psdb.mongod.command_line import CommandLine, as_psdb
+from psdb_base import mongodb_versions
 
 
 def main(
@@ -28,12 +31,13 @@ def main(
         line = CommandLine(program, arguments)
         hide_passwords(line.flags)
         if line.has("--version"):
-            info = build_info()
+            chosen = flag_value([*version_flags(), *line.flags], mongodb_versions.FLAG)
+            info = build_info(mongodb_versions.parse(chosen or mongodb_versions.LATEST))
             print_line(f"{'db' if program == 'mongod' else program} version v{info['version']}")
             print_line(f"Build Info: {json.dumps(info, indent=4)}")
             return 0
         options = parse(translate(line))
-    except ConfigError as error:
+    except (ConfigError, ValueError) as error:
         build_parser().error(str(error))
     if options.command != "router" and not Path(options.dbpath).is_dir():
         problem = f"Data directory {options.dbpath} not found; create it, or change --dbpath"

@@ -13,10 +13,18 @@ test process is killed. Under pytest, the fixtures of `psdb.pytest_plugin` are a
 import.
 """
 
+from typing import TYPE_CHECKING
+
 from psdb.testing.clock import Clock
 from psdb.testing.control import DeploymentError
 from psdb.testing.deployments import ReplicaSet, ShardedCluster, Snapshot, Standalone
 from psdb.testing.faults import Fault
+from psdb_base.gateways import submodule_loader
+
+if TYPE_CHECKING:
+    from psdb.testing import hosts, leftovers, seeding  # noqa: F401
+else:
+    __getattr__ = submodule_loader(__name__)
 
 __all__ = [
     "Clock",

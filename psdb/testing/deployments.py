@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import weakref
 from base64 import b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import zip_longest
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
@@ -16,7 +16,9 @@ from psdb.testing.clock import Clock
 from psdb.testing.control import DeploymentError, GoneError, order, path
 from psdb.testing.faults import Fault
 from psdb.testing.scans import ScanReport
-from psdb_base import libraries
+from psdb.testing.users import User
+from psdb.testing.users import parse as parse_user
+from psdb_base import libraries, mongodb_versions
 
 if TYPE_CHECKING:
     from pymongo import AsyncMongoClient, MongoClient
@@ -49,16 +51,22 @@ class Deployment:
         port: int,
         durability: Durability,
         parameters: Mapping[str, object] | None,
+        mongodb_version: str | None,
+        users: Sequence[User],
         member_config: Sequence[Mapping[str, Any]] = (),
         **numbers: int,
     ) -> None:
         values = {name: _format_parameter(value) for name, value in (parameters or {}).items()}
+        if mongodb_version is not None:
+            values[mongodb_versions.PARAMETER] = str(mongodb_versions.parse(mongodb_version))
+        self._on_fault: Callable[[Fault], None] = lambda _: None
         self._spec: dict[str, Any] = {
             "kind": kind,
             "port": port,
             "durability": durability,
             "parameters": values,
             "member_config": [dict(fields) for fields in member_config],
+            "users": [parse_user(user) for user in users],
             **numbers,
         }
         self._shared: tuple[str, str] | None = None
@@ -129,12 +137,24 @@ class Deployment:
         await asyncio.to_thread(self.stop)
 
     def reset(self) -> None:
-        """End all faults, reset the clock and drop all user databases, within milliseconds."""
+        """End all faults, reset the clock and drop all user databases, within milliseconds.
+
+        Open transactions, fail points and `fsync` locks end too. Users and roles remain.
+        """
         self._order("reset", number=self._number)
 
     def end_faults(self) -> None:
         """End all faults and keep the data."""
         self._order("end_faults", number=self._number)
+
+    def _unblock(self) -> None:
+        self._order("unblock", number=self._number)
+
+    def _try_command(self, address: str, command: Mapping[str, Any]) -> None:
+        """Run an `admin` command with all privileges, if that is a running server's address."""
+        encoded = b64encode(libraries.bson.encode(command)).decode()
+        with contextlib.suppress(DeploymentError):
+            self._order("command", number=self._number, address=address, encoded=encoded)
 
     def _order(self, do: str, **arguments: Any) -> Any:
         return order(do, self._socket_path, **arguments)
@@ -237,7 +257,10 @@ class Deployment:
     # -- faults ----------------------------------------------------------------------------------
 
     def _fault(self, name: str, **arguments: Any) -> Fault:
-        return Fault(self._order, self._number, name, **arguments)
+        fault = Fault(self._order, self._number, name, **arguments)
+        if name != "move_chunk":  # a moved chunk obstructs nothing
+            self._on_fault(fault)
+        return fault
 
     def kill(self, member: Member) -> Fault:
         """Kill a server with SIGKILL: it does not flush data, send replies or close connections.
@@ -321,6 +344,10 @@ class Standalone(Deployment):
         port: The port to listen on, or 0 for any free port.
         durability: "none" acknowledges writes before they reach the disk.
         parameters: Server parameters by name, as for `--setParameter`.
+        mongodb_version: The version of MongoDB to behave as: "7.0", "8.0" or "8.3" (the default).
+        users: Users to create, which enables authorization. Each is a string such as
+            `"app:secret:readWrite@shop"`, or a mapping with `user`, `pwd`, `roles` and optionally
+            `db`. `uri` and `client` log in as the first.
     """
 
     def __init__(
@@ -329,8 +356,10 @@ class Standalone(Deployment):
         port: int = 0,
         durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
+        mongodb_version: str | None = None,
+        users: Sequence[User] = (),
     ) -> None:
-        super().__init__("standalone", port, durability, parameters)
+        super().__init__("standalone", port, durability, parameters, mongodb_version, users)
 
 
 class _MultiServerDeployment(Deployment):
@@ -368,6 +397,8 @@ class ReplicaSet(_MultiServerDeployment):
         port: The port of the first member, or 0 for any free port.
         durability: "none" acknowledges writes before they reach the disk.
         parameters: Server parameters by name, as for `--setParameter`.
+        mongodb_version: As for `Standalone`.
+        users: As for `Standalone`.
         member_config: Fields of each member's configuration, in the order of `members`. For
             example, `[{}, {}, {"arbiterOnly": True}]` makes the third member an arbiter.
     """
@@ -379,10 +410,19 @@ class ReplicaSet(_MultiServerDeployment):
         port: int = 0,
         durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
+        mongodb_version: str | None = None,
+        users: Sequence[User] = (),
         member_config: Sequence[Mapping[str, Any]] = (),
     ) -> None:
         super().__init__(
-            "replica_set", port, durability, parameters, member_config, members=members
+            "replica_set",
+            port,
+            durability,
+            parameters,
+            mongodb_version,
+            users,
+            member_config,
+            members=members,
         )
 
     @property
@@ -425,6 +465,8 @@ class ShardedCluster(_MultiServerDeployment):
         port: The port of the first router, or 0 for any free port.
         durability: "none" acknowledges writes before they reach the disk.
         parameters: Server parameters by name, as for `--setParameter`.
+        mongodb_version: As for `Standalone`.
+        users: As for `Standalone`.
         member_config: As for `ReplicaSet`. It applies to each shard.
     """
 
@@ -438,6 +480,8 @@ class ShardedCluster(_MultiServerDeployment):
         port: int = 0,
         durability: Durability = "disk",
         parameters: Mapping[str, object] | None = None,
+        mongodb_version: str | None = None,
+        users: Sequence[User] = (),
         member_config: Sequence[Mapping[str, Any]] = (),
     ) -> None:
         super().__init__(
@@ -445,6 +489,8 @@ class ShardedCluster(_MultiServerDeployment):
             port,
             durability,
             parameters,
+            mongodb_version,
+            users,
             member_config,
             shards=shards,
             members=replicas,

@@ -11,12 +11,19 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from psdb.cli.options import parse
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap, member_rows
+from psdb.launch.cluster_setup import (
+    AS_CLIENT,
+    BootstrapTimeoutError,
+    ClusterBootstrap,
+    member_rows,
+)
 from psdb.launch.fork_server import Child, Launcher
+from psdb.launch.key_file import read_keys
 from psdb.launch.layout import Layout, Process
 from psdb.launch.ports import Ports
 from psdb.launch.shape import MEMBERS_MAX, Shape
@@ -25,7 +32,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_shardsvr.replication.config import ReplSetConfig
-from psdb_wire.handshake import client_handshake
+from psdb_wire.handshake import member_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.real import RealClock, real_world
 from psdb_world.testing.application_clock import ApplicationClock
@@ -55,6 +62,7 @@ class Spec(Struct, frozen=True):
         parameters: Server parameters, as for `--setParameter`.
         member_config: Further configuration fields of those members, by position.
         scan_report: The file in which the servers list their collection scans, or "".
+        users: The users to create. With any, the servers enforce authorization.
     """
 
     kind: str
@@ -67,6 +75,7 @@ class Spec(Struct, frozen=True):
     parameters: dict[str, str] = field(default_factory=dict)
     member_config: list[Document] = field(default_factory=list)
     scan_report: str = ""
+    users: list[Document] = field(default_factory=list)
 
     def flags(self) -> list[str]:
         """Return the `psdb up` flags that apply to every process."""
@@ -138,6 +147,8 @@ class Deployment:
         self._directory = directory
         clock_file = directory.with_suffix(".clock")
         self._options = parse(["up", *spec.flags(), "--testClock", str(clock_file)])
+        self._options.auth = bool(spec.users)
+        self._handshake = AS_CLIENT
         self._network = real_world().network
         self._running: dict[str, Child] = {}
         self._pools: dict[str, ConnectionPool] = {}
@@ -149,13 +160,17 @@ class Deployment:
 
     async def start(self) -> None:
         """Start all processes, initiate the replica sets and add the shards."""
-        if self.layout.processes[0].name == STANDALONE:
-            self._directory.mkdir(parents=True)
+        world, is_standalone = real_world(), self.layout.processes[0].name == STANDALONE
+        if self._options.auth or not is_standalone:
+            self.layout.write(world.secrets)
+            self._options.keyFile = str(self.layout.key_file)
+        if self._options.auth:
+            keys = read_keys(self._options.keyFile)
+            self._handshake = member_handshake(replace(world, cluster_keys=keys))
+        if is_standalone:
+            self._directory.mkdir(parents=True, exist_ok=True)
             await self.start_members(self.processes)
             return
-        world = real_world()
-        self.layout.write(world.secrets)
-        self._options.keyFile = str(self.layout.key_file)
         await self._spawn(process for process in self.layout.processes if process.role != "router")
         patience = Patience(map(self.layout.log, self.layout.processes), START_SECONDS_MAX)
         routers: list[asyncio.Task[None]] = []
@@ -167,6 +182,7 @@ class Deployment:
                 asyncio.ensure_future(self._spawn(self.layout.of_role("router")))
             ),
             poll_seconds=POLL_SECONDS,
+            greeting=self._handshake,
             is_progressing=lambda: not patience.has_run_out(),
             member_fields=self._member_config,
         )
@@ -294,7 +310,7 @@ class Deployment:
         pool = self._pools.get(address)
         if pool is None:
             pool = self._pools[address] = ConnectionPool(
-                self._network, *split_address(address), client_handshake({"hello": 1})
+                self._network, *split_address(address), self._handshake
             )
         return await pool.command(db, command, timeout_seconds=seconds)
 

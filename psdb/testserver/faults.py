@@ -101,6 +101,11 @@ class FaultInjector:
 
     # -- helpers for the fault functions ---------------------------------------------------------
 
+    def responsive(self) -> list[str]:
+        """Return the addresses of the processes that are neither stopped nor suspended."""
+        running = filter(self.deployment.is_running, self.deployment.processes)
+        return [address for address in running if address not in self.paused]
+
     def member_address(self, arguments: Document) -> str:
         """Return the address of the member that the arguments name by address or by name."""
         wanted = arguments["member"]
@@ -147,21 +152,14 @@ class FaultInjector:
     async def sync_search_delay(self) -> None:
         """Set the longest active search delay on every process that can respond."""
         delay_ms = max(self.search_delays.values(), default=0)
-        for address in self.deployment.processes:
-            if self.deployment.is_running(address) and address not in self.paused:
-                await self.deployment.command(
-                    address, {"setParameter": 1, "searchVisibilityDelayMillis": delay_ms}
-                )
+        for address in self.responsive():
+            await self.deployment.command(
+                address, {"setParameter": 1, "searchVisibilityDelayMillis": delay_ms}
+            )
 
     async def sync_faults(self) -> None:
         """Send the current network and disk faults to every process that can respond."""
-        await asyncio.gather(
-            *(
-                self.sync_faults_to(address)
-                for address in self.deployment.processes
-                if self.deployment.is_running(address) and address not in self.paused
-            )
-        )
+        await asyncio.gather(*map(self.sync_faults_to, self.responsive()))
 
     async def sync_faults_to(self, address: str) -> None:
         others = {
@@ -244,7 +242,7 @@ async def step_down(injector: FaultInjector, arguments: Document) -> Fault:
     )
 
     async def unfreeze() -> None:
-        if injector.deployment.is_running(address) and address not in injector.paused:
+        if address in injector.responsive():
             try:
                 await injector.deployment.command(address, {"replSetFreeze": 0})
             except MongoError:  # the member has already been reelected
@@ -320,7 +318,7 @@ async def slow_disk(injector: FaultInjector, arguments: Document) -> Fault:
 
     async def restore() -> None:
         injector.slow_disks.pop(address, None)
-        if injector.deployment.is_running(address) and address not in injector.paused:
+        if address in injector.responsive():
             await injector.sync_faults_to(address)
 
     return Fault([address], restore)
@@ -346,7 +344,7 @@ async def fail_command(injector: FaultInjector, arguments: Document) -> Fault:
 
     async def off() -> None:
         for address in addresses:
-            if injector.deployment.is_running(address) and address not in injector.paused:
+            if address in injector.responsive():
                 await injector.deployment.command(
                     address, {"configureFailPoint": "failCommand", "mode": "off"}
                 )

@@ -12,6 +12,7 @@ import itertools
 import json
 import os
 import sys
+from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -19,10 +20,11 @@ from typing import Any, Final
 
 from psdb.launch.fork_server import Launcher
 from psdb.launch.ports import Ports
-from psdb.testserver import restoring, snapshots
+from psdb.testserver import accounts, restoring, snapshots, unblocking
 from psdb.testserver.deployment import Deployment, DeploymentError, Spec
 from psdb.testserver.faults import FaultInjector
 from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import MongoError
 from psdb_world.futures import shield
 from psdb_world.platforms import system
@@ -124,13 +126,15 @@ class Service:
         deployment = Deployment(spec, self.directory / str(number), self._launcher, self._ports)
         try:
             await deployment.start()
+            administrator = await accounts.create(deployment, spec.users)
         except BaseException:
             await deployment.stop()
             raise
         self._deployments[number] = FaultInjector(deployment)
         return {
             "number": number,
-            "uri": deployment.uri,
+            "uri": accounts.uri_of(deployment, spec.users[0] if spec.users else None),
+            "admin_uri": accounts.uri_of(deployment, administrator),
             "sets": deployment.sets(),
             "folder": str(deployment.layout.dbpath),
             "members": list(deployment.processes),
@@ -148,8 +152,15 @@ class Service:
         """End all faults, reset the clock and drop all databases."""
         found = self._injector(number)
         await found.end_all()
+        await unblocking.unblock(found)
         found.deployment.clock.reset()
         await found.deployment.drop_databases()
+
+    async def unblock(self, number: int) -> None:
+        await unblocking.unblock(self._injector(number))
+
+    async def command(self, number: int, address: str, encoded: str) -> None:
+        await unblocking.undo(self._injector(number), address, decode(b64decode(encoded)))
 
     async def clock(
         self,
@@ -215,6 +226,7 @@ def _has_failed(task: asyncio.Task[Document]) -> bool:
 
 HANDLERS: Final[dict[str, Callable[..., Awaitable[Any]]]] = {
     "clock": Service.clock,
+    "command": Service.command,
     "end_fault": Service.end_fault,
     "end_faults": Service.end_faults,
     "fault": Service.fault,
@@ -225,4 +237,5 @@ HANDLERS: Final[dict[str, Callable[..., Awaitable[Any]]]] = {
     "snapshot": Service.snapshot,
     "start": Service.start,
     "stop": Service.stop,
+    "unblock": Service.unblock,
 }

@@ -59,7 +59,9 @@ PROCESS = {
     "psdb/launch/supervisor.py",
 }
 TESTS = {  # They run servers for users' tests, in a temporary directory.
+    "psdb/pytest_plugin.py",
     "psdb/testing/control.py",
+    "psdb/testing/leftovers.py",
     "psdb/testing/scans.py",
     "psdb/testserver/command.py",
     "psdb/testserver/deployment.py",

@@ -83,6 +83,33 @@ def record(mongod, names, topologies):
             recordings.write(name, (recordings.Recording(b, version, a) for b, a in pairs))
 
 
+def record_older(mongod, version, names):
+    """Record where an older version answers the recorded cases differently."""
+    changes = {name: [] for name in names}
+    for topology in Topology:
+        with MongoDB(topology, mongod) as server:
+            for name in names:
+                for number, recording in enumerate(recordings.read(name)):
+                    if latest := recording.answers.get(topology):
+                        answers = _changed_answers(server, recording.batch, latest)
+                        row = {"batch": number, "topology": topology.value, "answers": answers}
+                        changes[name].append(row)
+                recordings.write(name, changes[name], version)
+
+
+def _changed_answers(server, batch, latest):
+    answers = _answers(server, batch.collections, batch.cases)
+    positions = [
+        position
+        for position, (case, new, old) in enumerate(zip(batch.cases, latest, answers, strict=True))
+        if new and not (old and _is_stable(case, new, old))
+    ]
+    if not positions:
+        return []
+    changed = replace(batch, cases=tuple(batch.cases[position] for position in positions))
+    return list(zip(positions, _stable_answers(server, changed), strict=True))
+
+
 def _stable_answers(server, batch):
     """Return the answers to each case, or None for a case whose answers depend on the run."""
     # The second form, if there is one, has the documents in reverse order.

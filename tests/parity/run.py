@@ -15,9 +15,11 @@ from parity import cliffs, operations, saved
 from parity.campaign import Campaign
 from parity.generators.areas import AREAS, generate, generate_collections
 from parity.judge import Judge
-from parity.record import record
+from parity.record import record, record_older
 from parity.servers import PSDB, MongoDB
+from psdb.compat import recordings
 from psdb.compat.cases import Topology
+from psdb_base.mongodb_versions import CHOICES, FLAG
 from support.mongodb import VERSION, find_mongod
 from support.sources import ROOT
 
@@ -42,6 +44,7 @@ def parse(arguments):
         help="may be repeated",
     )
     add("--topology", action="append", type=Topology, choices=Topology, help="may be repeated")
+    add(FLAG, choices=list(CHOICES), default=VERSION, help="the version that both servers have")
     add("--brief", action="store_true", help="run one batch of each area in a round")
     add("--shrink", type=int, default=2, metavar="N", help="differences to shrink of each kind")
     add("--output", type=Path, default=OUTPUT, help="file that receives the differences")
@@ -83,7 +86,7 @@ def _batches_by_definition(name, seed, topology, serials):
 def compare_operations(options, mongod):
     """Run the area `operations` if the options include it, and return the number of differences."""
     is_sharded = Topology.SHARDED in (options.topology or Topology)
-    if options.replay or options.uri or not is_sharded:
+    if options.replay or options.uri or not is_sharded or options.mongodb_version != VERSION:
         return 0
     if OPERATIONS not in (options.area or [OPERATIONS]):
         return 0
@@ -99,10 +102,13 @@ def main(arguments=None):
             cliffs.run(options.cliffs, each, options.seed, options.shapes) for each in topologies
         ]
         return int(any(runs))
-    mongod = find_mongod()
+    mongod = find_mongod(version := options.mongodb_version)
     if mongod is None:
-        print(f"MongoDB {VERSION} is needed: put mongod on PATH, or install micromamba.")
+        print(f"MongoDB {version} is needed: put mongod on PATH, or install micromamba.")
         return 0 if options.if_available else 2
+    if options.record and version != VERSION:
+        record_older(mongod, CHOICES[version], options.area or recordings.areas())
+        return 0
     if options.record:
         record(mongod, options.area or [*AREAS, "regressions"], options.topology or Topology)
         return 0
@@ -115,7 +121,7 @@ def main(arguments=None):
         differences = compare_operations(options, mongod)
         for topology in () if options.area == [OPERATIONS] else options.topology or Topology:
             batches = replayed if options.replay else generated_batches(options, topology)
-            with MongoDB(topology, mongod) as mongodb, PSDB(topology, options.uri) as psdb:
+            with MongoDB(topology, mongod) as mongodb, PSDB(topology, options.uri, version) as psdb:
                 for batch in batches:
                     applies = topology is Topology.SHARDED or not batch.needs_two_shards
                     if applies and topology in AREAS[batch.area].topologies:

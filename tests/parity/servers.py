@@ -110,19 +110,20 @@ class MongoDB(Server):
 class PSDB(Server):
     """PSDB from this checkout, or the deployment at `uri`."""
 
-    def __init__(self, topology, uri=None):
+    def __init__(self, topology, uri=None, version=None):
         super().__init__(topology)
         self._uri = uri
+        self._options = {"durability": "none", "mongodb_version": version}
 
     def _start(self):
         if self._uri:
             return self._uri
         if self.topology is Topology.STANDALONE:
-            deployment = Standalone(durability="none")
+            deployment = Standalone(**self._options)
         elif self.topology is Topology.REPLICA_SET:
-            deployment = ReplicaSet(1, durability="none")
+            deployment = ReplicaSet(1, **self._options)
         else:
-            deployment = ShardedCluster(2, durability="none")
+            deployment = ShardedCluster(2, **self._options)
         self._deployment = self._resources.enter_context(deployment)
         if self.topology is Topology.SHARDED:
             deployment.client().admin.command("balancerStop")

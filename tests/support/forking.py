@@ -33,7 +33,7 @@ PSDB = ("-m", "psdb")
 _NOT_PRELOADED = (
     "psdb.container",
     "psdb.launch.spawner",
-    "psdb.pytest_plugin",
+    "psdb.pytest_",
     "psdb_world.platforms.win",
     "psdb_world.script_worker",
 )

@@ -20,18 +20,19 @@ INSTALLED = ROOT / ".cache" / "mongodb"
 START_SECONDS_MAX = 120
 
 
-def find_mongod(*, install=True):
-    """Return the path of MongoDB 8.3's `mongod`, installing it if necessary, or None."""
-    installed = INSTALLED / "bin" / "mongod"
+def find_mongod(version=VERSION, *, install=True):
+    """Return the path of a version's `mongod`, installing it if necessary, or None."""
+    prefix = INSTALLED if version == VERSION else INSTALLED.with_name(f"mongodb-{version}")
+    installed = prefix / "bin" / "mongod"
     for path in (os.environ.get("PSDB_MONGOD"), shutil.which("mongod"), installed):
         if path and Path(path).exists():
             banner = subprocess.run([path, "--version"], capture_output=True, text=True).stdout
-            if banner.startswith(f"db version v{VERSION}."):
+            if banner.startswith(f"db version v{version}."):
                 return Path(path)
     if not install or shutil.which("micromamba") is None:
         return None
-    create = ["micromamba", "create", "--yes", "--quiet", "--prefix", INSTALLED]
-    subprocess.run([*create, "--channel", "conda-forge", f"mongodb={VERSION}"])
+    create = ["micromamba", "create", "--yes", "--quiet", "--prefix", prefix]
+    subprocess.run([*create, "--channel", "conda-forge", f"mongodb={version}"])
     return installed if installed.exists() else None
 
 

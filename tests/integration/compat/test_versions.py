@@ -1,0 +1,187 @@
+"""`--mongodb-version`. The expected values are those of MongoDB 7.0.34, 8.0.23 and 8.3.7."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from datetime import datetime
+
+import bson
+import pymongo
+import pytest
+from bson import Binary, MinKey, Regex
+from bson.raw_bson import RawBSONDocument
+
+import psdb
+from psdb.testing import ShardedCluster, Standalone
+from support.errors import code_of
+from support.forking import run_psdb
+from support.servers import Launched, Server
+
+VERSIONS = ("7.0", "8.0", "8.3")
+OK = None
+SIGMOID = {"$sigmoid": "$n"}
+
+
+@pytest.fixture(scope="module", params=VERSIONS)
+def versioned(request, tmp_path_factory):
+    path = tmp_path_factory.mktemp("version") / "data"
+    with Server.up(path, "--mongodb-version", request.param) as server:
+        client = pymongo.MongoClient(server.uri)
+        client.t.c.insert_one({"_id": 1, "n": 1, "s": "a,b", "a": [1], "b": Binary(b"1234")})
+        client.t.c.create_index({"p": "2dsphere"})
+        client.t.keyed.create_index("key", unique=True)
+        client.t.create_collection("capped", capped=True, size=4096)
+        client.t.create_collection("view", viewOn="c")
+        yield VERSIONS.index(request.param), client.t
+        client.close()
+
+
+def aggregate(*stages):
+    return {"aggregate": "c", "pipeline": list(stages), "cursor": {}}
+
+
+def computing(expression):
+    return aggregate({"$set": {"x": expression}})
+
+
+def outcome(db, command):
+    reply = db.command(command, check=False)
+    return reply.get("writeErrors", [reply])[0].get("code")
+
+
+def test_the_version_is_reported(versioned):
+    position, db = versioned
+    admin, version = db.client.admin.command, VERSIONS[position]
+    assert admin("buildInfo")["version"] == admin("serverStatus")["version"] == f"{version}.0"
+    assert admin("hello")["maxWireVersion"] == (21, 25, 28)[position]
+    name = "featureCompatibilityVersion"
+    assert admin("getParameter", **{name: 1})[name] == {"version": version}
+
+
+REJECTED = [
+    (computing(SIGMOID), 168, 168),
+    (computing({"$literal": SIGMOID}), OK, OK),
+    (aggregate({"$project": {"x": SIGMOID}}), 31325, 31325),
+    (aggregate({"$unionWith": {"coll": "c", "pipeline": [{"$set": {"x": SIGMOID}}]}}), 168, 168),
+    ({"find": "view", "filter": {"$expr": SIGMOID}}, 168, 168),
+    ({"find": "c", "let": {"v": {"$sigmoid": 1}}}, 168, 168),
+    ({"explain": {"count": "c", "query": {"$expr": SIGMOID}}}, 168, 168),
+    ({"update": "c", "updates": [{"q": {"_id": 1}, "u": [{"$set": {"x": SIGMOID}}]}]}, 168, 168),
+    ({"findAndModify": "c", "update": [{"$set": {"x": SIGMOID}}]}, 168, 168),
+    ({"delete": "none", "deletes": [{"q": {"$expr": SIGMOID}, "limit": 0}]}, 168, 168),
+    ({"create": "checked", "validator": {"$expr": SIGMOID}}, 168, 168),
+    ({"create": "newer", "viewOn": "c", "pipeline": [{"$set": {"x": SIGMOID}}]}, 168, 168),
+    ({"create": "logged", "validationAction": "errorAndLog"}, 2, 2),
+    ({"dropIndexes": "c", "index": "missing"}, 27, 27),
+    ({"distinct": "c", "key": "n", "hint": "_id_"}, 40415, OK),
+    ({"update": "none", "updates": [{"q": {}, "u": {}, "sort": {"n": 1}}]}, 40415, OK),
+    ({"find": "capped", "readConcern": {"level": "snapshot"}}, 246, OK),
+    (computing({"$toString": "$a"}), 241, 241),
+    (computing({"$toString": "$b"}), 241, OK),
+    (computing({"$convert": {"input": 1, "to": "string", "base": 2}}), 9, 9),
+    (computing({"$split": ["$s", Regex(",")]}), 40086, 40086),
+    (
+        computing({"$replaceOne": {"input": "$s", "find": Regex(","), "replacement": ""}}),
+        51745,
+        51745,
+    ),
+    (computing({"$map": {"input": "$a", "in": "$$IDX"}}), 17276, 17276),
+    (computing({"$reduce": {"input": "$a", "initialValue": 0, "in": 1, "as": "e"}}), 40076, 40076),
+    (computing({"$getField": "$s"}), 5654600, OK),
+    (aggregate({"$group": {"_id": 1, "x": {"$setUnion": "$a"}}}), 15952, 15952),
+    (aggregate({"$setWindowFields": {"output": {"x": {"$concatArrays": "$a"}}}}), 9, 9),
+    (
+        aggregate({"$rankFusion": {"input": {"pipelines": {"a": [{"$sort": {"n": 1}}]}}}}),
+        40324,
+        224,
+    ),
+    (aggregate({"$geoNear": {"near": [0, 0], "spherical": True}}), 16606, 25278),
+    (aggregate({"$merge": {"into": "keyed", "on": "key"}}), 51132, 51132),
+]
+
+
+def test_newer_features_are_rejected(versioned):
+    position, db = versioned
+    found = [(command, outcome(db, command)) for command, *_ in REJECTED]
+    assert found == [(command, (*codes, OK)[position]) for command, *codes in REJECTED]
+
+
+def test_a_repeated_request_is_checked_too(versioned):
+    position, db = versioned
+    for _ in range(10):
+        db.command(computing({"$abs": "$n"}))
+    reply = db.command(computing(SIGMOID), check=False)
+    assert ("$sigmoid needs MongoDB 8.3" in reply.get("errmsg", "")) == (position < 2)
+
+
+def test_the_answers_differ(versioned):
+    position, db = versioned
+
+    def value(expression):
+        return next(db.c.aggregate([{"$set": {"x": expression}}]))["x"]
+
+    assert type(value({"$mod": ["$n", 2.0]})) is (int, float, float)[position]
+    converted = value({"$convert": {"input": "$a", "to": "string", "onError": "no"}})
+    assert converted == ("no", "no", "[1]")[position]
+    text = value({"$dateToString": {"date": datetime(2020, 1, 1), "timezone": "+01"}})
+    assert text == "2020-01-01T01:00:00.000" + ("Z", "", "")[position]
+    densify = {"$densify": {"field": "n", "range": {"step": 1, "bounds": [3, 3]}}}
+    assert len(list(db.c.aggregate([densify]))) == (2, 1, 1)[position]
+    db.nulls.insert_many([{"_id": 1, "v": None}, {"_id": 2}])
+    rank = {"$setWindowFields": {"sortBy": {"v": 1}, "output": {"r": {"$denseRank": {}}}}}
+    assert max(row["r"] for row in db.nulls.aggregate([rank])) == (2, 1, 1)[position]
+    undefined = bson.encode({"_id": 3, "v": MinKey()}).replace(b"\xff", b"\x06")
+    db.nulls.insert_many([RawBSONDocument(undefined), {"_id": 4, "v": []}])
+    for _ in range(2):
+        assert db.nulls.count_documents({"v": None}) == (3, 2, 2)[position]
+        assert db.nulls.count_documents({"v": {"$ne": None}}) == (1, 2, 2)[position]
+        db.nulls.create_index("v")
+
+
+@pytest.mark.workload
+def test_stored_definitions_work_under_any_version(tmp_path):
+    with psdb.open(tmp_path) as client:
+        client.t.create_collection("c", validator={"$expr": {"$eq": [SIGMOID, 0.5]}})
+        client.t.create_collection("view", viewOn="c", pipeline=[{"$set": {"x": SIGMOID}}])
+        with pytest.raises(psdb.OpenError, match=r"using it as MongoDB 8\.3"):
+            psdb.open(tmp_path, mongodb_version="7.0")
+    with psdb.open(tmp_path, mongodb_version="7.0") as client:
+        client.t.c.insert_one({"n": 0})
+        assert code_of(client.t.c.insert_one, {"n": 1}) == 121
+        assert client.t.view.find_one()["x"] == 0.5
+        assert outcome(client.t, computing(SIGMOID)) == 168
+
+
+@pytest.mark.workload
+def test_7_0_needs_the_shard_key():
+    with ShardedCluster(mongodb_version="7.0", users=["root:secret:root"]) as cluster:
+        client, change = cluster.client(), {"$set": {"x": 1}}
+        client.admin.command("shardCollection", "t.c", key={"k": "hashed"})
+        c = client.t.c
+        c.insert_many({"_id": n, "k": n} for n in range(10))
+        assert code_of(c.update_one, {"a": 1}, change) == 72
+        assert code_of(c.update_one, {"_id": 1}, change, upsert=True) == 61
+        assert code_of(c.delete_one, {"a": 1}) == code_of(c.find_one_and_delete, {"_id": 1}) == 61
+        assert c.update_one({"_id": 1}, change).modified_count == 1
+        assert code_of(c.drop_index, "missing") == 27
+        c.drop_index(c.create_index("a"))
+        join = [{"$lookup": {"from": "c", "as": "j", "pipeline": []}}]
+        with client.start_session() as session:
+            session.start_transaction()
+            assert code_of(c.aggregate, join, session=session) == 28769
+
+
+def test_other_versions_are_refused():
+    with pytest.raises(ValueError, match=r"one of 7\.0, 8\.0, 8\.3, not '6\.0'"):
+        Standalone(mongodb_version="6.0")
+    assert "8.3" in run_psdb("up", "--mongodb-version", "6.0").stderr
+
+
+@pytest.mark.workload
+def test_a_launcher_takes_the_version_from_the_environment(tmp_path, monkeypatch):
+    monkeypatch.setenv("PSDB_MONGODB_VERSION", "8.0")
+    banner = subprocess.check_output([sys.executable, "-m", "psdb.mongod", "mongod", "--version"])
+    assert banner.startswith(b"db version v8.0.0")
+    with Launched(["mongod", f"--dbpath={tmp_path}/d"], tmp_path / "d") as server:
+        assert pymongo.MongoClient(server.uri).server_info()["version"] == "8.0.0"
