@@ -14,6 +14,8 @@ from typing import Any
 
 from workloads import Dataset, Workload
 
+from psdb_server.optimizations import OPTIMIZATIONS
+
 ROUNDS = 2
 STALL = "longest ping during an insert with 200,000 index keys"
 """The measure for `slicedWrites`, which bounds the delay of other clients and saves no CPU time."""
@@ -41,12 +43,12 @@ def measure(
     data: Dataset, workloads: list[Workload], cost: Callable[[Workload], float]
 ) -> dict[str, dict[str, Any]]:
     """Return each optimization's best gain and its workload. `cost` runs one workload."""
-    users: dict[str, list[Workload]] = {name: [] for name in _uses(data)}
+    users: dict[str, list[Workload]] = {name: [] for name in OPTIMIZATIONS}
     for workload in workloads:
         before = _uses(data)
         cost(workload)
         for name, count in _uses(data).items():
-            if count > before[name]:
+            if name in users and count > before[name]:
                 users[name].append(workload)
     found = {}
     for name, using in users.items():

@@ -108,7 +108,8 @@ class CompileContext(Struct, frozen=True):
         skip_scans: Whether the planner may use an index whose first field is unconstrained.
         report_scan: Receives the namespace and query of each collection scan, on a test server.
         vectorized: Whether scans of large collections may use columns.
-        note_vectorized: Called when a scan starts to use columns.
+        disabled: The optimizations that are switched off; see `psdb_query.switches`.
+        note_use: Counts one use of an optimization.
     """
 
     collation: Collation | None = None
@@ -127,7 +128,15 @@ class CompileContext(Struct, frozen=True):
     skip_scans: bool = False
     report_scan: Callable[[Document], None] | None = None
     vectorized: bool = True
-    note_vectorized: Callable[[], None] = lambda: None
+    disabled: tuple[str, ...] = ()
+    note_use: Callable[[str], None] = lambda _name: None
+
+    def uses(self, name: str) -> bool:
+        """Return whether an optimization that applies is switched on, and if so count its use."""
+        if name in self.disabled:
+            return False
+        self.note_use(name)
+        return True
 
     def require(self, since: Version, feature: str, code: int, *, api_v1: bool = True) -> None:
         """Reject a feature that the client cannot use. An older version raises `code` for it."""

@@ -8,19 +8,7 @@ Only errors and the order of ties in a sort may differ. As in MongoDB, an `$expr
 of `$unwind` is also evaluated on documents that `$unwind` drops, and its error message may quote
 their values.
 
-The rules, in the order in which they are tried:
-
-- Adjacent `$match` stages are merged, and an empty one is dropped.
-- A `$match` after `$unionWith` is applied to both inputs.
-- Predicate pushdown: the conjuncts of a `$match` move ahead of a stage that does not affect them,
-  also through renames, group keys and partition keys.
-- `$lookup` absorbs an `$unwind` of its result.
-- Of two adjacent `$sort` stages, the first is dropped. As in MongoDB, it does not break ties.
-- `$sort` absorbs `$limit` (top-k sort), `$limit` moves ahead of `$skip`, adjacent `$limit` or
-  `$skip` stages are merged, and both move ahead of one-to-one stages.
-- A top-k sort moves ahead of a `$lookup` by equality, or an `$addFields` of constants and paths,
-  that leaves its keys alone. MongoDB lacks this rule, so it passes no expression that could fail.
-- Adjacent `$addFields` stages are merged if the second does not read what the first writes.
+`_RULES` lists the rules, and `psdb_query.switches` describes each.
 """
 
 from __future__ import annotations
@@ -56,6 +44,7 @@ from psdb_query.stages.streaming.match import MatchStage, make_match
 from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 from psdb_query.stages.streaming.unwind import UnwindStage
+from psdb_query.stages.table import STAGES
 
 Rule: TypeAlias = Callable[[Any, Any, StageContext], "list[Stage] | None"]
 
@@ -75,10 +64,10 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
         else:
             result[at : at + 2] = replaced
             at = max(0, at - 1)
-    return _prune_fields(result)
+    return _prune_fields(result, context)
 
 
-def _prune_fields(stages: list[Stage]) -> list[Stage]:
+def _prune_fields(stages: list[Stage], context: StageContext) -> list[Stage]:
     """Restrict each `$unwind` and `$lookup` to the top-level fields that later stages read.
 
     Pruning changes the field order, so it is applied only if a `$group` consumes the documents.
@@ -90,7 +79,7 @@ def _prune_fields(stages: list[Stage]) -> list[Stage]:
         end = next((later for later in stages[at + 1 :] if later.reads_exhaustive), None)
         if isinstance(end, GroupStage):
             paths = needed_paths(stages[at + 1 :])
-            if paths is not None:
+            if paths is not None and context.expressions.uses("pruneFields"):
                 roots = sorted({path.partition(".")[0] for path in paths})
                 result[at] = stage.with_needed(tuple(roots))
     return result
@@ -101,10 +90,10 @@ def _is_trivial(stage: Stage) -> bool:
 
 
 def _rewrite(first: Stage, second: Stage, context: StageContext) -> list[Stage] | None:
-    for kinds, rule in _RULES:
+    for name, kinds, rule in _RULES:
         if isinstance(first, kinds[0]) and isinstance(second, kinds[1]):
             replaced = rule(first, second, context)
-            if replaced is not None:
+            if replaced is not None and context.expressions.uses(name):
                 return replaced
     return None
 
@@ -140,16 +129,7 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
 def _allows_pushdown(stage: Stage) -> bool:
     if isinstance(stage, SortStage):
         return stage.limit is None and not stage.sorter.needs_meta
-    return stage.name in _PUSHDOWN_STAGES
-
-
-_PUSHDOWN_STAGES: Final = frozenset(
-    (
-        "$addFields", "$graphLookup", "$group", "$lookup", "$project", "$set", "$setWindowFields",
-        "$sort", "$unset", "$unwind",
-    )
-)  # fmt: skip
-"""Stages that a `$match` may move ahead of, provided that they do not modify its paths."""
+    return STAGES[stage.name].passes_filters
 
 
 def conjuncts(spec: Document) -> list[Document]:
@@ -330,7 +310,8 @@ def _unwind_in_lookup(
 def _drop_first_sort(
     first: SortStage, second: SortStage, _context: StageContext
 ) -> list[Stage] | None:
-    return [second] if first.limit is None else None
+    """As in MongoDB, the first sort breaks no ties, unless `_push_top_k_down` made the pair."""
+    return [second] if first.limit is None and second.limit is None else None
 
 
 def _limit_in_sort(
@@ -340,6 +321,7 @@ def _limit_in_sort(
 
 
 def _push_top_k_down(first: Stage, sort: SortStage, _context: StageContext) -> list[Stage] | None:
+    """MongoDB lacks this rule, so the sort passes no expression that could fail."""
     if sort.limit is None or sort.sorter.needs_meta or not _only_adds_fields(first):
         return None
     changed = {path.partition(".")[0] for path in paced(first.modified().paths)}
@@ -386,8 +368,7 @@ def _push_slice_down(first: Stage, second: Stage, _context: StageContext) -> lis
 def _merge_additions(
     first: ProjectionStage, second: ProjectionStage, context: StageContext
 ) -> list[Stage] | None:
-    names = ("$addFields", "$set")
-    if first.name not in names or second.name not in names:
+    if not first.projection.kind == second.projection.kind == "addition":
         return None
     changed = PathSet(first.modified().paths)
     if "" in second.reads or any(map(changed.overlapping, paced(second.reads))):
@@ -403,18 +384,18 @@ def _merge_additions(
     return [ProjectionStage(first.name, spec, projection)]
 
 
-_RULES: Final[tuple[tuple[tuple[Any, Any], Rule], ...]] = (
-    ((MatchStage, MatchStage), _merge_matches),
-    ((UnionWithStage, MatchStage), _match_into_union),
-    ((Stage, MatchStage), _push_match_down),
-    ((LookupStage, UnwindStage), _unwind_in_lookup),
-    ((SortStage, SortStage), _drop_first_sort),
-    ((SortStage, LimitStage), _limit_in_sort),
-    ((Stage, SortStage), _push_top_k_down),
-    ((SkipStage, LimitStage), _limit_before_skip),
-    ((LimitStage, LimitStage), _merge_limits),
-    ((SkipStage, SkipStage), _merge_skips),
-    ((Stage, (LimitStage, SkipStage)), _push_slice_down),
-    ((ProjectionStage, ProjectionStage), _merge_additions),
+_RULES: Final[tuple[tuple[str, tuple[Any, Any], Rule], ...]] = (
+    ("mergeMatches", (MatchStage, MatchStage), _merge_matches),
+    ("matchIntoUnion", (UnionWithStage, MatchStage), _match_into_union),
+    ("moveMatch", (Stage, MatchStage), _push_match_down),
+    ("unwindInLookup", (LookupStage, UnwindStage), _unwind_in_lookup),
+    ("dropSort", (SortStage, SortStage), _drop_first_sort),
+    ("limitInSort", (SortStage, LimitStage), _limit_in_sort),
+    ("moveTopK", (Stage, SortStage), _push_top_k_down),
+    ("limitBeforeSkip", (SkipStage, LimitStage), _limit_before_skip),
+    ("mergeLimits", (LimitStage, LimitStage), _merge_limits),
+    ("mergeSkips", (SkipStage, SkipStage), _merge_skips),
+    ("moveSlice", (Stage, (LimitStage, SkipStage)), _push_slice_down),
+    ("mergeAdditions", (ProjectionStage, ProjectionStage), _merge_additions),
 )
-"""Pairs of stage classes with their rule, in the order in which they are tried."""
+"""The name, the stage classes and the function of each rule, in the order of their trial."""

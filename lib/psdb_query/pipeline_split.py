@@ -19,9 +19,9 @@ router, because shards do not route requests. Shards omit the fields that the ro
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import accumulate, chain, pairwise, takewhile
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -37,18 +37,18 @@ from psdb_query.stages.grouping.facet_split import split_facet
 from psdb_query.stages.grouping.group import GroupStage, make_group
 from psdb_query.stages.meta import SCORE_FIELD, asks_for, asks_for_score
 from psdb_query.stages.model import Stage, close
-from psdb_query.stages.pipeline import Pipeline, needed_paths, pipeline_of
+from psdb_query.stages.pipeline import Pipeline, pipeline_of
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.search import SearchStage
 from psdb_query.stages.search_merge import MERGE_ORDER, split_search
+from psdb_query.stages.shard_fields import needed_fields, projection_for
 from psdb_query.stages.sort import SortStage
-from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.statistics import Report
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.streaming.slicing import LimitStage, SampleStage
 from psdb_query.stages.table import STAGES
 
 _MERGED_BATCH: Final = 256
-_PROJECTED_FIELDS_MAX: Final = 64
 
 
 class SplitPipeline(Struct, frozen=True):
@@ -82,9 +82,9 @@ class SplitPipeline(Struct, frozen=True):
         vectorized = takewhile(lambda stage: STAGES[stage.name].vectorized, stages)
         return any(STAGES[stage.name].blocks for stage in vectorized)
 
-    def explain(self) -> Document:
+    def explain(self, report: Report) -> Document:
         """Return the `splitPipeline` section of explain output."""
-        merging = self.merger.serialize()
+        merging = list(map(report.describe, self.merger.stages))
         if self.sort is not None:
             merging = [{"$mergeCursors": {"sort": self.sort.spec}}, *merging]
         return {
@@ -122,7 +122,7 @@ def _with_stages(split: SplitPipeline, replacements: dict[int, Stage]) -> SplitP
 
 
 def _split(pipeline: Pipeline) -> SplitPipeline:
-    stages = list(pipeline.stages)
+    stages, context = list(pipeline.stages), pipeline.context.expressions
     if isinstance(search := pipeline.source_stage, SearchStage):
         on_shards, merging = split_search(search)
         sorter = compile_sort(MERGE_ORDER, DEFAULT_CONTEXT)
@@ -133,25 +133,16 @@ def _split(pipeline: Pipeline) -> SplitPipeline:
         )
         return _make_split(pipeline, [stages[0], *score_stages], stages[1:], None)
     for at, stage in enumerate(stages):
-        if (split := _split_at_facet(pipeline, at)) is not None:
-            return split
-        if isinstance(stage, (GroupStage, SampleStage)):
-            shard, merge = stage.split_for_shards()
-            return _make_split(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
-        if not STAGES[stage.name].on_shard or _is_implied_sort(stage) or stage.sets_metadata:
-            return _plain_split(pipeline, stages[:at], stages[at:], None)
-        if isinstance(stage, SortStage):
-            limit_stages = [] if stage.limit is None else [LimitStage(stage.limit)]
-            rest = [*limit_stages, *stages[at + 1 :]]
-            shard_stages = [*stages[: at + 1], *_first_of_each_group(pipeline, stage, rest)]
-            return _plain_split(pipeline, shard_stages, rest, stage.sorter)
-        if isinstance(stage, LimitStage):
-            return _plain_split(pipeline, stages[: at + 1], stages[at:], None)
-        if stage.name == "$skip":
+        rules = [(name, rule) for name, kinds, rule in _RULES if isinstance(stage, kinds)]
+        for name, rule in rules:
+            if name not in context.disabled and (split := rule(pipeline, at, stage)) is not None:
+                context.note_use(name)
+                return split
+        if rules or not STAGES[stage.name].on_shard:
             return _plain_split(pipeline, stages[:at], stages[at:], None)
         if isinstance(stage, GeoNearStage):
             order = {".".join(stage.distance_parts): 1}
-            sorter = compile_sort(order, pipeline.context.expressions)
+            sorter = compile_sort(order, context)
             rest = stages[at + 1 :]
             if asks_for(pipeline.spec, "geoNearDistance"):
                 rest.insert(0, RestoreDistanceStage(stage.distance_parts))
@@ -159,10 +150,27 @@ def _split(pipeline: Pipeline) -> SplitPipeline:
     return _make_split(pipeline, stages, [], None)
 
 
-def _split_at_facet(pipeline: Pipeline, at: int) -> SplitPipeline | None:
+def _split_in_two(pipeline: Pipeline, at: int, stage: GroupStage | SampleStage) -> SplitPipeline:
+    stages, (shard, merge) = pipeline.stages, stage.split_for_shards()
+    return _make_split(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
+
+
+def _split_at_sort(pipeline: Pipeline, at: int, sort: SortStage) -> SplitPipeline | None:
+    if sort.implied or sort.sets_metadata:  # the next stage or the sort keys need it on the router
+        return None
+    rest = [*([] if sort.limit is None else [LimitStage(sort.limit)]), *pipeline.stages[at + 1 :]]
+    shard_stages = [*pipeline.stages[: at + 1], *_first_of_each_group(pipeline, sort, rest)]
+    return _plain_split(pipeline, shard_stages, rest, sort)
+
+
+def _split_at_limit(pipeline: Pipeline, at: int, _limit: LimitStage) -> SplitPipeline:
+    return _plain_split(pipeline, pipeline.stages[: at + 1], pipeline.stages[at:], None)
+
+
+def _split_at_facet(pipeline: Pipeline, at: int, sort: Stage) -> SplitPipeline | None:
     """Split within the `$facet` at a position, or within one that follows a `$sort` there."""
     stages, order = pipeline.stages, None
-    if type(sort := stages[at]) is SortStage and sort.limit is None and at + 1 < len(stages):
+    if type(sort) is SortStage and sort.limit is None and at + 1 < len(stages):
         order, at = sort, at + 1
     if type(facet := stages[at]) is not FacetStage:
         return None
@@ -171,6 +179,16 @@ def _split_at_facet(pipeline: Pipeline, at: int) -> SplitPipeline | None:
     if (parts := split_facet(facet, order, pipeline.context)) is None:
         return None
     return _make_split(pipeline, [*stages[:at], *parts[0]], [parts[1], *stages[at + 1 :]], None)
+
+
+_RULES: Final[tuple[tuple[str, Any, Callable[[Pipeline, int, Any], SplitPipeline | None]], ...]] = (
+    ("splitFacet", (FacetStage, SortStage), _split_at_facet),
+    ("splitGroup", GroupStage, _split_in_two),
+    ("splitSample", SampleStage, _split_in_two),
+    ("splitSort", SortStage, _split_at_sort),
+    ("splitLimit", LimitStage, _split_at_limit),
+)
+"""The rules for stages that need the documents of all shards. Otherwise the router runs them."""
 
 
 def _first_of_each_group(pipeline: Pipeline, sort: SortStage, rest: list[Stage]) -> list[Stage]:
@@ -183,36 +201,27 @@ def _first_of_each_group(pipeline: Pipeline, sort: SortStage, rest: list[Stage])
     ]
     if not all(is_first) or not all(map(cannot_fail, group.key.expressions)):
         return []
-    names = sorted({path.partition(".")[0] for path in group.reads | sort.reads})
-    is_whole = len(names) > _PROJECTED_FIELDS_MAX or any(name[:1] in ("", "$") for name in names)
-    kept = "$$ROOT" if is_whole else {name: f"${name}" for name in names}
+    if not pipeline.context.expressions.uses("firstOfGroups"):
+        return []
+    names = needed_fields([sort, group])
+    kept = "$$ROOT" if names is None else {name: f"${name}" for name in names}
     first = make_group({"_id": group.key.spec, "first": {"$first": kept}}, pipeline.context)
     return [first, *PROJECTIONS["$replaceWith"]("$first", pipeline.context), SortStage(sort.sorter)]
 
 
 def _needs_scores(pipeline: Pipeline) -> bool:
     """Return whether the pipeline reads text scores, which only the shards can compute."""
-    first = pipeline.stages[0] if pipeline.stages else None
-    is_text = isinstance(first, MatchStage) and first.is_text
-    return is_text and asks_for_score(pipeline.spec)
-
-
-def _is_implied_sort(stage: Stage) -> bool:
-    """Return whether the stage is a sort that its successor recreates on the router."""
-    return isinstance(stage, SortStage) and stage.implied
+    return pipeline.match is not None and pipeline.match.is_text and asks_for_score(pipeline.spec)
 
 
 def _plain_split(
-    pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: Sorter | None
+    pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: SortStage | None
 ) -> SplitPipeline:
     """Split a pipeline such that the shards send only the fields that the router reads."""
-    paths = needed_paths(merge)
-    if paths is not None and pipeline.source_stage is None:
-        names = {path.partition(".")[0] for path in paths | (sort.reads if sort else paths)}
-        if len(names) <= _PROJECTED_FIELDS_MAX and all(name[:1] not in ("", "$") for name in names):
-            spec = {"_id": not names} | dict.fromkeys(sorted(names), True)
-            shard = [*shard, *PROJECTIONS["$project"](spec, pipeline.context)]
-    return replace(_make_split(pipeline, shard, merge, sort), is_plain=True)
+    if pipeline.source_stage is None:
+        shard = [*shard, *projection_for([sort, *merge] if sort else merge, pipeline.context)]
+    split = _make_split(pipeline, shard, merge, sort.sorter if sort else None)
+    return replace(split, is_plain=True)
 
 
 def _make_split(

@@ -12,6 +12,7 @@ from typing import Any, Final, Literal, TypeAlias
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
+from psdb_query.switches import QUERY_OPTIMIZATIONS
 
 DISABLED: Final = "disabledOptimizations"
 
@@ -40,6 +41,7 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "wideDocuments": "Stores a document with very many fields without decoding it",
     "slicedWrites": "Computes the index entries and log effects of a large write in slices",
 }
+SWITCHES: Final[tuple[str, ...]] = (*OPTIMIZATIONS, *QUERY_OPTIMIZATIONS)
 
 
 class Optimizations:
@@ -49,17 +51,21 @@ class Optimizations:
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._parameters = parameters
-        self._uses = dict.fromkeys(OPTIMIZATIONS, 0)
+        self._uses = dict.fromkeys(SWITCHES, 0)
 
     def allows(self, name: Name) -> bool:
         return name not in self._parameters[DISABLED]
+
+    @property
+    def disabled(self) -> tuple[str, ...]:
+        return tuple(self._parameters[DISABLED])
 
     @property
     def vectorizes(self) -> bool:
         """Whether both the switch and the public parameter allow vectorized execution."""
         return self._parameters["enableVectorizedExecution"] and self.allows("vectorized")
 
-    def count(self, name: Name) -> None:
+    def count(self, name: str) -> None:
         """Count one use."""
         self._uses[name] += 1
 

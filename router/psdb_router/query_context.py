@@ -61,6 +61,8 @@ class QueryContexts:
             version=self.version,
             javascript=self._scripts(),
             vectorized=self.optimizations.vectorizes,
+            disabled=self.optimizations.disabled,
+            note_use=self.optimizations.count,
         )
         env = make_env(*self._moment(op), user_roles=user_roles(op))
         if let:

@@ -48,25 +48,24 @@ class MemoryForeign:
         self.docs = world.collections.get((database, name), [])
         self.indexed = world.indexed.get((database, name), ())
 
-    def run(self, pipeline: Pipeline, env: dict[str, Any]) -> Any:
+    def run(self, pipeline: Pipeline, run: Run) -> Any:
         self.world.foreign_runs += 1
-        return pipeline.run(batches(self.docs, 3), Run(self.world, env))
+        return pipeline.run(batches(self.docs, 3), run)
 
     async def index_entries(self, path: str, values: list[Any], collation: Any) -> int | None:
         """Overestimate for a single value, so that tests reach the planned subqueries too."""
         return 1000 * (len(values) == 1) if path in self.indexed else None
 
     async def lookup(
-        self, path: str, values: list[Any], collation: Any
+        self, path: str, values: list[Any], context: CompileContext, run: Run
     ) -> list[dict[str, Any]] | None:
         if path not in self.indexed:
             return None
         self.world.index_lookups += 1
         pipeline = compile_pipeline(
-            [{"$match": {"$or": [{path: {"$eq": value}} for value in values]}}],
-            CompileContext(collation=collation),
+            [{"$match": {"$or": [{path: {"$eq": value}} for value in values]}}], context
         )
-        return [doc async for batch in self.run(pipeline, {}) for doc in batch]
+        return [doc async for batch in self.run(pipeline, run) for doc in batch]
 
 
 class World:

@@ -113,7 +113,8 @@ _BY_MODULE = {
     },
     "psdb_query.filters.filter": {"_REORDERED_BATCH_MIN": FEW, "_REORDERED_NODES_MAX": FEW},
     "psdb_query.pipeline_compiler": {"_SHALLOW_STAGES_MAX": FEW},
-    "psdb_query.pipeline_split": {"_MERGED_BATCH": FEW, "_PROJECTED_FIELDS_MAX": FEW},
+    "psdb_query.pipeline_split": {"_MERGED_BATCH": FEW},
+    "psdb_query.stages.shard_fields": {"_PROJECTED_FIELDS_MAX": FEW},
     "psdb_query.scripts.where_paths": {"_SOURCE_CHARACTERS_MAX": (0,)},
     "psdb_query.search.fulltext.matching.fuzzy": {"_SCAN_RATIO": FEW},
     "psdb_query.search.fulltext.matching.phrases": {"_FEW_DOCUMENTS": FEW},
@@ -190,7 +191,7 @@ _BY_MODULE = {
         "_UNWOUND_ROWS_MIN": FEW,
     },
     "psdb_shardsvr.pipelines.merge": {"_TEMPLATE_FIELDS_MAX": FEW},
-    "psdb_shardsvr.pipelines.source_planning": {"_SOURCE_BYTES_MAX": SIZES},
+    "psdb_shardsvr.reads.access_rules": {"_SOURCE_BYTES_MAX": SIZES},
     "psdb_shardsvr.planning.access_paths.enumeration": {
         "MERGED_SCANS_MAX": FEW,
         "OR_BRANCHES_MAX": FEW,

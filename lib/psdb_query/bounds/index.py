@@ -27,6 +27,7 @@ from psdb_query.bounds.intervals import (
 from psdb_query.context import Collation, Env
 from psdb_query.filters import tree
 from psdb_query.filters.branches import branches_of
+from psdb_query.filters.filter import walk
 
 
 class IndexField(Struct, frozen=True):
@@ -353,6 +354,10 @@ def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice
         # The index reads a numeric component as an array index. A filter also reads it as a field
         # name, which may be missing.
         parts = [part if part.present else UNBOUNDED for part in parts]
+    if field.path[-1:].isdigit() and _has_array_index(field.path):
+        # An array at that position is one key, so its elements have none.
+        nested = map(_matches_elements, paced(found))
+        parts = [UNBOUNDED if is_in else part for is_in, part in zip(nested, parts, strict=True)]
     if field.points_only:
         pairs = [
             (predicate, part)
@@ -374,6 +379,11 @@ def _choice(found: list[_Predicate], field: IndexField, scope: Scope) -> _Choice
         *(predicate.scopes for predicate in paced(found[1:], 4))
     )
     return _Choice(all_of(parts), answered, frozenset(scopes), enforced)
+
+
+def _matches_elements(predicate: _Predicate) -> bool:
+    nodes = () if isinstance(predicate.node, ExprComparison) else walk(predicate.node)
+    return any(type(node) is tree.ElemMatchValue for node in nodes)
 
 
 def _has_array_index(path: str) -> bool:

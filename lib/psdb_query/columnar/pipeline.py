@@ -61,7 +61,7 @@ class ColumnPipeline:
         """Run only the vectorized stages."""
         streams = [source]
         for stage in self.stages:
-            streams.append(stage.run(streams[-1], run))
+            streams += run.streams(stage.stage, stage.run, streams[-1])
         try:
             async for batch in streams[-1]:
                 yield batch

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-_NONDETERMINISTIC: Final = frozenset(
-    (
-        "$accumulator", "$createObjectId", "$createUUID", "$currentDate", "$function", "$rand",
-        "$sample", "$sampleRate",
-    )
-)  # fmt: skip
+from psdb_base.scheduling.pausing import paced
+
+RANDOM: Final = frozenset(
+    ("$createObjectId", "$createUUID", "$currentDate", "$rand", "$sample", "$sampleRate")
+)
+_NONDETERMINISTIC: Final = RANDOM | {"$accumulator", "$function"}
 
 
-def is_nondeterministic(spec: Any) -> bool:
+def is_nondeterministic(spec: Any, operators: frozenset[str] = _NONDETERMINISTIC) -> bool:
     """Return whether an expression, a filter or a list of stages may be nondeterministic."""
-    if type(spec) is dict:
-        return any(
-            name in _NONDETERMINISTIC or is_nondeterministic(value) for name, value in spec.items()
-        )
-    return type(spec) is list and any(map(is_nondeterministic, spec))
+    if type(spec) is dict and not operators.isdisjoint(spec):
+        return True
+    parts = spec.values() if type(spec) is dict else spec if type(spec) is list else ()
+    return any(is_nondeterministic(part, operators) for part in paced(parts))

@@ -23,6 +23,7 @@ from psdb_query.sizes import check_expanded
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.meta import MetaBatch, cut, per_document
 from psdb_query.stages.ports import Batch, PipelinePorts
+from psdb_query.stages.statistics import Report, Work
 
 if TYPE_CHECKING:
     from psdb_query.geo.regions import NearPoint
@@ -39,7 +40,7 @@ BATCH_DOCUMENTS: Final = 1024
 
 
 class Run(Struct, frozen=True):
-    """The context of one pipeline execution.
+    """The context of one pipeline execution, which its sub-pipelines inherit.
 
     Attributes:
         ports: The server's services.
@@ -50,6 +51,8 @@ class Run(Struct, frozen=True):
         nearest_first: The field and query point, if the source already returns the documents of a
             leading `$geoNear` in order of distance.
         scripted: Whether expressions may call JavaScript and must run through `ports.apply`.
+        report: Collects the work of each stage for `explain`, which omits `$out` and `$merge`.
+        work: Within a stage of such a pipeline, collects its reads of other collections.
     """
 
     ports: PipelinePorts
@@ -58,6 +61,18 @@ class Run(Struct, frozen=True):
     memory_bytes: int = SORT_MEMORY_BYTES_MAX
     nearest_first: tuple[str, NearPoint] | None = None
     scripted: bool = False
+    report: Report | None = None
+    work: Work | None = None
+
+    def streams(
+        self, stage: Stage, start: Callable[[Any, Run], AsyncIterator[Any]], source: Any
+    ) -> list[AsyncIterator[Any]]:
+        """Start a stage, and return the streams to close, of which the last is its output."""
+        if self.report is None:
+            return [start(source, self)]
+        work = self.report[stage] = Work()
+        output = start(source, replace(self, report=None, work=work))
+        return [output, self.report.observed(work, output)]
 
     def binding(self, values: Mapping[str, Any]) -> Run:
         """Return a copy with additional variables."""

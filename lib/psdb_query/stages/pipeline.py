@@ -1,4 +1,4 @@
-"""The compiled pipeline, with dependency analysis and the prefix that a query plan can execute."""
+"""The compiled pipeline, and the analysis of the fields that stages need."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.sizes import check_results, may_multiply
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch, EncodedBatch
+from psdb_query.stages.streaming.match import MatchStage
 from psdb_query.stages.table import STAGES
 
 
@@ -53,6 +54,23 @@ class Pipeline(Struct, frozen=True):
         return first if first is not None and STAGES[first.name].source else None
 
     @property
+    def match(self) -> MatchStage | None:
+        """The leading `$match`, if there is one."""
+        return self.stages[0] if self.stages and type(self.stages[0]) is MatchStage else None
+
+    @property
+    def needs_index(self) -> bool:
+        """Whether it has `$text` or `$geoNear`, and so cannot run over a list of documents."""
+        is_text = self.match is not None and self.match.is_text
+        return is_text or any(STAGES[stage.name].needs_index for stage in self.stages)
+
+    @property
+    def calls_scripts(self) -> bool:
+        """Whether it or a sub-pipeline may call JavaScript."""
+        text = paced_repr(self.spec)
+        return any(name in text for name in ("$accumulator", "$function", "$where"))
+
+    @property
     def is_search(self) -> bool:
         """Whether the first stage reads a search index."""
         return bool(self.stages) and STAGES[self.stages[0].name].searches
@@ -62,7 +80,7 @@ class Pipeline(Struct, frozen=True):
     def may_read_meta(self) -> bool:
         """False if no stage uses `$meta`. A leading filter, which may be long, is not searched."""
         if (known := self.derived.get("reads_meta")) is None:
-            match = self.leading().match
+            match = self.match
             is_plain = match is not None and not match.filter.has_expression
             searched = self.spec[1:] if is_plain and "$match" in self.spec[0] else self.spec
             known = self.derived["reads_meta"] = "$meta" in paced_repr(searched)
@@ -77,31 +95,23 @@ class Pipeline(Struct, frozen=True):
         return bool(known)
 
     async def run(
-        self,
-        source: AsyncIterator[Batch],
-        run: Run,
-        *,
-        skip_stages: int = 0,
-        counts: list[int] | None = None,
+        self, source: AsyncIterator[Batch], run: Run, *, skip_stages: int = 0
     ) -> AsyncIterator[Batch]:
         """Run the pipeline, omitting the first `skip_stages` stages, which the source has applied.
 
         The source and all stages are closed when the result is exhausted, fails or is closed.
-        For `explain`, `counts` receives the number of documents that each stage returns, and the
-        final `$out` or `$merge` is omitted.
         """
         streams, multiplies = [source], self.multiplies
-        stages = self.stages[skip_stages : -1 if counts is not None and self.writes else None]
+        stages = self.stages[skip_stages : -1 if run.report is not None and self.writes else None]
         try:
             if stages and stages[0].binds_variables:
                 output, run = await stages[0].begin(source, run)
-                streams += _observed(output, counts)
+                streams.append(output)
                 stages = stages[1:]
             for stage in stages:
                 if multiplies and stage is self.writes:
                     streams.append(_checked(streams[-1]))
-                output = stage.run(streams[-1], run)
-                streams += _observed(output, counts)
+                streams += run.streams(stage, stage.run, streams[-1])
             if multiplies:
                 streams.append(_checked(streams[-1]))
             async for batch in streams[-1]:
@@ -118,58 +128,11 @@ class Pipeline(Struct, frozen=True):
         """Return the specification to send to another server, for use with place `internal`."""
         return [spec for stage in self.stages for spec in stage.wire()]
 
-    def leading(self) -> LeadingStages:
-        """Return the leading stages that the query planner can execute."""
-        return _leading(self.stages)
-
 
 def pipeline_of(stages: Sequence[Stage], context: StageContext) -> Pipeline:
     """Return the pipeline that consists of some compiled stages."""
     spec = tuple(spec for stage in stages for spec in stage.wire())
     return Pipeline(tuple(stages), spec, needed_paths(stages), context)
-
-
-class LeadingStages(Struct, frozen=True):
-    """The leading stages of a pipeline, which the planner can push down into the source query.
-
-    Attributes:
-        match: The leading `$match` stage, or None.
-        after_match: The `skip_stages` value for a source that applies `match`.
-        sort: The `$sort` stage that comes next, or None.
-        after_sort: The `skip_stages` value for a source that also applies the sort and its limit.
-        limit: The most documents that the pipeline consumes after `match` and `sort`, or None.
-    """
-
-    match: Any
-    after_match: int
-    sort: Any
-    after_sort: int
-    limit: int | None
-
-
-def _leading(stages: tuple[Stage, ...]) -> LeadingStages:
-    match = sort = None
-    at = 0
-    if at < len(stages) and stages[at].name == "$match":
-        match = stages[at]
-        at += 1
-    after_match = after_sort = at
-    if at < len(stages) and stages[at].name == "$sort" and not stages[at].sets_metadata:
-        sort = stages[at]
-        at += 1
-        after_sort = at
-    limit: int | None = getattr(sort, "limit", None)
-    skipped = 0
-    for stage in stages[at:]:
-        if stage.name == "$skip":
-            skipped += getattr(stage, "count", 0)
-        elif stage.name == "$limit":
-            bound = skipped + getattr(stage, "count", 0)
-            limit = bound if limit is None else min(limit, bound)
-            break
-        elif not stage.one_to_one:
-            break
-    return LeadingStages(match, after_match, sort, after_sort, limit)
 
 
 def wants_bson(stages: Sequence[Stage]) -> bool:
@@ -206,18 +169,3 @@ async def _checked(batches: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
         if type(batch) is not EncodedBatch:
             check_results(batch)
         yield batch
-
-
-def _observed(stream: AsyncIterator[Batch], counts: list[int] | None) -> list[AsyncIterator[Batch]]:
-    """Return a stage's output, followed by a stream that counts it if there are `counts`."""
-    if counts is None:
-        return [stream]
-    at = len(counts)
-    counts.append(0)
-
-    async def counting() -> AsyncIterator[Batch]:
-        async for batch in stream:
-            counts[at] += len(batch)
-            yield batch
-
-    return [stream, counting()]

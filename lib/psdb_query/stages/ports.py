@@ -13,7 +13,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_query.context import Collation, Env
+from psdb_query.context import Collation, CompileContext, Env
 
 if TYPE_CHECKING:
     from psdb_query.search.model import SearchSource
@@ -47,17 +47,17 @@ class ForeignSource(Protocol):
 
     query_cost: int
 
-    def run(self, pipeline: Any, env: Env) -> AsyncIterator[Batch]:
-        """Run a `Pipeline` over the collection, with the variables in `env`."""
+    def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:
+        """Run a `Pipeline` over the collection, with the `Run` of the calling stage."""
         ...
 
     async def lookup(
-        self, path: str, values: list[Any], collation: Collation | None
+        self, path: str, values: list[Any], context: CompileContext, run: Any
     ) -> Batch | None:
         """Use an index to fetch the documents that match `{path: {$in: values}}`.
 
         The result may include other documents, but no duplicates. None means that there is no
-        suitable index with this collation, and the caller must scan the collection.
+        suitable index with the context's collation, and the caller must scan the collection.
         """
         ...
 

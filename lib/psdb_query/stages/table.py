@@ -36,6 +36,10 @@ class StageDefinition(Struct, frozen=True):
         searches: Is a source that reads the collection's documents through a search index.
         writes: Writes to a collection.
         foreign: Reads or writes other collections.
+        needs_index: Reads the collection through an index, so only its shards can run it.
+        of_cluster: Reports on the whole cluster, so a router generates its documents.
+        of_servers: The same, but only in the `admin` and `config` databases.
+        passes_filters: A later `$match` may precede it, for the paths that it does not modify.
         in_facet: Is allowed in `$facet` (40600).
         in_sub_pipeline: Is allowed in `$lookup` (51047) and `$unionWith` (31441).
         in_lookup: Is allowed in `$lookup`, if `in_sub_pipeline` is set too.
@@ -66,6 +70,10 @@ class StageDefinition(Struct, frozen=True):
     searches: bool = False
     writes: bool = False
     foreign: bool = False
+    needs_index: bool = False
+    of_cluster: bool = False
+    of_servers: bool = False
+    passes_filters: bool = False
     in_facet: bool = True
     in_sub_pipeline: bool = True
     in_lookup: bool = True
@@ -120,8 +128,13 @@ def _grouping(module: str, *, on_shard: bool = True) -> StageDefinition:
 
 
 _PROJECTION: Final = StageDefinition(
-    "streaming.projection", in_update=True, vectorized="projection"
+    "streaming.projection", in_update=True, vectorized="projection", passes_filters=True
 )
+_REPLACEMENT: Final = replace(_PROJECTION, passes_filters=False)
+_OF_CLUSTER: Final = replace(
+    _server(collectionless=True, in_view=False, since=Version.V8_0), of_cluster=True
+)
+_OF_SERVERS: Final = replace(_server(collectionless=True, in_view=False), of_servers=True)
 _FUSION: Final = StageDefinition(
     "fusion",
     on_shard=False,
@@ -150,7 +163,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     ),
     "$collStats": _server("diagnostics", on_every_shard=True, api_v1=True),
     "$count": _grouping("grouping.group"),
-    "$currentOp": _server("diagnostics", collectionless=True, in_view=False, on_every_shard=True),
+    "$currentOp": replace(_OF_SERVERS, module="diagnostics", on_shard=True, on_every_shard=True),
     "$densify": StageDefinition("series.densify", on_shard=False),
     "$documents": StageDefinition(
         "sources", on_shard=False, first_only=True, source=True, in_facet=False,
@@ -161,17 +174,23 @@ STAGES: Final[dict[str, StageDefinition]] = {
         blocks=True,
     ),
     "$fill": StageDefinition("series.fill", on_shard=False),
-    "$geoNear": StageDefinition("geo_near", in_facet=False),
-    "$graphLookup": StageDefinition("joins.graph_lookup", on_shard=False, foreign=True),
-    "$group": StageDefinition("grouping.group", vectorized="group", selects=True, blocks=True),
+    "$geoNear": StageDefinition("geo_near", in_facet=False, needs_index=True),
+    "$graphLookup": StageDefinition(
+        "joins.graph_lookup", on_shard=False, foreign=True, passes_filters=True,
+    ),
+    "$group": StageDefinition(
+        "grouping.group", vectorized="group", selects=True, blocks=True, passes_filters=True,
+    ),
     "$indexStats": _server(on_every_shard=True),
     "$limit": StageDefinition("streaming.slicing", vectorized="selection"),
-    "$listClusterCatalog": _server(collectionless=True, in_view=False, since=Version.V8_0),
-    "$listLocalSessions": _server("diagnostics", collectionless=True, in_view=False),
-    "$listSampledQueries": _server(collectionless=True, in_view=False),
+    "$listClusterCatalog": _OF_CLUSTER,
+    "$listLocalSessions": replace(_OF_SERVERS, module="diagnostics"),
+    "$listSampledQueries": _OF_SERVERS,
     "$listSearchIndexes": replace(_server("search"), on_shard=True),
     "$listSessions": _server("diagnostics", in_view=False),
-    "$lookup": StageDefinition("joins.lookup", on_shard=False, foreign=True, vectorized="lookup"),
+    "$lookup": StageDefinition(
+        "joins.lookup", on_shard=False, foreign=True, vectorized="lookup", passes_filters=True,
+    ),
     "$match": StageDefinition("streaming.match", vectorized="selection", selects=True),
     "$merge": StageDefinition(
         "output", on_shard=False, last_only=True, writes=True, foreign=True, in_facet=False,
@@ -183,14 +202,12 @@ STAGES: Final[dict[str, StageDefinition]] = {
     ),
     "$planCacheStats": _server("diagnostics", on_every_shard=True),
     "$project": _PROJECTION,
-    "$querySettings": _server(
-        "diagnostics", collectionless=True, in_view=False, since=Version.V8_0,
-    ),
+    "$querySettings": replace(_OF_CLUSTER, module="diagnostics"),
     "$queryStats": _server(collectionless=True, in_view=False),
     "$rankFusion": replace(_FUSION, disabled_code=Code.QUERY_FEATURE_NOT_ALLOWED),
     "$redact": StageDefinition("streaming.redact"),
-    "$replaceRoot": _PROJECTION,
-    "$replaceWith": _PROJECTION,
+    "$replaceRoot": _REPLACEMENT,
+    "$replaceWith": _REPLACEMENT,
     "$rerank": StageDefinition(None, api_v1=False),
     "$sample": StageDefinition("streaming.slicing", vectorized="selection", selects=True),
     "$score": StageDefinition("score", on_shard=False, api_v1=False, since=Version.V8_3),
@@ -200,15 +217,20 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$set": _PROJECTION,
     "$setWindowFields": StageDefinition(
         "series.set_window_fields", on_shard=False, vectorized="set_window_fields",
+        passes_filters=True,
     ),
-    "$shardedDataDistribution": _server(collectionless=True, in_view=False),
-    "$skip": StageDefinition("streaming.slicing", vectorized="selection", selects=True),
-    "$sort": StageDefinition("sort", vectorized="sort", selects=True, blocks=True),
+    "$shardedDataDistribution": _OF_SERVERS,
+    "$skip": StageDefinition(
+        "streaming.slicing", vectorized="selection", selects=True, on_shard=False,
+    ),
+    "$sort": StageDefinition(
+        "sort", vectorized="sort", selects=True, blocks=True, passes_filters=True,
+    ),
     "$sortByCount": _grouping("grouping.group"),
     "$unionWith": StageDefinition("joins.union_with", on_shard=False, foreign=True,
         in_transaction=False),
     "$unset": _PROJECTION,
-    "$unwind": StageDefinition("streaming.unwind", vectorized="unwind"),
+    "$unwind": StageDefinition("streaming.unwind", vectorized="unwind", passes_filters=True),
     "$vectorSearch": _search(in_lookup=False),
 }  # fmt: skip
 
@@ -220,6 +242,12 @@ def stage_name(element: Document) -> str:
             40323, "A pipeline stage specification object must contain exactly one field."
         )
     return next(iter(element))
+
+
+def row_of(element: object) -> StageDefinition:
+    """Return the row of an element that is not yet validated. An invalid one has the defaults."""
+    name = next(iter(element), "") if type(element) is dict else ""
+    return STAGES.get(name) or StageDefinition(None)
 
 
 def find_stage(name: str) -> StageDefinition:

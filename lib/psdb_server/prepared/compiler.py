@@ -73,6 +73,7 @@ class Compiler:
             context.table_scans,
             context.skip_scans,
             context.vectorized,
+            context.disabled,
             context.javascript is None,
             context.random is None,
         )

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Final, TypeVar
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -17,16 +19,19 @@ from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import columnar
 from psdb_query.collation.spec import Collation as Compiled
-from psdb_query.context import COLLATABLE_TYPES, Collation, CompileContext, Env
+from psdb_query.context import Collation, CompileContext, Env
+from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.encoding import encode_batches
+from psdb_query.stages.joins.subqueries import equals_any, may_serve
 from psdb_query.stages.meta import SEARCH_META, with_scores
-from psdb_query.stages.model import Run
+from psdb_query.stages.model import Run, empty
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
 from psdb_query.stages.search_merge import ShardSearch
+from psdb_query.stages.statistics import Work
 from psdb_query.stages.table import STAGES
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache
@@ -39,6 +44,7 @@ from psdb_router.pipelines.row_ports import RowPorts
 from psdb_router.query_context import QueryContexts
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.writes.sharded_writes import ShardedWriter
+from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
@@ -86,6 +92,14 @@ class RouterPorts(RowPorts):
         """The operation that currently runs the pipeline: the aggregate, then each getMore."""
         return self.passthrough.op
 
+    def start(self, pipeline: Pipeline, env: Env) -> Run:
+        """Return the context for the router's part of a pipeline."""
+        engine = pipeline.context.expressions.javascript
+        if isinstance(engine, Scripts) and engine.used and pipeline.calls_scripts:
+            self.scripts = self.scripts or engine
+        may_spill = bool(self.passthrough.body.get("allowDiskUse", True))
+        return Run(self, env, may_spill, self.memory_bytes, scripted=self.scripts is not None)
+
     async def yield_point(self, documents: int | None = None) -> None:
         await self.op.yield_point(documents)
 
@@ -130,28 +144,28 @@ class RouterForeign:
         self._db = db
         self._name = name
 
-    async def run(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+    async def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:
         """Run a pipeline on the collection, split like any other.
 
         A view or a collection of another engine receives only a leading `$match` without variables.
         """
         if await self._may_split(pipeline):
-            batches = _run_split(self._ports, await self._command(pipeline, env), pipeline, env)
+            batches = _run_split(self._ports, await self._command(pipeline, run.env), pipeline, run)
         else:
-            match = pipeline.leading().match
-            spec = {} if match is None or _has_variables(match.spec) else match.spec
-            source = read_all(self._ports, self._db, self._name, spec)
-            batches = pipeline.run(source, Run(self._ports, env))
+            spec = {} if pipeline.match is None else pipeline.match.spec
+            spec = {} if "$$" in repr(spec) or is_nondeterministic(spec) else spec
+            batches = pipeline.run(read_all(self._ports, self._db, self._name, spec, run.work), run)
         async for batch in batches:
             yield batch
 
     async def _may_split(self, pipeline: Pipeline) -> bool:
         if pipeline.source_stage is not None:
             return STAGES[pipeline.source_stage.name].on_shard
-        match = pipeline.leading().match
-        if (match and match.is_text) or any(each.name == "$geoNear" for each in pipeline.stages):
-            return True  # only a shard can run these
-        return bool(pipeline.stages) and await self._is_collection()
+        return pipeline.needs_index or (
+            bool(pipeline.stages)
+            and await self._is_collection()
+            and pipeline.context.expressions.uses("splitSubPipeline")
+        )
 
     async def _is_collection(self) -> bool:
         placement = await self._ports.routing.find(self._db, self._name)
@@ -178,17 +192,20 @@ class RouterForeign:
             options["collation"] = {"locale": "simple"}
         return options
 
+    async def _is_indexed(self, path: str, values: list[Any], collation: Collation | None) -> bool:
+        specs = await self._ports.indexes.of(self._db, self._name)
+        return any(may_serve(spec, path, values, collation) for spec in specs)
+
     async def lookup(
-        self, path: str, values: list[Any], collation: Collation | None
+        self, path: str, values: list[Any], context: CompileContext, run: Run
     ) -> Batch | None:
         """Fetch documents by equality on the shards; return None if no index supports that."""
-        specs = await self._ports.indexes.of(self._db, self._name)
-        if not any(_serves(spec, path, values, collation) for spec in specs):
-            return None
-        found: Batch = []
-        async for batch in read_all(self._ports, self._db, self._name, {path: {"$in": values}}):
-            found += batch
-        return found
+        if await self._is_indexed(path, values, context.collation) and context.uses("indexJoin"):
+            batches = read_all(
+                self._ports, self._db, self._name, equals_any(path, values), run.work
+            )
+            return [document async for batch in batches for document in batch]
+        return None
 
     async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None
@@ -196,12 +213,11 @@ class RouterForeign:
         """Count the matches of some values in a collection, if an index supports that."""
         if not values or not await self._is_collection():
             return None
-        specs = await self._ports.indexes.of(self._db, self._name)
-        if not any(_serves(spec, path, values, collation) for spec in specs):
+        if not await self._is_indexed(path, values, collation):
             return None
         body: Document = {
             "aggregate": self._name,
-            "pipeline": [{"$match": {path: {"$in": values}}}, {"$count": "n"}],
+            "pipeline": [{"$match": equals_any(path, values)}, {"$count": "n"}],
             "$db": self._db,
             **await self._options(),
         }
@@ -213,34 +229,20 @@ def _has_no_collation(placement: ChunkMap | Target) -> bool:
     return isinstance(placement, ChunkMap) and not placement.collation
 
 
-def _serves(spec: Document, path: str, values: list[Any], collation: Collation | None) -> bool:
-    """Return whether an index can find every document by equality on `path`."""
-    first = next(iter(spec["key"].items()))
-    if first[0] != path or first[1] not in (1, -1):
-        return False
-    if any(spec.get(name) for name in ("hidden", "partialFilterExpression", "sparse")):
-        return False
-    default = spec.get("collation")
-    is_same = (Compiled.parse(default) if default else None) == collation
-    return is_same or COLLATABLE_TYPES.isdisjoint(map(type, values))
-
-
-def _has_variables(spec: Any) -> bool:
-    return "$$" in repr(spec)
-
-
-async def read_all(ports: RouterPorts, db: str, name: str, spec: Document) -> AsyncIterator[Batch]:
+async def read_all(
+    ports: RouterPorts, db: str, name: str, spec: Document, work: Work | None = None
+) -> AsyncIterator[Batch]:
     """Read the documents that match a filter from a collection or view, on any shards."""
     passthrough = ports.passthrough
     command: Document = {"find": name, "filter": spec, **passthrough.for_read()}
     # The pipeline's collation overrides the collection's default.
-    command["collation"] = passthrough.body.get("collation", {"locale": "simple"})
+    command["collation"] = passthrough.body.get("collation") or {"locale": "simple"}
     try:
-        streams = await _open_anywhere(ports, db, name, command)
+        streams = await _open_anywhere(ports, db, name, command, work)
     except MongoError as error:
         if "resolvedView" not in error.extra:
             raise
-        async for batch in _read_view(ports, db, name, error.extra["resolvedView"], spec):
+        async for batch in _read_view(ports, db, name, error.extra["resolvedView"], spec, work):
             yield batch
         return
     for stream in streams:
@@ -260,27 +262,43 @@ async def check_view_collations(ports: RouterPorts, pipeline: Pipeline) -> None:
 
 
 async def _open_anywhere(
-    ports: RouterPorts, db: str, name: str, command: Document
+    ports: RouterPorts, db: str, name: str, command: Document, work: Work | None
 ) -> list[ShardCursor]:
     """Open a `find` cursor on every shard that the filter targets."""
 
     async def attempt() -> list[ShardCursor]:
         placement = await ports.routing.find(db, name)
-        targets: list[tuple[Shard, RoutingMetadata | None]]
+        shards = []
         if isinstance(placement, ChunkMap):
-            shards = shards_for(
-                ports.contexts, placement, command["filter"], {**command, "$db": db}
-            )
-            targets = await ports.routing.endpoints(placement, shards)
-        else:
-            targets = [(placement.channel, placement.routed)]
-        return (await open_shard_cursors(ports.passthrough, db, command, targets))[0]
+            body = {**command, "$db": db}
+            shards = shards_for(ports.contexts, placement, command["filter"], body)
+        return await _open_on(ports, placement, shards, db, command, work)
 
     return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)
 
 
+async def _open_on(
+    ports: RouterPorts,
+    placement: ChunkMap | Target,
+    shards: list[str],
+    db: str,
+    command: Document,
+    work: Work | None,
+) -> list[ShardCursor]:
+    targets: list[tuple[Shard, RoutingMetadata | None]]
+    if isinstance(placement, ChunkMap):
+        targets = await ports.routing.endpoints(placement, shards)
+    else:
+        targets = [(placement.channel, placement.routed)]
+    if work is not None:  # a cursor's replies have no statistics
+        inner = {name: value for name, value in command.items() if name not in GENERIC_FIELDS}
+        explain = {"explain": inner, "verbosity": "executionStats", **ports.passthrough.for_read()}
+        work.add(await ports.passthrough.run_on_each(targets, db, explain))
+    return (await open_shard_cursors(ports.passthrough, db, command, targets))[0]
+
+
 async def _read_view(
-    ports: RouterPorts, db: str, name: str, view: Document, spec: Document
+    ports: RouterPorts, db: str, name: str, view: Document, spec: Document, work: Work | None
 ) -> AsyncIterator[Batch]:
     """Read the matching documents of a view on sharded collections by running its pipeline."""
     passthrough = ports.passthrough
@@ -299,15 +317,19 @@ async def _read_view(
         "$db": db,
         **passthrough.for_read("allowDiskUse", "collation"),
     }
-    async for batch in run_pipeline(ports, body):
+    async for batch in run_pipeline(ports, body, work):
         yield batch
 
 
-async def run_pipeline(ports: RouterPorts, body: Document) -> AsyncIterator[Batch]:
+async def run_pipeline(
+    ports: RouterPorts, body: Document, work: Work | None = None
+) -> AsyncIterator[Batch]:
     """Run the pipeline of an `aggregate` command body on the shards that it targets."""
     context, env = ports.contexts.for_command(body, ports.op)
     compiled = compile_request(ports.contexts, ports.routing, context, body)
-    async for batch in _run_split(ports, body, compiled, env):
+    async for batch in _run_split(
+        ports, body, compiled, replace(ports.start(compiled, env), work=work)
+    ):
         yield batch
 
 
@@ -323,14 +345,14 @@ def compile_request(
 
 
 async def _run_split(
-    ports: RouterPorts, body: Document, compiled: Pipeline, env: Env
+    ports: RouterPorts, body: Document, compiled: Pipeline, run: Run
 ) -> AsyncIterator[Batch]:
     db, name = body["$db"], body["aggregate"]
 
     async def attempt() -> AsyncIterator[Batch]:
         placement = await ports.routing.find(db, name)
         shards = target_shards(ports.contexts, placement, compiled, body)
-        return await open_pipeline(ports, body, placement, shards, split_pipeline(compiled), env)
+        return await open_pipeline(ports, body, placement, shards, split_pipeline(compiled), run)
 
     async for batch in await retry_on_stale(ports.routing, f"{db}.{name}", attempt):
         yield batch
@@ -371,7 +393,7 @@ def target_shards(
     source = compiled.source_stage
     if source is not None:
         return placement.owners if STAGES[source.name].on_every_shard else placement.owners[:1]
-    match = compiled.leading().match
+    match = compiled.match
     return shards_for(contexts, placement, match.spec if match is not None else {}, body)
 
 
@@ -381,40 +403,21 @@ async def open_pipeline(
     placement: ChunkMap | Target,
     shards: list[str],
     split: SplitPipeline,
-    env: Env,
+    run: Run,
     shape_hash: str | None = None,
 ) -> AsyncIterator[Batch]:
     """Open cursors for the shards' part of a pipeline and feed them to the merging part.
 
     With the `shape_hash` of the client's command, the shards apply its query settings.
     """
-    run = Run(
-        ports,
-        env,
-        allow_disk_use=bool(body.get("allowDiskUse", True)),
-        memory_bytes=ports.memory_bytes,
-        scripted=ports.scripts is not None,
-    )
     if type(body["aggregate"]) is not str:
-        return split.merger.run(_no_batches(), run)  # a collectionless pipeline, such as $documents
+        return split.merger.run(empty(), run)  # a collectionless pipeline, such as $documents
     first = next(iter(split.shard_stages), None)
     if isinstance(first, ShardSearch) and uses_synonyms(first.serialize()):
         first.synonyms = await _read_synonyms(ports, body, first.search.query.index)
-    command: Document = {
-        "aggregate": body["aggregate"],
-        "pipeline": split.shard_pipeline,
-        "cursor": {"batchSize": _BATCH_DOCUMENTS},
-        "fromRouter": True,
-        **({} if shape_hash is None else {ORIGINAL_SHAPE_HASH: shape_hash}),
-        **ports.passthrough.for_read(),
-    } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
-    targets: list[tuple[Shard, RoutingMetadata | None]]
-    if isinstance(placement, ChunkMap):
-        targets = await ports.routing.endpoints(placement, shards)
-    else:
-        targets = [(placement.channel, placement.routed)]
-    streams, _missing = await open_shard_cursors(ports.passthrough, body["$db"], command, targets)
-    merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, env)
+    command = shard_command(body, split, shape_hash) | ports.passthrough.for_read()
+    streams = await _open_on(ports, placement, shards, body["$db"], command, run.work)
+    merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, run.env)
     if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
         from psdb_query.columnar.stages.model import as_columns
 
@@ -422,6 +425,17 @@ async def open_pipeline(
             as_columns(_closing(merged, streams)), run
         )
     return split.merger.run(_closing(merged, streams), run)
+
+
+def shard_command(body: Document, split: SplitPipeline, shape_hash: str | None) -> Document:
+    """Return the `aggregate` for the shards' part of a pipeline, with the options of the whole."""
+    return {
+        "aggregate": body["aggregate"],
+        "pipeline": split.shard_pipeline,
+        "cursor": {"batchSize": _BATCH_DOCUMENTS},
+        "fromRouter": True,
+        **({} if shape_hash is None else {ORIGINAL_SHAPE_HASH: shape_hash}),
+    } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
 
 
 async def _read_synonyms(ports: RouterPorts, body: Document, index: str) -> dict[str, Batch]:
@@ -451,9 +465,3 @@ async def _closing(
     finally:
         for stream in streams:
             await stream.close()
-
-
-async def _no_batches() -> AsyncIterator[Batch]:
-    batches: tuple[Batch, ...] = ()
-    for batch in batches:
-        yield batch

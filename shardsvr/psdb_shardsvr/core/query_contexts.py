@@ -63,7 +63,6 @@ class QueryContexts:
         self._report_scan = None if scan_report is None else partial(_append_line, scan_report)
         self._parameters = parameters
         self.optimizations = optimizations
-        self._note_vectorized = partial(optimizations.count, "vectorized")
         self._random = random
         self._scripts = scripts
         self._moment = moment
@@ -92,7 +91,8 @@ class QueryContexts:
             skip_scans=self._parameters["enableIndexSkipScans"],
             report_scan=self._report_scan,
             vectorized=self.optimizations.vectorizes,
-            note_vectorized=self._note_vectorized,
+            disabled=self.optimizations.disabled,
+            note_use=self.optimizations.count,
         )
 
     def prepared(self, collation: Collation | None) -> CompileContext:
@@ -100,7 +100,8 @@ class QueryContexts:
 
         It accepts only what every client may run. See also `runs_quickly`.
         """
-        return CompileContext(collation, javascript=self._scripts(), api_strict=True)
+        scripts, disabled = self._scripts(), self.optimizations.disabled
+        return CompileContext(collation, javascript=scripts, api_strict=True, disabled=disabled)
 
     @pausable
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:

@@ -8,15 +8,13 @@ from typing import TYPE_CHECKING, Final
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.stages.pipeline import Pipeline, gains_from_columns
+from psdb_query.stages.pipeline import gains_from_columns
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.pipelines.source_planning import PlannedSource
-from psdb_shardsvr.planning import Query, next_records
+from psdb_shardsvr.planning import next_records
 from psdb_shardsvr.planning.execution import Execution
-from psdb_shardsvr.planning.javascript import AnyExecution
 from psdb_shardsvr.planning.stages.column_scan import ColumnScan, may_vectorize
+from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_store import columns
-from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
     from psdb_query.columnar.column import Column
@@ -34,15 +32,11 @@ class ColumnSource:
 
     A collection scan passes on the cached columns. The records of any other plan are gathered into
     batches whose columns are read from their bytes.
-
-    Attributes:
-        read_ahead: The records that `is_large` has taken from the plan.
     """
 
-    def __init__(self, query: Query, execution: AnyExecution) -> None:
-        self._query = query
-        self._execution = execution
-        self.read_ahead: list[Record] = []
+    def __init__(self, plan: ReadPlan) -> None:
+        self._plan = plan
+        self._execution = plan.execution
 
     @property
     @pausable
@@ -54,24 +48,26 @@ class ColumnSource:
         return execution.root.offers_batches
 
     @pausable
-    async def is_large(self, op: Operation, pipeline: Pipeline | None = None) -> bool:
-        """Return whether to call `batches`. If not, `read_ahead` precedes the plan's other rows."""
-        rows_min = _rows_min(pipeline)
-        if not may_vectorize(self._query, rows_min):
+    async def is_large(self, op: Operation) -> bool:
+        """Return whether to call `batches`. If not, the plan still has all its records."""
+        rows_min = _rows_min(self._plan)
+        if self._execution is None or not may_vectorize(self._execution.query, rows_min):
             return False
         if self.is_cached:
             return True
-        if self._query.count:  # its rows may be index entries, and nothing reads their fields
+        if (
+            self._execution.query.count
+        ):  # its rows may be index entries, and nothing reads their fields
             return False
         await self._gather(op, rows_min or _ROWS_MIN)
-        is_enough = rows_min is not None and len(self.read_ahead) >= rows_min
+        is_enough = rows_min is not None and len(self._plan.found) >= rows_min
         return (is_enough or not self._execution.done) and has_numpy()
 
     async def _gather(self, op: Operation, count: int) -> None:
         execution, size = self._execution, 0
-        while len(self.read_ahead) < count and size < _BATCH_BYTES and not execution.done:
+        while len(self._plan.found) < count and size < _BATCH_BYTES and not execution.done:
             records = await next_records(execution, op, YIELD_DOCUMENTS)
-            self.read_ahead += records
+            self._plan.found = [*self._plan.found, *records]
             if execution.done:
                 return
             size += len(records[0].raw) * len(records) if records else 0
@@ -88,29 +84,29 @@ class ColumnSource:
                     yield batch
                 await current_op().yield_point()
             return
-        self._query.filter.context.note_vectorized()
-        reader = columns.reader.ColumnReader(self._query.state)
-        while self.read_ahead or not execution.done:
+        self._execution.query.filter.context.note_use("vectorized")
+        reader = columns.reader.ColumnReader(self._execution.query.state)
+        while self._plan.found or not execution.done:
             await self._gather(current_op(), _BATCH_ROWS)
-            records, self.read_ahead = self.read_ahead, []
+            records, self._plan.found = list(self._plan.found), ()
             if records:
                 yield reader.batch_of(records)
 
 
-def may_use_columns(pipeline: Pipeline, found: PlannedSource, *, encodes: bool) -> bool:
+def may_use_columns(plan: ReadPlan, *, encodes: bool) -> bool:
     """Return whether a pipeline is a candidate for vectorized execution, without loading NumPy."""
-    is_large = may_vectorize(found.plan.query, _rows_min(pipeline))
-    if found.near is not None or found.wanted or not is_large:
+    access, read = plan.access, plan.read
+    if access is None or not may_vectorize(access.query, _rows_min(plan)):
         return False
-    leading, stages = pipeline.leading(), pipeline.stages[found.done :]
-    if leading.limit is not None and (leading.sort is None or found.plan.sorted_by_index):
+    if plan.nearest_first or plan.metadata or (encodes and not plan.stages):
+        return False
+    if read.limit is not None and (read.sort is None or access.sorted_by_index):
         return False  # only the first documents are needed
-    scripts = pipeline.context.expressions.javascript
+    scripts = read.context.javascript
     has_loops = scripts is not None and scripts.used  # they can cost more than decoding
-    return has_loops or gains_from_columns(stages, encodes=encodes)
+    return has_loops or gains_from_columns(plan.stages, encodes=encodes)
 
 
-def _rows_min(pipeline: Pipeline | None) -> int | None:
+def _rows_min(plan: ReadPlan) -> int | None:
     """Return the number of records that suffices for a pipeline, if that is lower than usual."""
-    unwinds = pipeline is not None and any(stage.name == "$unwind" for stage in pipeline.stages)
-    return _UNWOUND_ROWS_MIN if unwinds else None
+    return _UNWOUND_ROWS_MIN if any(stage.name == "$unwind" for stage in plan.stages) else None

@@ -16,7 +16,6 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import DEFAULT_CONTEXT, Env
-from psdb_query.filters import compile_filter
 from psdb_query.filters.shapes import id_key
 from psdb_query.stages.output import merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget
@@ -29,10 +28,11 @@ from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.planning import Query, plan_query
 from psdb_shardsvr.planning.indexes import same_collation
-from psdb_shardsvr.planning.lookups import bind_lookup
 from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
+from psdb_shardsvr.reads.access_rules import plan_read
+from psdb_shardsvr.reads.read import Read
+from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
@@ -256,15 +256,9 @@ class _Merge:
         elif collation is None and c.is_ordinary:
             if (key := id_key(spec, c.collation)) is not None:
                 return c.by_id(key)
-            lookup = bind_lookup(self._op, c, spec)
-            if lookup is not None and (records := lookup.records(1)) is not None:
-                lookup.count_access()
-                return records[0] if records else None
-        query = Query(
-            c, compile_filter(spec, self._context), self._env, limit=1, collation=collation
-        )
-        record: Record | None = plan_query(query).open().first()
-        return record
+        read = Read(self._context, self._env, spec, limit=1)
+        plan = plan_read(Source(self._op, c, is_nested=True), read)
+        return next(iter(plan.found), None) if plan.access is None else plan.access.open().first()
 
 
 def _no_match() -> MongoError:

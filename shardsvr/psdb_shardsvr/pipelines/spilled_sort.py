@@ -19,8 +19,8 @@ from psdb_query.stages.spilling import ExternalSort
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.javascript import next_records
-from psdb_shardsvr.planning.planner import plan_query
-from psdb_shardsvr.planning.query import Query
+from psdb_shardsvr.reads.read_plan import ReadPlan
+from psdb_shardsvr.reads.source import Source
 from psdb_store.records.record import NOT_PLAIN, Record
 
 _ROW_BYTES: Final = 64
@@ -34,10 +34,11 @@ class SpilledSort:
         done: All records have been returned.
     """
 
-    def __init__(self, ports: Ports, query: Query) -> None:
+    def __init__(self, ports: Ports, plan: ReadPlan) -> None:
         self.done = False
         self._ports = ports
-        self._query = query
+        self._plan = plan
+        self._query = query = plan.planned.query
         self._left = query.limit
         self._skip = query.skip
         self._rows: AsyncIterator[list[Record]] | None = None
@@ -76,9 +77,9 @@ class SpilledSort:
         assert query.sort is not None
         run = Run(self._ports, query.env, memory_bytes=query.sort_memory_bytes)
         self._sort = ExternalSort("Sort", run)
-        plain = replace(query, sort=None, projection=None, skip=0, limit=None,
-                        meta=query.needs_meta)  # fmt: skip
-        execution = plan_query(plain).open()
+        # The query's filter already hides the orphans of the time at which the read began.
+        read, source = replace(self._plan.read, filter=query.filter), Source(op, query.state)
+        execution = source.plan(read, min=query.min, max=query.max, meta=query.needs_meta).open()
         op.ran(execution)
         while not execution.done:
             rows: list[tuple[bytes, Any]] = []

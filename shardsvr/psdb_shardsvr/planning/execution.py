@@ -67,6 +67,8 @@ class Execution:
             raise self.failed.copy()
         if self._guard is not None:
             self._guard.verify()
+        if self.query.limit is not None:  # the work must not depend on the caller's batch size
+            count = min(count, max(1, self.query.limit - self.returned))
         batch = self._from_buffer(count) if self._buffer else []
         budget = max(count, PULL_MAX)
         while len(batch) < count and budget > 0 and not self.done and not self._buffer:

@@ -143,6 +143,8 @@ def access_of(
         and not _indexes_all_matches(fields, found)
     ):
         return None
+    if (found.answered or found.enforced) and not query.filter.context.uses("trustedBounds"):
+        found = replace(found, answered=frozenset(), enforced=frozenset())
     columns = layout_of(index).columns
     exact = len(found.answered) == len(predicates.conjuncts)
     ranges = key_ranges(found.fields, columns)

@@ -196,25 +196,24 @@ class Lookup:
         """Note that the query needs a running pipeline, which may still use this lookup."""
         self.plan.aggregation_skips = _SKIPPED_AFTER_GIVING_UP
 
-    def count_access(self) -> None:
-        """Count the use of the index, or the scan, for `$indexStats` and `$collStats`."""
-        if not self._scans:
-            self._state.collection.scans += 1
-        for index in {index for index, _, _ in self._scans}:
-            index.accesses += 1
-
-    def charge(self, op: Operation, needed: frozenset[str] | None = None) -> None:
+    def charge(
+        self, op: Operation, needed: frozenset[str] | None = None, *, is_nested: bool = False
+    ) -> None:
         """Count all the work, once the result has been used.
 
         `needed` has the paths that the caller reads. As in a covered plan, documents do not count
         as examined if the index has those paths.
         """
-        self.count_access()
+        if not self._scans:
+            self._state.collection.scans += 1
+        for index in {index for index, _, _ in self._scans}:
+            index.accesses += 1
         if needed is not None and self._is_exact and self.plan.covers(needed):
             self.docs_examined = 0
         op.optimizations.count("preparedStatements")
         op.add_examined(self.keys_examined, self.docs_examined)
-        op.lookup = self.plan
+        if not is_nested:
+            op.lookup = self.plan
 
 
 def _records(state: State, scan: Scan, expected: int) -> Iterator[Record]:

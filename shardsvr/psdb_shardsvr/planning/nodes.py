@@ -369,7 +369,7 @@ class Skip(Node, Struct, frozen=True):
         return {"skipAmount": self.count}
 
     def open(self, query: Query) -> Stage:
-        return combining.Skip(self.child.open(query), self.count)
+        return combining.Skip(self.child.open(query), self.count, query.needed or 0)
 
 
 class Limit(Node, Struct, frozen=True):

@@ -8,7 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_shardsvr.planning import cardinality, explain
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.multi_planner import Outcome
-from psdb_shardsvr.planning.nodes import Node
+from psdb_shardsvr.planning.nodes import CollectionScan, Node
 from psdb_shardsvr.planning.query import Query
 
 
@@ -39,6 +39,10 @@ class Plan:
     def sorted_by_index(self) -> bool:
         """Whether an index provides the requested order, so that no blocking sort is needed."""
         return self.query.sort is not None and not cardinality.has_sort(self.winner)
+
+    @property
+    def scans_collection(self) -> bool:
+        return CollectionScan.stage in self.winner.stages()
 
     @property
     def has_sorted(self) -> bool:

@@ -50,7 +50,7 @@ def plan_query(query: Query) -> Plan:
     if query.allowed is None:
         query.allowed = allowed_indexes(query)
     key = _id_key(query)
-    if key is not None:
+    if key is not None and query.filter.context.uses("idLookup"):
         if _is_express(query):
             return Plan(query, nodes.IdLookup(key, express_stage(query)))
         return Plan(query, _finish(query, Candidate(nodes.IdLookup(key), sorted=True)))
@@ -204,6 +204,8 @@ def _candidates(
         isinstance(node, tree.Always) and not node.value for node in paced(predicates.conjuncts)
     ):
         return [Candidate(nodes.Eof(), sorted=True)], False
+    if not query.filter.context.uses("indexScans"):
+        return [scan_candidate(predicates)], False
     if query.count or query.distinct is not None:
         index_only_plan = index_only.candidate(query, predicates)
         if index_only_plan is not None:

@@ -28,7 +28,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import has_only_fields, plain_projection
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key
-from psdb_shardsvr.planning.lookups import Lookup, bind_lookup, order_of
+from psdb_shardsvr.planning.lookups import Lookup, order_of
 from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_shardsvr.reads.prepared_stages import (
     SOURCE_BYTES_MAX,
@@ -38,6 +38,7 @@ from psdb_shardsvr.reads.prepared_stages import (
     prepare_projection,
 )
 from psdb_shardsvr.reads.projector import Projector
+from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
@@ -92,7 +93,7 @@ class PreparedRead(Struct):
                 if raws is not None:
                     op.looked_up(found=record is not None)
                 return raws
-            lookup = bind_lookup(op, state, spec, self.order, self.hint, self.collation)
+            lookup = Source(op, state).look_up(spec, self.order, self.hint, self.collation)
             if lookup is None or self.skip > KEYS_MAX:
                 return None
             if self.stages is not None and not self.stages.is_one_to_one:

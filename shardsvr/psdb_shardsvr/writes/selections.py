@@ -18,7 +18,10 @@ from psdb_shardsvr.catalog.collections import (
     dropped,
     not_on_view,
 )
-from psdb_shardsvr.planning import AnyExecution, Plan, Query, next_records, plan_query
+from psdb_shardsvr.planning import AnyExecution, Plan, next_records
+from psdb_shardsvr.reads.access_rules import plan_read
+from psdb_shardsvr.reads.read import Read
+from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.statements import Statement
@@ -29,17 +32,12 @@ from psdb_store.records.states import State
 @pausable
 def plan_for(state: State, statement: Statement) -> Plan:
     """Return the query plan for the documents that a statement selects."""
-    return plan_query(
-        Query(
-            state,
-            statement.filter,
-            statement.env,
-            sort=statement.sorter,
-            hint=statement.hint,
-            limit=None if statement.multi else 1,
-            collation=statement.context.collation,
-        )
+    read = Read(
+        statement.context, statement.env, statement.spec, statement.filter, statement.sorter
     )
+    read.limit, read.hint, read.is_live = None if statement.multi else 1, statement.hint, True
+    # The statement's filter hides orphans itself, because it also checks the shard version.
+    return plan_read(Source(statement.command.op, state), read).planned
 
 
 @pausable

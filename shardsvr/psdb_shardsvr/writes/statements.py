@@ -15,7 +15,6 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.wide_documents import WideDocument, fields_of
-from psdb_base.scheduling.large_requests import is_large_request
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter
@@ -26,8 +25,9 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import Compiler
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
-from psdb_shardsvr.planning.lookups import Lookup, bind_lookup
+from psdb_shardsvr.planning.lookups import Lookup
 from psdb_shardsvr.planning.statement_cache import compiler_for
+from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
@@ -167,9 +167,10 @@ class Statement(Struct):
             record = state.by_id(self.id_key)
             self._uncharged = record is not None
             return [] if record is None else [record]
-        if is_large_request() or (sorter is not None and sorter.needs_meta):
+        if sorter is not None and sorter.needs_meta:
             return None
-        lookup = bind_lookup(self.command.op, state, spec, sort_order(sorter), self.hint, collation)
+        source = Source(self.command.op, state)
+        lookup = source.look_up(spec, sort_order(sorter), self.hint, collation)
         if lookup is None:
             return None
         if self.upsert and lookup.others is not None:

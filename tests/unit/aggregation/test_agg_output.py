@@ -19,6 +19,7 @@ from psdb_query.stages.model import Run
 from psdb_query.stages.output_targets import MergeStatement, MergeTarget
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.transactions import check_in_transaction
+from psdb_shardsvr.reads.read import read_of
 from support.agg_kit import (
     Case,
     Fails,
@@ -390,16 +391,16 @@ def test_metadata_follow_their_documents(pipeline: list[Doc], expected: list[Any
 
 
 def test_leading_match_sort_and_limit() -> None:
-    leading = compiled(
+    pipeline = compiled(
         {"$sort": {"a": 1}},
         {"$match": {"b": 2}},
         {"$project": {"a": 1}},
         {"$skip": 3},
         {"$limit": 4},
-    ).leading()
-    assert leading.match.spec == {"b": 2}
-    assert leading.sort.sorter.spec == {"a": 1}
-    assert (leading.after_match, leading.after_sort, leading.limit) == (1, 2, 7)
+    )
+    read = read_of(pipeline, {})
+    assert (read.spec, read.sort.spec, read.skip, read.limit) == ({"b": 2}, {"a": 1}, 3, 4)
+    assert [stage.name for stage in read.stages] == ["$project"]
 
 
 @pytest.mark.parametrize(
@@ -416,7 +417,8 @@ def test_leading_match_sort_and_limit() -> None:
     ],
 )
 def test_how_much_of_the_source_is_examined(stages: list[Doc], limit: int | None) -> None:
-    assert compiled(*stages).leading().limit == limit
+    read = read_of(compiled(*stages), {})
+    assert (read.limit and read.skip + read.limit) == limit
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from psdb_query.stages.grouping.facet import FacetStage
 from psdb_query.stages.grouping.group import GroupStage, make_group
 from psdb_query.stages.model import Stage, StageContext
 from psdb_query.stages.pipeline import Pipeline, pipeline_of
+from psdb_query.stages.shard_fields import projection_for
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.streaming.match import MatchStage, make_match
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
@@ -41,7 +42,8 @@ def split_facet(
         if not rest or (merge := _merging(rest[0], order, own)) is None:
             return None
         selection = [make_match({"r.k": label}, own), *PROJECTIONS["$replaceWith"]("$r.v", own)]
-        on_shards[label] = pipeline_of([*filters, rest[0]], own)
+        kept = [] if merge.reads_exhaustive else projection_for([merge, *rest[1:]], own)
+        on_shards[label] = pipeline_of([*filters, *kept, rest[0]], own)
         merging[name] = pipeline_of([*selection, merge, *rest[1:]], own)
     merger = FacetStage(merging)
     merger.checks_expansion = facet.checks_expansion

@@ -114,7 +114,7 @@ class _Graph:
         self.cache: dict[Any, Batch] = {}
         self.cache_bytes = 0
         self.table: HashTable | None = None
-        self.indexed = self.fits = True
+        self.indexed, self.fits = True, stage.context.expressions.uses("hashJoin")
 
     async def search(self, doc: Document, env: Env) -> tuple[Batch, int]:
         """Return the documents reachable from `doc`, in the order of discovery, and their size."""
@@ -197,7 +197,8 @@ class _Graph:
         ]
 
     async def _fetch(self, values: list[Any]) -> Batch | None:
-        found = await self.foreign.lookup(self.stage.connect_to, values, self.collation)
+        context = self.stage.context.expressions
+        found = await self.foreign.lookup(self.stage.connect_to, values, context, self.run)
         restrict = self.stage.restrict
         if found is None or restrict is None:
             return found
@@ -207,7 +208,7 @@ class _Graph:
         """Scan for the documents with these keys, or for all. Return None if they do not fit."""
         table = HashTable(self.stage.connect_to, self.collation)
         size = 0
-        source = self.foreign.run(self.stage.pipeline, self.run.env)
+        source = self.foreign.run(self.stage.pipeline, self.run)
         try:
             async for batch in source:
                 await self.run.ports.yield_point(len(batch))

@@ -4,10 +4,11 @@
   table exceeds the memory limit, it scans the foreign collection once per block of local documents.
 - An equality join with a sub-pipeline then runs the sub-pipeline over each document's matches.
 - An equality join with `$documents` does the same with those documents as the foreign side.
-- An uncorrelated sub-pipeline, which uses no `let` variable, runs once.
+- An uncorrelated sub-pipeline, which uses no `let` variable and nothing random, runs once.
 - For a correlated sub-pipeline, the result of the stages before the first use of a variable is
   cached. If it exceeds the memory limit, the whole sub-pipeline runs for each document.
-- A correlated search runs for each document, because a cache would lose its metadata.
+- A nested loop runs a query for each local document. It is the reference for the others, and
+  serves a correlated search, whose metadata a cache would lose.
 
 If the first correlated stage is a `$match` whose `$expr` equates a foreign path with a local value,
 the cached documents are hashed on that path. If the optimizer has moved such a `$match` to the
@@ -17,27 +18,29 @@ index for a range, the sub-pipeline runs as a planned query; see `subqueries`.
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
+from functools import cached_property
 from itertools import islice
 from typing import Any, Final, Protocol
 
+from msgspec.structs import replace
+
 from psdb_base.documents import order, paths
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import MISSING, SCALAR_TYPES, Document
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression
-from psdb_query.expressions.volatility import is_nondeterministic
+from psdb_query.expressions.volatility import RANDOM, is_nondeterministic
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.joins.hash_join import HashTable, local_values
-from psdb_query.stages.joins.subqueries import has_many_matches, restricted
+from psdb_query.stages.joins.subqueries import equals_any, has_many_matches, restricted
 from psdb_query.stages.model import Run, StageContext, close, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.ports import Batch
 
 LOOKUP_VALUES: Final = 8192
 """The most values in one index lookup, which is planned without pause points."""
@@ -45,6 +48,7 @@ _CACHE_BYTES: Final = 8 * 1024 * 1024
 """The limit on the results of index lookups that are kept for later local documents."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
+_KEY_TYPES: Final = SCALAR_TYPES | {type(None), type(MISSING)}
 _SUBQUERY_WORK: Final = 32
 """Planning a subquery counts as this many documents toward a yield."""
 
@@ -62,8 +66,8 @@ class JoinStage(Protocol):
     def bind(self, doc: Document, env: Env) -> Env: ...
 
 
-class Join(ABC):
-    """A join algorithm with the state of one execution.
+class Join:
+    """The nested loop join, and the base of the other algorithms. It serves one execution.
 
     Attributes:
         block_documents: The preferred minimum number of documents per call of `matches`.
@@ -73,48 +77,103 @@ class Join(ABC):
     block_documents = 1
     builds_results = True
 
-    @abstractmethod
+    def __init__(self, stage: JoinStage, run: Run) -> None:
+        local, self._path = stage.equality or ("", "")
+        self._parts = paths.split(local)
+        self._stage = stage
+        self._context = stage.context.expressions
+        self._collation = self._context.collation
+        self._pipeline = stage.pipeline or self._full_scan
+        # Loops over arrays have pause points, and a thread for each document would cost more.
+        self._run = replace(run, scripted=run.scripted and self._pipeline.calls_scripts)
+        if stage.collection:
+            self._foreign = run.ports.foreign(stage.database, stage.collection)
+        self._results: dict[str, Batch] = {}
+        self._results_bytes = 0
+
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
+        stage, path = self._stage, self._path
+        return [
+            await self._subquery(stage.bind(doc, env), path, local_values(doc, self._parts))
+            for doc, env in zip(batch, envs, strict=True)
+        ]
+
+    @property
+    def _full_scan(self) -> Pipeline:
+        context = self._stage.context
+        return Pipeline((), (), None, replace(context, place="$lookup", depth=context.depth + 1))
+
+    def _read(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
+        """Run a pipeline over the foreign collection, or without input if there is none."""
+        run = replace(self._run, env=env)
+        if not self._stage.collection:
+            return pipeline.run(empty(), run)
+        return self._foreign.run(pipeline, run)
+
+    async def _subquery(self, env: Env, path: str, values: list[Any]) -> Batch:
+        """Run the sub-pipeline as a query. With a `path`, it gets the documents with the values."""
+        pipeline, key = self._pipeline, self._key_of(env, values)
+        if key in self._results and self._context.uses("subqueryCache"):
+            return self._results[key]
+        await self._run.ports.yield_point(_SUBQUERY_WORK)
+        if path and pipeline.source_stage is not None:
+            equal = {"$match": equals_any(path, values)}
+            pipeline = compile_slice(self._stage, [pipeline.spec[0], equal, *pipeline.spec[1:]])
+        elif path:
+            pipeline = restricted(pipeline, path, values)
+        found = await collect(self._read(pipeline, env)) or []
+        if key and self._results_bytes < min(_CACHE_BYTES, self._run.memory_bytes):
+            self._results[key] = found
+            self._results_bytes += len(key) + sizes_of(found)
+        return found
+
+    def _key_of(self, env: Env, values: list[Any]) -> str:
+        """Return the exact inputs of a subquery as text, or "" if its result is not to be kept."""
+        if self._variables is None:
+            return ""
+        bound = [env[name] for name in self._variables]
+        if not _KEY_TYPES.issuperset(types := list(map(type, bound))):
+            return ""
+        return repr((order.key(values, self._collation), types, bound))
+
+    @cached_property
+    def _variables(self) -> list[str] | None:
+        """The variables that determine the result of a subquery, or None if it is random."""
+        spec = list(self._pipeline.spec)
+        return None if is_nondeterministic(spec) else [*variables_in(spec) & self._stage.let.keys()]
 
 
 def plan_join(stage: JoinStage, run: Run) -> Join:
-    if stage.pipeline is not None and stage.pipeline.is_search:
-        if stage.equality is not None or first_correlated(stage) is not None:
-            return SearchJoin(stage, run)
-    if stage.equality is not None:
-        if not stage.collection:
-            return DocumentsJoin(stage, run)
-        equality = EqualityJoin(stage, run)
-        if stage.pipeline is None or not stage.pipeline.stages:
-            return equality
-        return EqualityPipelineJoin(stage, run, equality)
-    assert stage.pipeline is not None
-    at = first_correlated(stage)
-    if at is None:
+    pipeline, uses = stage.pipeline, stage.context.expressions.uses
+    spec = () if pipeline is None else pipeline.spec
+    at = next((at for at, each in enumerate(spec) if _varies(each, stage)), None)
+    if stage.equality is None and at is None and uses("uncorrelatedCache"):
         return UncorrelatedJoin(stage, run)
-    return CorrelatedJoin(stage, run, at)
+    if pipeline is not None and pipeline.is_search:
+        return Join(stage, run)
+    if stage.equality is None or not uses("hashJoin"):
+        return Join(stage, run) if at is None or stage.equality else CorrelatedJoin(stage, run, at)
+    if not stage.collection:
+        return DocumentsJoin(stage, run)
+    return (EqualityPipelineJoin if pipeline and pipeline.stages else EqualityJoin)(stage, run)
 
 
-def first_correlated(stage: JoinStage) -> int | None:
-    """Return the position of the first stage that uses a `let` variable, or None."""
-    assert stage.pipeline is not None
-    for at, spec in enumerate(stage.pipeline.spec):
-        if references_variable(spec, stage.let):
-            return at
-    return None
+def _varies(spec: Document, stage: JoinStage) -> bool:
+    """Return whether a stage of the sub-pipeline must run again for each local document."""
+    return references_variable(spec, stage.let) or is_nondeterministic(spec, RANDOM)
 
 
 def references_variable(spec: Any, names: dict[str, Any]) -> bool:
     """Return whether a specification may reference one of the variables."""
-    kind = type(spec)
-    if kind is str:
-        return spec.startswith("$$") and spec[2:].partition(".")[0] in names
-    if kind is dict:
-        return any(references_variable(value, names) for value in spec.values())
-    if kind is list:
-        return any(references_variable(value, names) for value in paced(spec))
-    return False
+    return not variables_in(spec).isdisjoint(names)
+
+
+def variables_in(spec: Any) -> set[str]:
+    if type(spec) is str:
+        return {spec[2:].partition(".")[0]} if spec.startswith("$$") else set()
+    parts = spec.values() if type(spec) is dict else spec if type(spec) is list else ()
+    return {name for part in paced(parts) for name in variables_in(part)}
 
 
 def compile_slice(stage: JoinStage, spec: list[Document]) -> Pipeline:
@@ -129,17 +188,6 @@ def compile_slice(stage: JoinStage, spec: list[Document]) -> Pipeline:
         depth=context.depth + 1,
     )
     return part
-
-
-def open_foreign(stage: JoinStage, run: Run) -> ForeignSource:
-    return run.ports.foreign(stage.database, stage.collection)
-
-
-def run_foreign(stage: JoinStage, run: Run, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
-    """Run a pipeline over the foreign collection, or without input if there is none."""
-    if not stage.collection:
-        return pipeline.run(empty(), Run(run.ports, env, run.allow_disk_use, run.memory_bytes))
-    return open_foreign(stage, run).run(pipeline, env)
 
 
 async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
@@ -160,16 +208,7 @@ class EqualityJoin(Join):
     """Joins on `localField` and `foreignField`."""
 
     def __init__(self, stage: JoinStage, run: Run) -> None:
-        assert stage.equality is not None
-        local, self._path = stage.equality
-        self._parts = paths.split(local)
-        self._stage = stage
-        self._run = run
-        self._collation = stage.context.expressions.collation
-        self._foreign = open_foreign(stage, run)
-        self._full_scan = stage.context.compile(
-            [], stage.context.expressions, place="$lookup", depth=stage.context.depth + 1
-        )
+        super().__init__(stage, run)
         self._mode = "index"
         self._table: HashTable | None = None
         self._cache: dict[Any, Batch] = {}
@@ -215,7 +254,9 @@ class EqualityJoin(Join):
             return await self._by_index(values, wanted)
         rest = iter(missing.items())
         while part := dict(islice(rest, LOOKUP_VALUES)):
-            found = await self._foreign.lookup(self._path, list(part.values()), self._collation)
+            found = await self._foreign.lookup(
+                self._path, [*part.values()], self._context, self._run
+            )
             if found is None:
                 return None
             table = HashTable(self._path, self._collation)
@@ -240,7 +281,7 @@ class EqualityJoin(Join):
 
     async def _build(self) -> HashTable | None:
         """Build a hash table of the foreign collection. Return None if it exceeds the limit."""
-        source = run_foreign(self._stage, self._run, self._full_scan, self._run.env)
+        source = self._read(self._full_scan, self._run.env)
         table = HashTable(self._path, self._collation)
         size = 0
         try:
@@ -258,7 +299,7 @@ class EqualityJoin(Join):
         """Scan the foreign collection, keeping only the documents that match this block."""
         needed = {key: None for keys in wanted for key in keys}
         kept = HashTable(self._path, self._collation)
-        source = run_foreign(self._stage, self._run, self._full_scan, self._run.env)
+        source = self._read(self._full_scan, self._run.env)
         try:
             async for batch in source:
                 await self._run.ports.yield_point(len(batch))
@@ -282,70 +323,30 @@ def _deduplicate(documents: Batch) -> Batch:
     return result
 
 
-class EqualityPipelineJoin(Join):
+class EqualityPipelineJoin(EqualityJoin):
     """An equality join that runs the sub-pipeline over the matches of each local document."""
 
-    def __init__(self, stage: JoinStage, run: Run, equality: EqualityJoin) -> None:
-        assert stage.pipeline is not None
-        assert stage.equality is not None
-        local, self._path = stage.equality
-        self._parts = paths.split(local)
-        self._stage = stage
-        self._pipeline = stage.pipeline
-        self._run = run
-        self._equality = equality
-        self._foreign = open_foreign(stage, run)
-        self._is_repeatable = first_correlated(stage) is None and not is_nondeterministic(
-            list(stage.pipeline.spec)
-        )
-        self._results: dict[Any, Batch] = {}
-        self._results_bytes = 0
-
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        stage, pipeline = self._stage, self._pipeline
         values = [local_values(doc, self._parts) for doc in batch]
-        if await has_many_matches(self._foreign, pipeline, self._path, values):
-            return [
-                await self._subquery(own, stage.bind(doc, env))
-                for doc, env, own in zip(batch, envs, values, strict=True)
-            ]
-        found = await self._equality.matches(batch, envs)
-        self.block_documents = self._equality.block_documents
+        if await has_many_matches(self._foreign, self._pipeline, self._path, values):
+            return await Join.matches(self, batch, envs)
+        found = await super().matches(batch, envs)
         self.builds_results = self.block_documents == 1
         return [
-            await run_over(pipeline, documents, self._run, stage.bind(doc, env))
+            await run_over(self._pipeline, documents, self._run, self._stage.bind(doc, env))
             for doc, env, documents in zip(batch, envs, found, strict=True)
         ]
-
-    async def _subquery(self, values: list[Any], env: Env) -> Batch:
-        """Return the result for one local document, and keep it for others with its values."""
-        key = order.key(values, self._pipeline.context.expressions.collation)
-        if (found := self._results.get(key)) is not None:
-            return found
-        await self._run.ports.yield_point(_SUBQUERY_WORK)
-        query = restricted(self._pipeline, self._path, values)
-        found = await collect(self._foreign.run(query, env)) or []
-        if self._is_repeatable and self._results_bytes < min(_CACHE_BYTES, self._run.memory_bytes):
-            self._results[key] = found
-            self._results_bytes += len(key) + sizes_of(found)
-        return found
 
 
 class DocumentsJoin(Join):
     """An equality join with the output of `$documents`, followed by the remaining stages."""
 
     def __init__(self, stage: JoinStage, run: Run) -> None:
-        assert stage.pipeline is not None
-        assert stage.equality is not None
-        local, self._path = stage.equality
-        self._parts = paths.split(local)
-        self._stage = stage
-        self._run = run
-        self._collation = stage.context.expressions.collation
-        spec = list(stage.pipeline.spec)
+        super().__init__(stage, run)
+        spec = list(self._pipeline.spec)
         self._generator = compile_slice(stage, spec[:1])
         self._rest = compile_slice(stage, spec[1:])
-        self._is_correlated = references_variable(spec[0], stage.let)
+        self._is_correlated = _varies(spec[0], stage)
         self._generated: HashTable | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
@@ -361,79 +362,41 @@ class DocumentsJoin(Join):
     async def _table(self, env: Env) -> HashTable:
         if self._generated is None or self._is_correlated:
             self._generated = HashTable(self._path, self._collation)
-            self._generated.add(
-                await collect(run_foreign(self._stage, self._run, self._generator, env)) or []
-            )
+            self._generated.add(await collect(self._read(self._generator, env)) or [])
         return self._generated
 
 
 async def run_over(pipeline: Pipeline, documents: Batch, run: Run, env: Env) -> Batch:
     """Run a pipeline over a list of documents."""
-    bound_run = Run(run.ports, env, run.allow_disk_use, run.memory_bytes)
-    return await collect(pipeline.run(rechunk(documents), bound_run)) or []
+    return await collect(pipeline.run(rechunk(documents), replace(run, env=env))) or []
 
 
 class UncorrelatedJoin(Join):
     """Runs an uncorrelated sub-pipeline once and reuses its result for every document."""
 
     builds_results = False
-
-    def __init__(self, stage: JoinStage, run: Run) -> None:
-        self._stage = stage
-        self._run = run
-        self._found: Batch | None = None
+    _found: Batch | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        assert self._stage.pipeline is not None
         if self._found is None:
-            source = run_foreign(self._stage, self._run, self._stage.pipeline, envs[0])
-            self._found = await collect(source) or []
+            self._found = await collect(self._read(self._pipeline, envs[0])) or []
         return [self._found for _ in batch]
 
 
-class SearchJoin(Join):
-    """Runs a sub-pipeline that begins with a search. An equality condition filters the hits."""
-
-    def __init__(self, stage: JoinStage, run: Run) -> None:
-        self._stage = stage
-        self._run = run
-
-    async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        results = []
-        for doc, env in zip(batch, envs, strict=True):
-            await self._run.ports.yield_point(1)
-            bound = self._stage.bind(doc, env)
-            source = run_foreign(self._stage, self._run, self._pipeline_for(doc), bound)
-            results.append(await collect(source) or [])
-        return results
-
-    def _pipeline_for(self, doc: Document) -> Pipeline:
-        stage = self._stage
-        assert stage.pipeline is not None
-        if stage.equality is None:
-            return stage.pipeline
-        local, foreign = stage.equality
-        equal = [{foreign: {"$eq": value}} for value in local_values(doc, paths.split(local))]
-        search, *rest = stage.pipeline.spec
-        return compile_slice(stage, [search, {"$match": {"$or": equal}}, *rest])
-
-
 class CorrelatedJoin(Join):
-    """Runs a sub-pipeline whose first use of a `let` variable is in stage `at`, as written."""
+    """Runs a sub-pipeline whose stage `at`, as written, is the first that `_varies`."""
 
     def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
-        assert stage.pipeline is not None
-        self._stage = stage
-        self._run = run
+        super().__init__(stage, run)
         self._at = at
-        self._pipeline = stage.pipeline
-        self._collation = stage.context.expressions.collation
-        match = stage.pipeline.leading().match if stage.collection else None
+        match = self._pipeline.match if stage.collection else None
         self._match: Document = {} if match is None else match.spec
         self._index_keys = find_equalities(self._match, stage)
         self._cache: _CachedInput | None = None
-        # `$geoNear` needs the collection's index, so it cannot run over cached documents.
-        self._may_cache = "$geoNear" not in stage.pipeline.spec[at]
+        # Cached documents have neither an index nor metadata.
+        self._may_cache = not (
+            self._pipeline.needs_index and (not at or self._pipeline.may_read_meta)
+        )
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         bound_envs = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
@@ -443,26 +406,24 @@ class CorrelatedJoin(Join):
             del self._index_keys[0]
         if self._may_cache:
             self._may_cache = False
-            if not await self._has_indexed_range(bound_envs[0]):
+            if not await self._has_indexed_range(bound_envs[0]) and self._context.uses(
+                "prefixCache"
+            ):
                 self._cache = await self._read_uncorrelated(envs[0])
         if self._cache is not None:
             return [await self._cache.join(self._run, env) for env in bound_envs]
-        return [await self._subquery(self._pipeline, env) for env in bound_envs]
-
-    async def _subquery(self, pipeline: Pipeline, env: Env) -> Batch:
-        await self._run.ports.yield_point(_SUBQUERY_WORK)
-        return await collect(run_foreign(self._stage, self._run, pipeline, env)) or []
+        return [await self._subquery(env, "", []) for env in bound_envs]
 
     async def _read_uncorrelated(self, env: Env) -> _CachedInput | None:
         """Read the output of the stages before `at`. Return None if it exceeds the limit."""
         stage, spec = self._stage, list(self._pipeline.spec)
-        source = run_foreign(stage, self._run, compile_slice(stage, spec[: self._at]), env)
+        source = self._read(compile_slice(stage, spec[: self._at]), env)
         documents = await collect(source, self._run.memory_bytes)
         if documents is None:
             return None
         match = spec[self._at].get("$match")
         keys = find_equalities(match, stage) or find_equalities(match, stage, "$in")
-        key = keys[0] if keys else None
+        key = keys[0] if keys and self._context.uses("hashJoin") else None
         return _CachedInput(documents, key, compile_slice(stage, spec[self._at :]), self._run.env)
 
     async def _has_indexed_range(self, env: Env) -> bool:
@@ -475,8 +436,7 @@ class CorrelatedJoin(Join):
             if each.op != "$eq"
         ]
         for path in ranges:
-            foreign = open_foreign(self._stage, self._run)
-            if await foreign.index_entries(path, [], self._collation) is not None:
+            if await self._foreign.index_entries(path, [], self._collation) is not None:
                 return True
         return False
 
@@ -486,14 +446,14 @@ class CorrelatedJoin(Join):
         assert path is not None
         if "." in path and any(type(value) is list for value in values):
             return None
-        foreign, pipeline = open_foreign(self._stage, self._run), self._pipeline
+        foreign, pipeline = self._foreign, self._pipeline
         if await has_many_matches(foreign, pipeline, path, [[value] for value in values]):
             return [
-                await self._subquery(restricted(pipeline, path, [value]), env)
+                await self._subquery(env, path, [value])
                 for value, env in zip(values, envs, strict=True)
             ]
         distinct = {key_of(value, key.collation): value for value in values}
-        found = await foreign.lookup(path, list(distinct.values()), key.collation)
+        found = await foreign.lookup(path, list(distinct.values()), self._context, self._run)
         if found is None:
             return None
         candidates = _CachedInput(found, key, pipeline, self._run.env)
@@ -563,7 +523,7 @@ def find_equalities(match: Any, stage: JoinStage, operator: str = "$eq") -> list
             if not (_is_path(first) and references_variable(second, stage.let)):
                 continue
             local = compile_expression(second, ctx)
-            if not local.paths:
+            if not local.paths and not is_nondeterministic(second, RANDOM):
                 foreign = compile_expression(first, ctx)
                 found.append(EqualityKey(foreign, local, ctx.collation, is_list=is_list))
     return found

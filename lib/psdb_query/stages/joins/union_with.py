@@ -41,7 +41,7 @@ class UnionWithStage(Stage):
         async for batch in source:
             yield batch
         if self.collection:
-            other = run.ports.foreign(self.database, self.collection).run(self.pipeline, run.env)
+            other = run.ports.foreign(self.database, self.collection).run(self.pipeline, run)
         else:
             other = self.pipeline.run(empty(), run)
         try:

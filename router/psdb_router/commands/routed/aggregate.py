@@ -5,7 +5,7 @@ The modules that run pipelines on the router are imported on first use, to keep 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pausable
@@ -13,6 +13,7 @@ from psdb_base.version_errors import unavailable
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.namespaces import foreign_names
+from psdb_query.stages.table import row_of
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
@@ -37,20 +38,19 @@ async def aggregate(request: Request[Router]) -> Any:
                     raise unavailable(28769, feature, Version.V8_0, version)
     if is_change_stream(pipeline):
         return await routed.change_streams.open_stream(request)
-    first = next(iter(pipeline[0]), "") if type(pipeline[0]) is dict else ""
+    first = row_of(pipeline[0])
     # These stages are not in the Stable API, so for a strict client a shard reports the error.
-    local = first in _CLUSTER_STAGES or (first in _SERVER_STAGES and db in ("admin", "config"))
+    local = first.of_cluster or (first.of_servers and db in ("admin", "config"))
     if local and not body.get("apiStrict"):
         return await aggregate_on_shards(request)
-    last = next(iter(pipeline[-1]), "")
-    if last in ("$out", "$merge"):
+    if row_of(pipeline[-1]).writes:
         await router.routing.primary_target(db, create=True)
         for target, _name in foreign_names(pipeline[-1:], db):
             await router.routing.primary_target(target, create=True)
 
     name = body["aggregate"]
     placement = await router.routing.find(db, name if type(name) is str else "")
-    if isinstance(placement, Target) and await _needs_router(
+    if isinstance(placement, Target) and await needs_router(
         router.routing, db, pipeline, placement
     ):
         return await routed.split_pipelines.aggregate(request, placement)
@@ -58,7 +58,7 @@ async def aggregate(request: Request[Router]) -> Any:
 
 
 @pausable
-async def _needs_router(routing: RoutingTable, db: str, pipeline: Any, source: Target) -> bool:
+async def needs_router(routing: RoutingTable, db: str, pipeline: Any, source: Target) -> bool:
     """Return whether a pipeline on an unsharded collection uses data outside its shard."""
     if not source.is_foreign and uses_synonyms(pipeline):
         return True
@@ -102,9 +102,3 @@ async def aggregate_sharded(request: Request[Router], chunk_map: ChunkMap) -> An
     if type(request.body.get("pipeline")) is not list:  # a shard reports the error
         return await request.node.forwarder.forward_to(request, chunk_map.owners[0], chunk_map)
     return await routed.split_pipelines.aggregate(request, chunk_map)
-
-
-_CLUSTER_STAGES: Final = frozenset({"$listClusterCatalog", "$querySettings"})
-_SERVER_STAGES: Final = frozenset(
-    {"$currentOp", "$listLocalSessions", "$listSampledQueries", "$shardedDataDistribution"}
-)

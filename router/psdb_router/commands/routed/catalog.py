@@ -16,6 +16,7 @@ from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.commands import routed
+from psdb_router.commands.routed.aggregate import needs_router
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.explain import for_shards, merged, single_shard_explain
 from psdb_router.server import Router
@@ -362,6 +363,10 @@ async def explain(request: Request[Router]) -> Any:
         hosts = {shard: router.routing.host_of(shard) for shard in shards}
         return merged(parts, hosts, router.host, inner)
     assert not isinstance(placement, ChunkMap)
+    if type(name) is str and "aggregate" in inner and type(inner.get("pipeline")) is list:
+        if await needs_router(router.routing, db, inner["pipeline"], placement):
+            passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
+            return await routed.split_pipelines.explain(router, passthrough, placement, verbosity)
     if placement.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
         return await router.forwarder.forward(request, placement.channel, placement.routed)
     return await router.forwarder.forward_and_rewrite(

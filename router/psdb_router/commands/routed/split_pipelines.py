@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import split_pipeline
-from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
+from psdb_query.query_shapes import hash_of, shape_of_command
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.output import check_output_read_concern
+from psdb_query.stages.statistics import Report
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
@@ -21,6 +21,7 @@ from psdb_router.pipelines.execution import (
     check_view_collations,
     compile_request,
     open_pipeline,
+    shard_command,
     target_shards,
 )
 from psdb_router.reads.batches import first_batch
@@ -28,7 +29,6 @@ from psdb_router.reads.collations import with_default_collation
 from psdb_router.reads.explain import server_info, shared_fields
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
-from psdb_server.execution.scripting import Scripts
 from psdb_server.peers.messages import without_times
 from psdb_server.sessions.cursors import batch_size_of
 
@@ -58,11 +58,9 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     if body.get("collation"):
         await check_view_collations(ports, compiled)
     split = split_pipeline(compiled)
-    scripts = context.javascript
-    if isinstance(scripts, Scripts) and scripts.used and _calls_scripts(split.merger.spec):
-        ports.scripts = scripts
+    run = ports.start(split.merger, env)
     shape_hash = hash_of(shape_of_command(body, body["$db"]))
-    batches = await open_pipeline(ports, body, placement, shards, split, env, shape_hash)
+    batches = await open_pipeline(ports, body, placement, shards, split, run, shape_hash)
     source = RoutedSource(ports, batches)
     if compiled.writes is not None:
         check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)
@@ -70,30 +68,17 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     return await first_batch(router.cursors, request, source, ns, size)
 
 
-def _calls_scripts(spec: Any) -> bool:
-    """Return whether the given stages may call JavaScript."""
-    text = repr(spec)
-    return any(name in text for name in ("$accumulator", "$function", "$where"))
-
-
 async def explain(
     router: Router, passthrough: Passthrough, placement: ChunkMap | Target, verbosity: str
 ) -> Document:
-    """Explain a split pipeline: where it is split, and the plan of each shard."""
-    body = passthrough.body
-    context, _env = router.contexts.for_command(body)
-    compiled = compile_pipeline(
-        body["pipeline"], context, database=body["$db"], collection=body["aggregate"]
-    )
+    """Explain a split pipeline: the plan of each shard, and the work of the router's stages."""
+    body = passthrough.body = await with_default_collation(passthrough.body, placement)
+    context, env = router.contexts.for_command(body, passthrough.op)
+    compiled = compile_request(router.contexts, router.routing, context, body)
     split = split_pipeline(compiled)
     shards = target_shards(router.contexts, placement, compiled, body)
-    inner: Document = {
-        "aggregate": body["aggregate"],
-        "pipeline": split.shard_pipeline,
-        "cursor": {},
-        "fromRouter": True,
-        ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, body["$db"])),
-    } | {name: body[name] for name in ("collation", "let", "hint") if name in body}
+    shape_hash = hash_of(shape_of_command(body, body["$db"]))
+    inner, report = shard_command(body, split, shape_hash), Report(passthrough.op.elapsed_ms)
     parts: Document = {}
     for shard in shards:
         routed = placement.routed(shard) if isinstance(placement, ChunkMap) else placement.routed
@@ -104,9 +89,14 @@ async def explain(
             routed,
         )
         parts[shard] = {"host": router.routing.host_of(shard), **without_times(reply)}
+    if verbosity != "queryPlanner" and split.merger.stages:
+        ports = router.pipeline_ports(passthrough)
+        run = replace(ports.start(split.merger, env), report=report)
+        async for _ in await open_pipeline(ports, body, placement, shards, split, run, shape_hash):
+            pass
     return {
         "mergeType": "router",
-        "splitPipeline": split.explain(),
+        "splitPipeline": split.explain(report),
         "shards": parts,
         "serverInfo": server_info(router.host),
         **shared_fields(parts),

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name
-from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.filters import compile_filter
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.sorting import compile_sort
@@ -23,7 +22,9 @@ from psdb_server.execution.gridfs import CHUNK_ORDER, chunks_collection, digest_
 from psdb_shardsvr.commands.ddl.indexes import check_quorum
 from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.planning import Query, plan_query
+from psdb_shardsvr.reads.access_rules import plan_read
+from psdb_shardsvr.reads.read import Read
+from psdb_shardsvr.reads.source import Source
 from psdb_store.records.collection import Collection
 
 _API_V1_MISSING: Final = ("geoHaystack", "text")
@@ -45,14 +46,13 @@ async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Doc
     if collection is None:
         return
     context = replace(member.contexts.context(), table_scans=False)  # as in MongoDB
-    chosen = compile_filter({"files_id": request.target}, context)
-    query = Query(
-        collection, chosen, member.contexts.env(), sort=compile_sort(CHUNK_ORDER, context)
+    order = compile_sort(CHUNK_ORDER, context)
+    read = Read(
+        context, member.contexts.env(), {"files_id": request.target}, sort=order, is_live=True
     )
-    execution = plan_query(query).open()
-    while not execution.done:
-        yield [record.document() for record in execution.next_batch(YIELD_DOCUMENTS)]
-        await request.op.yield_point()
+    plan = plan_read(Source(request.op, collection), read).open()
+    async for records in plan.batches(lambda: request.op):
+        yield [record.document() for record in records]
 
 
 async def lock_info(request: Request[Member]) -> Reply:

@@ -19,7 +19,7 @@ from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
 from psdb_shardsvr.commands.queries.change_stream import open_stream
 from psdb_shardsvr.commands.queries.explain import explain_aggregate
-from psdb_shardsvr.commands.queries.lookups import lookup_state
+from psdb_shardsvr.commands.queries.sources import prepared_state
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads.prepared_reads import prepare_stages, stage_of
@@ -82,8 +82,8 @@ def _prepared(request: Request[Member], name: str) -> list[bytes] | None:
     (first, spec), rest = stage_of(args["pipeline"][0]), args["pipeline"][1:]
     if first != "$match" or not SUPPORTED_STAGES.issuperset([stage_of(each)[0] for each in rest]):
         return None
-    state = lookup_state(request, member.collections.get(request.op, request.db, name))
-    if state is None or not member.optimizations.allows("preparedStatements"):
+    state = prepared_state(request, member.collections.get(request.op, request.db, name))
+    if state is None:
         return None
     source = bson_codec.encode({"": rest})
     read = prepare_stages(member.contexts, state.collection, rest, source, args)

@@ -15,7 +15,7 @@ from psdb_query.stages.meta import check_score_details, wanted_meta
 from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.table import STAGES, StageDefinition
+from psdb_query.stages.table import STAGES, row_of
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
@@ -23,10 +23,11 @@ from psdb_server.sessions.cursors import BatchSource
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, check_no_text, view_collation_error
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.pipelines.ports import run_over
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, no_score
+from psdb_shardsvr.reads.read import read_of
+from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_store.records.collection import Collection
 
 
@@ -77,7 +78,7 @@ class Aggregation:
             collation = view_collation
             _check_local(request, of_view, name, prefix, view_collation)
             _check_joined(request, spec)
-            if prefix and (row := _first_row(spec)) is not None and row.searches:
+            if prefix and spec and row_of(spec[0]).searches:
                 raise MongoError(
                     Code.NOT_IMPLEMENTED,
                     f"PSDB cannot search the view {of_view.ns}, which has stages",
@@ -112,7 +113,7 @@ class Aggregation:
             _check_score(self.pipeline)
             if self.pipeline.foreign:
                 _check_joined_collations(request, given, context.collation)
-        if collection is None and (match := self.pipeline.leading().match) is not None:
+        if collection is None and (match := self.pipeline.match) is not None:
             check_no_text(match.filter, f"{request.db}.{name}")
         scope = member.versions.scope(request, name) if name is not None else None
         self.ports = ports_for(
@@ -120,19 +121,16 @@ class Aggregation:
         )
 
     @pausable
+    def plan(self) -> ReadPlan | None:
+        read = read_of(self.pipeline, self.env, self.args.get("hint"))
+        return self.ports.plan(self.collection, read, is_nested=False)
+
+    @pausable
     def run(self, *, encodes: bool = False) -> AsyncIterator[Batch]:
-        """Start the pipeline; see `run_over`."""
-        return run_over(
-            self.ports,
-            self.collection,
-            self.pipeline,
-            self.env,
-            encodes=encodes,
-            hint=self.args.get("hint"),
-            allow_disk_use=self.args.get(
-                "allowDiskUse", self.ports.runner.parameters["allowDiskUseByDefault"]
-            ),
-        )
+        """Plan and start the pipeline; see `run_stages`."""
+        default = self.ports.runner.parameters["allowDiskUseByDefault"]
+        run = self.ports.start(self.env, allow_disk_use=self.args.get("allowDiskUse", default))
+        return self.ports.run(self.collection, self.pipeline, self.plan(), run, encodes=encodes)
 
 
 def _check_local(
@@ -161,7 +159,7 @@ def _check_score(pipeline: Pipeline) -> None:
     if pipeline.source_stage is not None or not pipeline.may_read_meta:
         return
     wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
-    match = pipeline.leading().match
+    match = pipeline.match
     if "$_internalUnwrapScore" in names:
         check_score_details(wanted, pipeline.spec)
         wanted -= {"score", "scoreDetails", "searchScore", "vectorSearchScore"}
@@ -190,14 +188,9 @@ def _check_joined_collations(
             raise view_collation_error(found)
 
 
-def _first_row(spec: list[Any]) -> StageDefinition | None:
-    return STAGES.get(next(iter(spec[0]), "")) if spec and type(spec[0]) is dict else None
-
-
 def _reads_by_name(spec: list[Any]) -> bool:
     """Return whether the first stage opens the collection or view itself, as `$rankFusion` does."""
-    row = _first_row(spec)
-    return row is not None and row.first_only and row.foreign
+    return bool(spec) and (row := row_of(spec[0])).first_only and row.foreign
 
 
 def _check_joined(request: Request[Member], spec: list[Any]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import aclosing
 from typing import Any
 
 from bson.int64 import Int64
@@ -9,12 +10,13 @@ from bson.int64 import Int64
 from psdb_base.documents import order, paths
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_base.limits import DOCUMENT_BYTES_MAX, YIELD_DOCUMENTS
+from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced, pausable
 from psdb_query import columnar
 from psdb_query.filters import compile_filter
 from psdb_query.filters.restricted import reject_near
+from psdb_query.stages.model import NOTHING
 from psdb_server.arguments.natural_order import natural_direction
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
@@ -23,16 +25,16 @@ from psdb_server.dispatch.replies import document_elements
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import views
-from psdb_shardsvr.commands.queries.lookups import query_lookup
+from psdb_shardsvr.commands.queries.sources import source_of
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import ColumnSource
-from psdb_shardsvr.planning import Plan, Query, next_records, plan_query
 from psdb_shardsvr.planning.distinct_values import values_at
-from psdb_shardsvr.planning.lookup_plans import COUNT
 from psdb_shardsvr.planning.nodes import reads_index_keys
-from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.reads.access_rules import plan_read
+from psdb_shardsvr.reads.read import Read
+from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import time_of
 from psdb_store.records.collection import Collection
@@ -40,33 +42,23 @@ from psdb_store.records.record import documents_of
 
 
 @pausable
-def query_plan(request: Request[Member], collection: Collection) -> Plan:
+def query_plan(request: Request[Member], collection: Collection) -> ReadPlan:
     """Plan the `query` of a count or distinct."""
     args, member = request.args, request.node
     collation = args.get("collation") or collection.options.get("collation")
     context = member.contexts.context(collation, scripts=True)
-    scope = member.versions.scope(request, request.target)
     if collection.is_timeseries:
         reject_near(args.get("query"))
-    chosen = scope.guarded(
-        compiler_for(member.optimizations, collection, context).filter(args.get("query", {}))
-    )
     env = member.contexts.env(op=request.op)
     # As in MongoDB, `$$CLUSTER_TIME` is unavailable here, and so is `$$NOW` in `distinct`.
     env.pop("CLUSTER_TIME", None)
+    read = Read(context, env, args.get("query", {}), hint=args.get("hint"))
     if request.command.name == "distinct":
         del env["NOW"]
-    return plan_query(
-        Query(
-            member.collections.state_of(request.op, collection),
-            chosen,
-            env,
-            hint=args.get("hint"),
-            collation=context.collation,
-            count=request.command.name == "count",
-            distinct=args.get("key"),
-        )
-    )
+        read.options["distinct"] = args["key"]
+    else:
+        read.options["count"], read.needed = True, NOTHING
+    return plan_read(source_of(request, collection), read)
 
 
 @pausable
@@ -85,41 +77,25 @@ async def count(request: Request[Member]) -> Reply:
         return {"n": 0}
     if collection.is_view or is_log(collection):
         return await _on_view(request, collection)
-    if is_whole(request):
-        request.op.counted = True
-        total = request.node.collections.state_of(request.op, collection).count
-    else:
-        total = await _count_matching(request, collection, skip + limit if limit else 0)
+    total = await _count_matching(query_plan(request, collection).open(), limit and skip + limit)
     total = max(0, total - skip)
     if limit:
         total = min(total, limit)
     return {"n": total if total < 2**31 else Int64(total)}
 
 
-def is_whole(request: Request[Member]) -> bool:
-    """Return whether a count covers all documents, so that the stored count can be used."""
-    args = request.args
-    scope = request.node.versions.scope(request, request.target)
-    return not args.get("query") and args.get("hint", {}) == {} and scope.shows_all
-
-
 @pausable
-async def _count_matching(request: Request[Member], collection: Collection, enough: int) -> int:
-    lookup = query_lookup(request, collection, COUNT)
-    if lookup is not None and (counted := lookup.count()) is not None:
-        lookup.charge(request.op, frozenset())
-        return counted
-    plan = query_plan(request, collection)
-    execution = plan.open()
-    request.op.ran(execution)
-    total, source = 0, ColumnSource(plan.query, execution)
-    if not enough and source.is_cached:
-        return sum([len(batch) async for batch in source.batches(lambda: request.op)])
-    while True:
-        total += len(await next_records(execution, request.op, YIELD_DOCUMENTS))
-        if execution.done or (enough and total >= enough):
-            return total
-        await request.op.yield_point()
+async def _count_matching(plan: ReadPlan, enough: int) -> int:
+    if plan.access is None:
+        return len(plan.found)
+    total, columns, op = 0, ColumnSource(plan), plan.source.op
+    if not enough and columns.is_cached:
+        return sum([len(batch) async for batch in columns.batches(lambda: op)])
+    async with aclosing(plan.batches(lambda: op)) as batches:
+        async for records in batches:
+            if (total := total + len(records)) >= enough > 0:
+                break
+    return total
 
 
 @pausable
@@ -137,10 +113,7 @@ async def distinct(request: Request[Member]) -> Reply:
         return {"values": []}
     if collection.is_view or is_log(collection):
         return await _on_view(request, collection)
-    collation = args.get("collation") or collection.options.get("collation")
-    found = await _distinct_values(
-        request, collection, request.node.contexts.context(collation).collation
-    )
+    found = await _distinct_values(query_plan(request, collection).open(), key)
     raw = bson_codec.encode({"values": _in_order(found)})
     pace(len(raw) // BYTES_PER_STEP)
     if len(raw) > DOCUMENT_BYTES_MAX:
@@ -150,34 +123,15 @@ async def distinct(request: Request[Member]) -> Reply:
 
 
 @pausable
-async def _distinct_values(
-    request: Request[Member], collection: Collection, collation: Any
-) -> dict[bytes, Any]:
+async def _distinct_values(plan: ReadPlan, key: str) -> dict[bytes, Any]:
     """Return the distinct values by their keys."""
-    key, found = request.args["key"], dict[bytes, Any]()
-    lookup = query_lookup(request, collection, ()) if _is_unindexed(collection, key) else None
-    if lookup is not None and (records := lookup.records()) is not None:
-        lookup.charge(request.op)
-        _collect(found, documents_of(records), key, collation)
-        return found
-    plan = query_plan(request, collection)
-    as_keys = reads_index_keys(plan.winner)
-    execution = plan.open()
-    request.op.ran(execution)
-    source = ColumnSource(plan.query, execution)
-    if not as_keys and await source.is_large(request.op):
-        await _collect_columns(found, source, key, collation, request.op)
-    _collect(found, documents_of(source.read_ahead), key, collation)
-    while not execution.done:
-        records = await next_records(execution, request.op, YIELD_DOCUMENTS)
+    found, op, collation = dict[bytes, Any](), plan.source.op, plan.read.context.collation
+    as_keys = plan.access is not None and reads_index_keys(plan.access.winner)
+    if not as_keys and await (columns := ColumnSource(plan)).is_large(op):
+        await _collect_columns(found, columns, key, collation, op)
+    async for records in plan.batches(lambda: op):
         _collect(found, documents_of(records), key, collation, as_keys=as_keys)
-        await request.op.yield_point(len(records) if execution.done else YIELD_DOCUMENTS)
     return found
-
-
-def _is_unindexed(collection: Collection, path: str) -> bool:
-    """Return whether no plan can take the values from index keys, which differ for arrays."""
-    return all(path not in index.key_pattern for index in collection.indexes.values())
 
 
 @pausable

@@ -13,9 +13,10 @@ from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
 from psdb_query import columnar
 from psdb_query.filters import compile_filter
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
-from psdb_query.stages.model import Run
+from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.output import MergeStage
 from psdb_query.stages.search import SearchStage
+from psdb_query.stages.statistics import Report
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.nested import explained_request
@@ -23,16 +24,13 @@ from psdb_server.execution.view_reads import as_aggregate
 from psdb_shardsvr.catalog.query_settings import KINDS, apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
-from psdb_shardsvr.commands.queries.explain_pipeline import as_find, with_stages
+from psdb_shardsvr.commands.queries.explain_pipeline import plan_stage, with_stages
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.pipelines.column_source import ColumnSource, may_use_columns
-from psdb_shardsvr.pipelines.ports import scan
-from psdb_shardsvr.pipelines.source_planning import PlannedSource, plan_source
-from psdb_shardsvr.planning import Plan, bypass_plan_cache, fast_count_plan, next_records
+from psdb_shardsvr.pipelines.column_source import may_use_columns
+from psdb_shardsvr.planning import bypass_plan_cache, fast_count_plan, next_records
 from psdb_shardsvr.planning.explain import add_shard_filter
 from psdb_shardsvr.planning.express import as_express, express_index
-from psdb_shardsvr.reads.metadata import record_meta
 from psdb_store.records.collection import Collection
 
 VERBOSITIES: Final = ("allPlansExecution", "executionStats", "queryPlanner")
@@ -66,6 +64,7 @@ async def _explain_plan(
     request: Request[Member], planner: Callable[[Request[Member], Collection], Any], verbosity: str
 ) -> Document:
     name_of(request)
+    request.op.may_look_up = False  # a lookup has no stages to show
     collection = find_collection(request)
     if collection is None:
         compile_filter(
@@ -80,34 +79,29 @@ async def _explain_plan(
     else:
         with bypass_plan_cache():
             plan = planner(request, collection)
-        document = await _explained(request, plan, verbosity)
+        document = _explained(request, plan, verbosity, await _execution(request, plan, verbosity))
     return _finish(request, document)
 
 
-async def _explained(request: Request[Member], plan: Any, verbosity: str) -> Document:
+def _explained(
+    request: Request[Member], plan: Any, verbosity: str, execution: Any, *, is_find: bool = False
+) -> Document:
     """Return the sections of one plan, under the stage names that MongoDB gives it."""
-    document: Document = plan.explain(verbosity, await _execution(request, plan, verbosity))
-    if request.command.name in ("aggregate", "find") and isinstance(plan, Plan):
-        index = express_index(plan.query, plan.winner)
-        if index is not None:
+    document: Document = plan.explain(verbosity, execution)
+    if is_find or request.command.name == "find":
+        if (index := express_index(plan.query, plan.winner)) is not None:
             as_express(document, index)
     if not request.command.writes:
-        _show_shard_filter(request, document)
+        if request.node.versions.scope(request, request.target).ownership is not None:
+            add_shard_filter(document)
     return document
 
 
-def _show_shard_filter(request: Request[Member], document: Document) -> None:
-    if request.node.versions.scope(request, request.target).ownership is not None:
-        add_shard_filter(document)
-
-
-async def _execution(
-    request: Request[Member], plan: Any, verbosity: str, started: Any = None
-) -> Any:
+async def _execution(request: Request[Member], plan: Any, verbosity: str) -> Any:
     """Run a plan to completion if the verbosity includes execution statistics."""
     if verbosity == "queryPlanner":
         return None
-    execution = started or plan.open()
+    execution = plan.open()
     while not execution.done:
         if isinstance(execution, explain_writes.DryRun):
             await execution.fetch(request.op, YIELD_DOCUMENTS)
@@ -170,7 +164,7 @@ def _nothing(request: Request[Member], verbosity: str) -> Document:
 
 def _plan_find(request: Request[Member], collection: Collection) -> Any:
     find.check_options(request.args)
-    return find.make_plan(request, collection, bounds_memory=False)[0]
+    return find.plan_find(request, collection, is_bounded=False).planned
 
 
 class _CountPlan:
@@ -199,9 +193,7 @@ class _CountPlan:
 
 def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
     plan = count_distinct.query_plan(request, collection)
-    if count_distinct.is_whole(request):
-        plan = fast_count_plan(plan)
-    return _CountPlan(plan, request.args)
+    return _CountPlan(plan.access or fast_count_plan(plan.source.plan(plan.read)), request.args)
 
 
 async def explain_aggregate(request: Request[Member], args: Document, verbosity: str) -> Document:
@@ -211,70 +203,29 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
     pipeline, collection = aggregation.pipeline, aggregation.collection
     if isinstance(pipeline.writes, MergeStage):
         await aggregation.ports.merge_key(pipeline.writes.target)
-    stages = pipeline.serialize()
-    if isinstance(pipeline.source_stage, SearchStage):
-        stages[0] = await pipeline.source_stage.explain(Run(aggregation.ports, aggregation.env))
-    if pipeline.source_stage is not None:
-        return _finish(request, {"stages": stages})
-    vectorized: list[Document] = []
-    counts: list[int] = []
-    found_as = as_find(stages) if collection is not None and collection.name == name else None
-    if collection is None:
-        document, done = _nothing(request, verbosity), 0
-    elif found_as is not None:
-        shared: Document = {option: args[option] for option in _SHARED if option in args}
-        with bypass_plan_cache():
-            plan = _plan_find(replace(request, args={**found_as, **shared}), collection)
-        document, done = await _explained(request, plan, verbosity), None
-    else:
-        with bypass_plan_cache():
-            found = plan_source(
-                collection, pipeline, aggregation.env, args.get("hint"), aggregation.ports.scope
-            )
-        done = found.done
-        execution = None if verbosity == "queryPlanner" else found.plan.open()
-        vectorized, counts = await _run_stages(aggregation, found, execution)
-        execution = await _execution(request, found.plan, verbosity, execution)
-        document = found.plan.explain(verbosity, execution)
-        _show_shard_filter(request, document)
-    if done is not None and done < len(stages):
-        document = with_stages(document, stages[done:], counts)
-    return _finish(request, document | ({"vectorizedStages": vectorized} if vectorized else {}))
-
-
-async def _run_stages(
-    aggregation: Aggregation, found: PlannedSource, execution: Any
-) -> tuple[list[Document], list[int]]:
-    """Run the stages after the plan, unless `execution` is None, and without writing.
-
-    Return the description of those that use columns, and the known counts for `with_stages`.
-    """
-    pipeline, ports, read_ahead = aggregation.pipeline, aggregation.ports, None
-    run = ports.start(pipeline, aggregation.env, allow_disk_use=True)
-    if may_use_columns(pipeline, found, encodes=True):
-        columns = columnar.pipeline.ColumnPipeline(pipeline, found.done)
-        if execution is None:
-            return columns.explain(with_statistics=False), []
-        source = ColumnSource(found.plan.query, execution)
-        if await source.is_large(ports.op, pipeline):
-            results = columns.run_vectorized(source.batches(lambda: ports.op), run)
-            count = sum([len(batch) async for batch in results])
-            return columns.explain(with_statistics=True), [count] * (len(columns.stages) == 1)
-        read_ahead = source.read_ahead
-    counts: list[int] = []
-    if execution is not None:
-        if found.near is not None:
-            run = replace(run, nearest_first=(found.near.path, found.near.condition))
-        meta = record_meta(found.plan, execution, found.wanted) if found.wanted else None
-        needs_fields = not found.plan.query.count
-        rows = scan(ports, execution, needs_fields=needs_fields, meta=meta, read_ahead=read_ahead)
-        async for _ in pipeline.run(rows, run, skip_stages=found.done, counts=counts):
+    request.op.may_look_up = False
+    report, is_run = Report(request.op.elapsed_ms), verbosity != "queryPlanner"
+    run = replace(aggregation.ports.start(aggregation.env), report=report)
+    with bypass_plan_cache():
+        plan = aggregation.plan()
+    if is_run and not pipeline.is_search and not is_change_stream(args["pipeline"]):
+        async for _ in aggregation.ports.run(collection, pipeline, plan, run, encodes=True):
             pass
-    return [], counts
-
-
-_SHARED: Final = ("collation", "hint", "let")
-"""The `aggregate` options that also apply to a `find`."""
+    if pipeline.source_stage is not None:
+        stages = list(map(report.describe, pipeline.stages))
+        if isinstance(pipeline.source_stage, SearchStage):
+            stages[0] = await pipeline.source_stage.explain(run)
+        return _finish(request, {"stages": stages})
+    if plan is None:
+        return _finish(request, with_stages(_nothing(request, verbosity), pipeline.stages, run))
+    is_find = all(map(plan_stage, plan.stages))
+    document = _explained(request, plan.planned, verbosity, plan.execution, is_find=is_find)
+    document = with_stages(document, plan.stages, run)
+    if not is_run and may_use_columns(plan, encodes=True):
+        plan.columns = columnar.pipeline.ColumnPipeline(pipeline, plan.done)
+    if plan.columns is not None and plan.columns.stages:
+        document["vectorizedStages"] = plan.columns.explain(with_statistics=is_run)
+    return _finish(request, document)
 
 
 _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {

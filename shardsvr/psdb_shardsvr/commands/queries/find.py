@@ -9,9 +9,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import CompileContext
 from psdb_query.filters.restricted import reject_near
-from psdb_query.projection import Projection
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
 from psdb_server.dispatch.operations import Operation
@@ -19,19 +18,22 @@ from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import views
-from psdb_shardsvr.commands.queries.lookups import collation_of, lookup_state
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
+from psdb_shardsvr.commands.queries.sources import prepared_state, source_of
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
-from psdb_shardsvr.planning import Query, SortOverflowError, next_records, plan_query
+from psdb_shardsvr.planning import Query, SortOverflowError, next_records
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import buckets
+from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.metadata import check_available, meta_projection
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.prepared_reads import FIND_OPTIONS, prepare_find
 from psdb_shardsvr.reads.projector import Project, Projector, project_each
+from psdb_shardsvr.reads.read import Read
+from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.return_key import key_reader
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
@@ -145,7 +147,7 @@ async def find(request: Request[Member]) -> Reply:
             Code.INVALID_OPTIONS, "It is illegal to open a tailable cursor in a transaction"
         )
     if collection is None:
-        _compile_only(request)
+        compile_find(request, None)
         return first_reply(request.op, 0, [])
     if is_log(collection):
         return await first_batch(request, _open_log(request, collection))
@@ -158,16 +160,18 @@ async def find(request: Request[Member]) -> Reply:
 def _prepared(request: Request[Member], collection: Collection | None) -> list[bytes] | None:
     """Return the whole result if a lookup finds it, or None."""
     args = request.args
-    if not FIND_OPTIONS.issuperset(args) or (state := lookup_state(request, collection)) is None:
+    if not FIND_OPTIONS.issuperset(args) or (state := prepared_state(request, collection)) is None:
         return None
-    collation = collation_of(request, state.collection)
+    spec = args.get("collation")
+    collation = (
+        request.node.contexts.context(spec).collation if spec else state.collection.collation
+    )
     read = prepare_find(request.node.contexts, state.collection, args, collation)
     return None if read is None else read.run(request.op, state, args.get("filter", {}))
 
 
 @pausable
-def compile_find(request: Request[Member], collection: Collection | None) -> tuple[Any, ...]:
-    """Compile a find's parts: context, environment, filter, sorter, projection."""
+def compile_find(request: Request[Member], collection: Collection | None) -> Read:
     args = request.args
     member = request.node
     let = args.get("let")
@@ -178,66 +182,43 @@ def compile_find(request: Request[Member], collection: Collection | None) -> tup
         collation, let, api_strict=request.generic.api_strict, scripts=True
     )
     env = member.contexts.env(let, request.op)
-    scope = member.versions.scope(request, request.target)
     if collection is not None and collection.is_timeseries:
         reject_near(args.get("filter"))
     compiler = compiler_for(member.optimizations, collection, context)
-    chosen = scope.guarded(compiler.filter(args.get("filter", {})))
-    sorter = None
-    sort, _hint = split_natural(args.get("sort"), args.get("hint"))
-    if sort:
-        sorter = compiler.sort(sort)
+    chosen = compiler.filter(args.get("filter", {}))
+    sort, hint = split_natural(args.get("sort"), args.get("hint"))
+    sorter = compiler.sort(sort) if sort else None
     projection = None
     if args.get("projection"):
         projection = compiler.projection(args["projection"], chosen)
     if (sorter is not None and sorter.needs_meta) or (projection and projection.needs_meta):
         check_available(chosen, sorter, projection)
-    return context, env, chosen, sorter, projection
+    read = Read(context, env, chosen.spec, chosen, sorter, hint=hint, is_live=True)
+    read.skip, read.limit = args.get("skip", 0), args.get("limit") or None
+    read.options = {"projection": projection, "min": args.get("min"), "max": args.get("max")}
+    if collection is None:
+        check_no_text(chosen, request.op.ns)
+    return read
 
 
 @pausable
-def _compile_only(request: Request[Member]) -> None:
-    check_no_text(compile_find(request, None)[2], request.op.ns)
-
-
-@pausable
-def make_plan(
-    request: Request[Member], collection: Collection, *, bounds_memory: bool = True
-) -> tuple[Any, Projection | None, Env, Any]:
-    """Return a find's plan, projection, environment and script engine."""
-    args = request.args
-    context, env, chosen, sorter, projection = compile_find(request, collection)
-    if args.get("returnKey"):
-        projection = None  # `returnKey` overrides the projection
-    _sort, hint = split_natural(args.get("sort"), args.get("hint"))
-    member = request.node
-    plan = plan_query(
-        Query(
-            member.collections.state_of(request.op, collection),
-            chosen,
-            env,
-            sort=sorter,
-            projection=projection,
-            hint=hint,
-            skip=args.get("skip", 0),
-            limit=args.get("limit") or None,
-            collation=context.collation,
-            min=args.get("min"),
-            max=args.get("max"),
-            sort_memory_bytes=member.parameters[SORT_MEMORY],
-            bounds_memory=bounds_memory,
-        )
-    )
-    return plan, projection, env, context.javascript
+def plan_find(request: Request[Member], collection: Collection, *, is_bounded: bool) -> ReadPlan:
+    source, read = source_of(request, collection), compile_find(request, collection)
+    memory_bytes = request.node.parameters[SORT_MEMORY]
+    read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=is_bounded)
+    if request.args.get("returnKey"):
+        read.options["projection"] = None
+    return plan_read(source, read)
 
 
 @pausable
 def open_find(request: Request[Member], collection: Collection) -> FindSource:
     """Plan a find and open its source."""
-    plan, projection, env, scripts = make_plan(request, collection)
-    # As in MongoDB, `returnKey` also overrides `showRecordId`.
+    opened = plan_find(request, collection, is_bounded=True).open()
+    plan, execution, scripts = opened.planned, opened.execution, opened.read.context.javascript
+    projection, env = plan.query.projection, plan.query.env
+    # As in MongoDB, `returnKey` overrides the projection and `showRecordId`.
     key_of = key_reader(plan) if request.args.get("returnKey") else None
-    request.op.ran(execution := plan.open())
     project: Project | None = None
     step = YIELD_DOCUMENTS
     if key_of is not None:
@@ -258,7 +239,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         and key_of is None
         and _may_spill(request)
     ):
-        spilled = SpilledSort(ports_for(request, plan.query.collection.name), plan.query)
+        spilled = SpilledSort(ports_for(request, collection.name), opened)
     is_scripted = scripts is not None and scripts.used
     return FindSource(execution, project, step, spilled, scripts if is_scripted else None)
 
@@ -281,16 +262,17 @@ def _may_spill(request: Request[Member]) -> bool:
 
 def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
     """Open a tailable cursor's source. On an empty collection it is exhausted immediately."""
-    _context, env, chosen, _sorter, projection = compile_find(request, collection)
+    read = compile_find(request, collection)
+    assert read.filter is not None
     member = request.node
     source = TailSource(
         member.storage.holder(collection.db, collection.name),
         member.world.clock,
         member.collections.state_of(request.op, collection),
         collection,
-        chosen,
-        env,
-        projection,
+        member.versions.scope(request, request.target).guarded(read.filter),
+        read.env,
+        read.options["projection"],
         request.args,
     )
     source.exhausted = not source.state.count
@@ -303,11 +285,12 @@ def _open_log(request: Request[Member], collection: Collection) -> Any:
     direction = direction_of(args)
     if not direction:
         return views.open_find(request, collection)
-    _context, env, chosen, _sorter, projection = compile_find(request, collection)
+    read = compile_find(request, collection)
+    assert read.filter is not None
     scan = LogScan(
         engine, args.get("filter"), backwards=direction < 0, tails=args.get("tailable", False)
     )
-    return OplogSource(scan, engine, chosen, env, projection, args)
+    return OplogSource(scan, engine, read.filter, read.env, read.options["projection"], args)
 
 
 async def first_batch(request: Request[Member], source: Any) -> RawReply:

@@ -70,7 +70,7 @@ class ColumnScan(CollectionScan):
 
     @cached_property
     def reader(self) -> ColumnReader:
-        self._query.filter.context.note_vectorized()
+        self._query.filter.context.note_use("vectorized")
         return columns.reader.ColumnReader(self._collection)
 
     @property

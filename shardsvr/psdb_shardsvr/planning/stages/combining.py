@@ -367,18 +367,22 @@ class Sort(Stage):
 
 
 class Skip(Stage):
-    """Discards the first `count` rows."""
+    """Discards the first `count` rows. `needed` includes those, and is 0 without a limit."""
 
-    __slots__ = ("_child", "_remaining")
+    __slots__ = ("_child", "_needed", "_remaining")
 
-    def __init__(self, child: Stage, count: int) -> None:
+    def __init__(self, child: Stage, count: int, needed: int) -> None:
         super().__init__(child)
+        self._needed = needed
         self._child = child
         self._remaining = count
 
     @pausable
     def pull(self, want: int) -> list[Any]:
+        want = min(want, self._needed or want)
         rows = self._child.pull(want)
+        # Exact pulls spare fetches, but would be too small for a child that rejects rows.
+        self._needed = max(0, self._needed - want) if len(rows) == want else 0
         self.done = self._child.done
         self.works += max(len(rows), 1)
         if self._remaining:

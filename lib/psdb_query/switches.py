@@ -1,0 +1,57 @@
+"""The names of the query optimizations, each of which has a switch and a use counter.
+
+With all of them off, a member scans each collection and runs the stages as written. That is the
+reference for their answers. See `CompileContext.uses` and `psdb_server.optimizations`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+QUERY_OPTIMIZATIONS: Final = {
+    # Rewrites, in `optimizer`
+    "mergeMatches": "Merges adjacent `$match` stages",
+    "matchIntoUnion": "Applies a `$match` to both inputs of a `$unionWith`",
+    "moveMatch": "Moves conditions ahead of a stage that does not affect them",
+    "unwindInLookup": "Lets a `$lookup` unwind its own result",
+    "dropSort": "Drops the first of two adjacent `$sort` stages",
+    "limitInSort": "Combines `$sort` and `$limit` into a top-k sort",
+    "moveTopK": "Moves a top-k sort ahead of a stage that only adds other fields",
+    "limitBeforeSkip": "Moves a `$limit` ahead of a `$skip`",
+    "mergeLimits": "Merges adjacent `$limit` stages",
+    "mergeSkips": "Merges adjacent `$skip` stages",
+    "moveSlice": "Moves `$limit` and `$skip` ahead of a one-to-one stage",
+    "mergeAdditions": "Merges adjacent `$addFields` stages that are independent",
+    "pruneFields": "Lets `$unwind` and `$lookup` drop the fields that no later stage reads",
+    # Access rules, in `psdb_shardsvr.reads.access_rules`
+    "storedCount": "Takes an unfiltered count from the collection's size",
+    "cachedLookup": "Finds a few matches by the lookup plan of the filter's shape",
+    "distinctScan": "Reads one index entry for each key of a `$group` without accumulators",
+    "groupScan": "Chooses an index in which to read only the ends of each group",
+    "countScan": "Counts index entries for stages that read no field",
+    "sortPushdown": "Takes the order of a `$sort` from an index",
+    "slicePushdown": "Applies `$skip` and `$limit` in the query plan",
+    "filterPushdown": "Applies a leading `$match` in the query plan",
+    "sortedGroupScan": "Reads only the ends of each group in the index that provides a `$sort`",
+    "deferredFilter": "Leaves the expressions of a collection scan to the `$match` stage",
+    # The planner
+    "idLookup": "Finds a document by its `_id` without comparing plans",
+    "indexScans": "Considers indexes that neither a hint nor an operator requires",
+    "trustedBounds": "Does not check the conditions that index bounds enforce",
+    # Joins, in `stages.joins`
+    "hashJoin": "Joins by equality for many local documents at once",
+    "indexJoin": "Fetches the foreign documents for those through an index",
+    "plannedSubqueries": "Plans a query for each local document that has many matches",
+    "uncorrelatedCache": "Runs a sub-pipeline that uses no variable once",
+    "prefixCache": "Runs the stages before the first use of a variable once",
+    "subqueryCache": "Reuses the result of a subquery for equal values",
+    # Splits, in `pipeline_split` and the router
+    "splitFacet": "Has the shards send only a page or a count to a `$facet`",
+    "splitGroup": "Has the shards aggregate partially",
+    "splitSample": "Has the shards sample",
+    "splitSort": "Has the shards sort",
+    "splitLimit": "Has the shards apply a `$limit`",
+    "splitSubPipeline": "Splits the sub-pipeline of a join like any other pipeline",
+    "firstOfGroups": "Has the shards send only the first sorted document of each group",
+    "shardProjection": "Has the shards send only the fields that the router reads",
+}

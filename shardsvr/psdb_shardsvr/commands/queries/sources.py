@@ -1,0 +1,27 @@
+"""The `Source` that a read command addresses."""
+
+from __future__ import annotations
+
+from psdb_base.scheduling.large_requests import is_large_request
+from psdb_server.dispatch.command import Request
+from psdb_shardsvr.member import Member
+from psdb_shardsvr.planning.lookup_plans import has_lookups
+from psdb_shardsvr.reads.source import Source
+from psdb_store.records.collection import Collection
+from psdb_store.records.states import State
+
+
+def source_of(request: Request[Member], collection: Collection) -> Source:
+    state = request.node.collections.state_of(request.op, collection)
+    return Source(request.op, state, request.node.versions.scope(request, request.target))
+
+
+def prepared_state(request: Request[Member], collection: Collection | None) -> State | None:
+    """Return the state for a prepared read, unless orphans or query settings rule one out."""
+    member = request.node
+    if collection is None or not has_lookups(collection) or is_large_request():
+        return None
+    if member.settings.query_settings() or not member.versions.shows_all(request):
+        return None
+    is_allowed = member.optimizations.allows("preparedStatements")
+    return member.collections.state_of(request.op, collection) if is_allowed else None

@@ -1,0 +1,173 @@
+"""The access rules, which choose the `ReadPlan` for a `Read`.
+
+The first rule of `_RULES` that is switched on and returns a plan wins, and each of `_REFINEMENTS`
+may then replace that plan. A rule may leave any part of a pipeline's selection to the stages, so
+without rules the collection is scanned. A command has no stages: the planner gets all of its read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec.structs import replace
+
+from psdb_base.scheduling.pausing import pausable
+from psdb_query.stages.meta import wanted_meta
+from psdb_query.stages.model import NOTHING
+from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, sort_order
+from psdb_shardsvr.planning.stages.column_scan import may_vectorize
+from psdb_shardsvr.reads import group_scans
+from psdb_shardsvr.reads.geo_near import plan_nearest_first
+from psdb_shardsvr.reads.read import Read
+from psdb_shardsvr.reads.read_plan import ReadPlan
+from psdb_shardsvr.reads.source import Source
+
+_SOURCE_BYTES_MAX: Final = 64 * 1024
+"""Larger inputs of a pipeline are cheaper as columns, or as stored BSON, than from a lookup."""
+_OF_RECORDS: Final = frozenset(("indexKey", "recordId"))
+_WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
+
+
+@pausable
+def plan_read(source: Source, read: Read) -> ReadPlan:
+    """Choose the plan for a read. Raises the errors of its filter, its hint and the planner."""
+    context, is_command = read.context, read.pipeline is None
+    if not is_command and (plan := plan_nearest_first(source, read) or _metadata(source, read)):
+        return plan  # only the query plan can provide distances and scores
+    for name, rule, needs_stages in () if read.is_live else _RULES:
+        if not (is_command and needs_stages) and name not in context.disabled:
+            if (plan := rule(source, read)) is not None:
+                context.note_use(name)
+                return plan if plan.access is None else _refined(plan)
+    if is_command:
+        access = source.plan(read, sort=read.sort, skip=read.skip, limit=read.limit, **read.options)
+        return ReadPlan(source, read, access, 0)
+    return _push_filter(source, read) if read.filter and read.filter.text else _scan(source, read)
+
+
+@pausable
+def _refined(plan: ReadPlan) -> ReadPlan:
+    for name, refine in _REFINEMENTS:
+        if (better := refine(plan)) is not None and plan.read.context.uses(name):
+            return better
+    return plan
+
+
+@pausable
+def _scan(source: Source, read: Read) -> ReadPlan:
+    return ReadPlan(source, read, source.plan(replace(read, spec={}, filter=None)), 0)
+
+
+@pausable
+def _metadata(source: Source, read: Read) -> ReadPlan | None:
+    if read.pipeline is None or not read.pipeline.may_read_meta:
+        return None
+    available = _WITH_TEXT if read.filter and read.filter.text else _OF_RECORDS
+    if not (wanted := wanted_meta(read.pipeline.spec) & available):
+        return None
+    return ReadPlan(source, read, source.plan(read, meta=True), read.after_filter, metadata=wanted)
+
+
+def _stored_count(source: Source, read: Read) -> ReadPlan | None:
+    if read.spec or "count" not in read.options or read.hint not in (None, {}):
+        return None
+    if not source.shows_all:
+        return None
+    source.op.counted = True
+    return ReadPlan(source, read, None, 0, range(source.state.count))
+
+
+def _cached_lookup(source: Source, read: Read) -> ReadPlan | None:
+    """Run a lookup at once. It gives up if the matches are many, and the next rules then apply."""
+    pipeline, collation = read.pipeline, read.context.collation
+    if pipeline is not None and (not read.after_filter or pipeline.may_read_meta):
+        return None
+    if read.skip > KEYS_MAX or group_scans.may_read_keys(source, read):
+        return None
+    if read.needed == NOTHING and read.limit is None:
+        lookup = source.look_up(read.spec, COUNT, read.hint, collation)
+        if lookup is not None and (count := lookup.count()) is not None:
+            lookup.charge(source.op, read.needed, is_nested=source.is_nested)
+            return ReadPlan(source, read, None, read.after_filter, range(count))
+        return None
+    if (lookup := source.look_up(read.spec, sort_order(read.sort), read.hint, collation)) is None:
+        return None
+    records = lookup.records(read.limit and read.skip + read.limit)
+    if records is None or (pipeline and sum([len(r.raw) for r in records]) > _SOURCE_BYTES_MAX):
+        lookup.give_up()
+        return None
+    lookup.charge(source.op, read.needed, is_nested=source.is_nested)
+    return ReadPlan(source, read, None, read.after_selection, records[read.skip :])
+
+
+@pausable
+def _count_scan(source: Source, read: Read) -> ReadPlan | None:
+    if read.needed != NOTHING or read.sort is not None or not read.after_filter:
+        return None
+    return ReadPlan(source, read, source.plan(read, count=True, counted_later=True), 1)
+
+
+@pausable
+def _push_selection(source: Source, read: Read) -> ReadPlan:
+    access = source.plan(
+        read, sort=read.sort, skip=read.skip, limit=read.limit, projection=read.projection
+    )
+    return ReadPlan(source, read, access, read.after_selection)
+
+
+@pausable
+def _push_sort(source: Source, read: Read) -> ReadPlan | None:
+    """Leave a blocking sort to the stage, which can spill, unless the trial has completed it."""
+    if read.sort is None:
+        return None
+    plan = _push_selection(source, read)
+    return plan if plan.planned.sorted_by_index or plan.planned.has_sorted else None
+
+
+@pausable
+def _push_slice(source: Source, read: Read) -> ReadPlan | None:
+    """Leave a mere skip in a collection scan to the stage, which can then read cached columns."""
+    if read.sort is not None or not read.is_sliced:
+        return None
+    plan = _push_selection(source, read)
+    return None if read.limit is None and plan.planned.scans_collection else plan
+
+
+@pausable
+def _push_filter(source: Source, read: Read) -> ReadPlan:
+    return ReadPlan(source, read, source.plan(read, projection=read.projection), read.after_filter)
+
+
+@pausable
+def _defer_filter(plan: ReadPlan) -> ReadPlan | None:
+    """Leave some filters of a collection scan to the `$match` stage.
+
+    A scan filters whole batches, so an `$expr` could fail on a document beyond a `$limit`, which
+    MongoDB never reads; the stage defers such an error. And a scan with a scripted filter decodes
+    every document, whereas the vectorized stage reads only the filter's columns.
+    """
+    read, chosen = plan.read, plan.planned.query.filter
+    if read.limit is not None and read.sort is None:
+        defers = chosen.has_expression
+    else:  # a report of scans must show the filter
+        is_reported = chosen.context.report_scan is not None
+        defers = chosen.is_scripted and not is_reported and may_vectorize(plan.planned.query)
+    return _scan(plan.source, read) if defers and plan.planned.scans_collection else None
+
+
+_RULES: Final[tuple[tuple[str, Callable[[Source, Read], ReadPlan | None], bool], ...]] = (
+    ("storedCount", _stored_count, False),
+    ("cachedLookup", _cached_lookup, False),
+    ("distinctScan", group_scans.plan_distinct_scan, True),
+    ("groupScan", group_scans.plan_unsorted_group, True),
+    ("countScan", _count_scan, True),
+    ("sortPushdown", _push_sort, True),
+    ("slicePushdown", _push_slice, True),
+    ("filterPushdown", _push_filter, True),
+)
+"""The name and the function of each rule, and whether it applies only to pipelines."""
+_REFINEMENTS: Final = (
+    ("sortedGroupScan", group_scans.with_group_scan),
+    ("deferredFilter", _defer_filter),
+)

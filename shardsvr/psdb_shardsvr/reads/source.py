@@ -1,0 +1,60 @@
+"""The `Source` of a read: the documents that it may see, and the only way to the planner."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+
+from psdb_base.scheduling.large_requests import is_large_request
+from psdb_base.scheduling.pausing import pausable
+from psdb_query.context import Collation
+from psdb_server.dispatch.operations import Operation
+from psdb_shardsvr.planning import Plan, Query
+from psdb_shardsvr.planning.lookup_plans import Order, has_lookups
+from psdb_shardsvr.planning.lookups import Lookup, bind_lookup
+from psdb_shardsvr.planning.planner import plan_query
+from psdb_shardsvr.planning.query import QuerySettingsHint
+from psdb_shardsvr.planning.statement_cache import compiler_for
+from psdb_shardsvr.reads.read import Read
+from psdb_shardsvr.sharding.scope import Scope
+from psdb_store.records.states import State
+
+
+class Source(Struct):
+    """A collection as one operation sees it.
+
+    Attributes:
+        scope: Decides which documents the shard owns. With None, the source hides no orphans.
+        is_nested: A stage reads it, so its plans are not those that the profiler shows.
+    """
+
+    op: Operation
+    state: State
+    scope: Scope | None = None
+    is_nested: bool = False
+
+    @property
+    def shows_all(self) -> bool:
+        return self.scope is None or self.scope.shows_all
+
+    def look_up(
+        self, spec: Any, order: Order, hint: Any, collation: Collation | None
+    ) -> Lookup | None:
+        """Return the lookup for a filter, or None if it must be planned, as an invalid one must."""
+        if type(hint) is QuerySettingsHint or is_large_request() or not self.shows_all:
+            return None
+        if not has_lookups(self.state.collection):
+            return None
+        return bind_lookup(self.op, self.state, spec, order, hint, collation)
+
+    @pausable
+    def plan(self, read: Read, **parts: Any) -> Plan:
+        """Plan the filter of a read, together with other `parts` of a `Query`."""
+        if read.filter is None:
+            compiler = compiler_for(self.op.optimizations, self.state.collection, read.context)
+            read.filter = compiler.filter(read.spec)
+        chosen = read.filter if self.scope is None else self.scope.guarded(read.filter)
+        collation = read.context.collation
+        query = Query(self.state, chosen, read.env, hint=read.hint, collation=collation, **parts)
+        return plan_query(query)

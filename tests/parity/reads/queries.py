@@ -1,0 +1,328 @@
+"""Recursively generated reads, whose answers depend on neither the plan nor the placement.
+
+A stage that depends on the order of its input follows a sort without ties. An array whose order is
+unspecified is stored in the field `UNORDERED`, which the comparison sorts.
+"""
+
+from __future__ import annotations
+
+from bson import Regex
+
+from parity.generators.grammar import Repeat, Weighted
+
+UNORDERED = "u"
+CASELESS = {"locale": "en", "strength": 2}
+OTHER_DATABASE = "elsewhere"
+SMALL = (0, 1, 2, 3)
+STRINGS = Weighted((5, "a"), (2, "A"), (1, "b"), (2, "B"), (1, "$t"))
+VALUES = {
+    "k": tuple(range(6)),
+    "t": (0, 1, 1, 1, 2),
+    "s": STRINGS,
+    "n": (*SMALL, 1.5, None),
+    "o": {"x": SMALL},
+    "a": [Repeat((SMALL, [Repeat(SMALL, 1, 2)]), 0, 3)],
+    "r": [Repeat({"x": SMALL}, 1, 2)],
+    "v": (SMALL, STRINGS, None, [1, "a"], {"$gt": 0}, {"$ne": None}, Regex("^a"), "$$x"),
+}
+"""The values of each field. There are few, so that indexes have runs of equal keys."""
+SCALAR_PATHS = ("k", "t", "t", "s", "s", "n", "o.x", "_id")
+OTHER_PATHS = ("a", "a.0", "a.0", "r.x", "r.0.x", "v")
+RANGES = ("$gt", "$gte", "$lt", "$lte")
+DEPTH_MAX = 3
+
+
+class Pipeline:
+    """A pipeline under construction.
+
+    Attributes:
+        query: The `Query` that it belongs to.
+        variables: The names in scope.
+        keys: Fields that together identify a document at this point, or None.
+        ordered: Whether the order of the documents is specified at this point.
+        rows, repeats: Estimates of its documents, and of how often the reference runs it.
+        paths: The paths that it has used, from which indexes are drawn.
+    """
+
+    def __init__(self, query, collection, variables, repeats=1, depth=0):
+        self.query, self.variables, self.repeats, self.depth = query, variables, repeats, depth
+        self.expand, self.chance = query.source.expand, query.source.chance
+        self.stages, self.paths = [], []
+        self.keys, self.ordered, self.in_facet = ["_id"], False, False
+        self.rows = query.sizes.get(collection, 3)
+        query.paths.append((collection, self.paths))
+
+    def grow(self):
+        if self.chance(0.45):
+            self.match()
+        for _ in range(self.expand((0, 1, 1, 2) if self.depth else (1, 1, 2, 3, 4))):
+            self.query.source.random.choices(list(STAGES), STAGES.values())[0](self)
+        return self
+
+    def add(self, *templates):
+        self.stages += self.expand(list(templates))
+
+    def path(self, *, scalar=True):
+        is_scalar = scalar or self.chance(0.65)
+        self.paths.append(self.expand(self.query.scalars if is_scalar else OTHER_PATHS))
+        return self.paths[-1]
+
+    def operand(self):
+        return self.expand(
+            (*(f"${path}" for path in self.query.scalars), *(f"$${v}" for v in self.variables))
+        )
+
+    def condition(self):
+        if self.variables and self.chance(0.6):
+            field, variable = f"${self.path()}", "$$" + self.expand(self.variables)
+            compared = {("$eq", "$eq", RANGES): [field, variable]}
+            return {"$expr": Weighted((5, compared), (1, {"$in": [field, [variable, 1]]}))}
+        path = self.path(scalar=False)
+        value = STRINGS if path == "s" else SMALL
+        return {
+            path: Weighted(
+                (3, value),
+                (4, {RANGES: value}),
+                (2, {"$in": [Repeat(value, 1, 3)]}),
+                (1, ({"$ne": value}, {"$exists": (True, False)})),
+                (0.5 * (".0" not in path), None),
+                (5 * (path in OTHER_PATHS), {"$elemMatch": {("$eq", RANGES): value}}),
+                (3 * (path in ("a", "v")), {"$eq": VALUES.get(path)}),
+            )
+        }
+
+    def filter(self):
+        if self.chance(0.7):
+            return self.expand(self.condition())
+        return self.expand({("$and", "$and", "$or"): [self.condition(), self.condition()]})
+
+    def order(self):
+        paths = [self.path() for _ in range(self.expand((0, 1, 1, 2)))] + self.keys
+        self.paths += self.keys[:1]
+        direction = self.expand((1, -1, (1, -1)))
+        return {path: -direction if self.chance(0.15) else direction for path in paths}
+
+    def establish_order(self):
+        if not self.ordered:
+            self.sort()
+        return self.ordered
+
+    def match(self):
+        self.stages.append({"$match": self.filter()})
+
+    def sort(self):
+        if self.keys:
+            self.add({"$sort": self.order()})
+            self.ordered = True
+
+    def slice(self):
+        if self.establish_order():
+            self.add(Repeat(({"$limit": (1, 3, 6)}, {"$skip": (1, 2)}), 1, 2))
+            self.rows = min(self.rows, self.stages[-1].get("$limit", self.rows))
+
+    def page(self):
+        self.sort()
+        self.slice()
+
+    def compute(self):
+        sized = {"$size": {"$ifNull": [("$a", "$r"), []]}}
+        value = (self.operand(), 1, {"$ifNull": [self.operand(), 2]}, sized)
+        self.add(Repeat({("$set", "$addFields"): {("n", "s", "e", "w"): value}}, 1, 2))
+
+    def project(self):
+        kept = dict.fromkeys([*(self.keys or ()), self.path(), self.path()], 1)
+        self.add(({"$project": kept}, {"$project": kept | {"n": "$t"}}, {"$unset": tuple(VALUES)}))
+
+    def unwind(self):
+        index = f"i{self.depth}{len(self.stages)}"
+        options = {"includeArrayIndex": index, "preserveNullAndEmptyArrays?": True}
+        self.add({"$set": {"w": ("$a", "$r")}}, {"$unwind": {"path": "$w", **options}})
+        self.keys = self.keys and [*self.keys, index]
+
+    def group(self):
+        key, operand = (f"${self.path()}" if self.chance(0.9) else None), self.operand()
+        ranked = {("$top", "$bottom"): {"sortBy": self.keys and self.order(), "output": operand}}
+        fields = Weighted(
+            (4, {"t": {"$sum": (1, "$k")}, "n?": {("$min", "$max"): operand}}),
+            (1, {UNORDERED: {("$push", "$addToSet"): operand}}),
+            (2, {}),
+            (2 * bool(self.keys), {"n": ranked}),
+            (8 * self.ordered, ({"n": {("$first", "$last"): operand}}, {"e": {"$push": operand}})),
+        )
+        self._group({"_id": key, "...": fields})
+
+    def group_ends(self):
+        """Group after a sort with ties, and keep only what the tied documents have in common."""
+        by = self.paths[-1] if self.paths and self.paths[-1] in SCALAR_PATHS else self.path()
+        key, end = self.path(), {("$first", "$first", "$last"): f"${by}"}
+        self.add({"$sort": ({by: (1, -1)}, {key: 1, by: (1, -1)})})
+        self._group({"_id": f"${key}", "n": end, "e?": end})
+
+    def _group(self, spec):
+        self.add({"$group": spec})
+        self.keys, self.ordered, self.rows = ["_id"], False, min(self.rows, 6)
+
+    def count(self):
+        self.add(Repeat(({"$skip": 2}, {"$limit": 5}, {"$sample": {"size": 4}}), 0, 1))
+        self.add({"$count": "t"})
+        self.keys, self.ordered, self.rows = None, True, 1
+
+    def window(self):
+        if self.keys:
+            output = {"n": {"$sum": "$k", "window": {"documents": [-1, 0]}}}
+            spec = {"partitionBy?": f"${self.path()}", "sortBy": self.order(), "output": output}
+            self.add({"$setWindowFields": spec})
+            self.ordered = False
+
+    def reshape(self):
+        merged = {"$mergeObjects": [{"n": self.operand()}, "$$ROOT"]}
+        pruned = {"$cond": [{"$eq": ["$t", SMALL]}, "$$PRUNE", "$$KEEP"]}
+        filled = {"output": {"n": {"value": 2}}}
+        self.add(({"$replaceWith": merged}, {"$redact": pruned}, {"$fill": filled}))
+
+    def bucket(self):
+        by = f"${self.path()}"
+        fixed = {"groupBy": by, "boundaries": [0, 1, 3], "default": -1}
+        self.add(({"$bucket": fixed}, {"$sortByCount": by}))
+        self.keys, self.ordered = ["_id"], False
+
+    def _nested(self, collection, repeats, variables=()):
+        """Return an empty sub-pipeline, or None if it would cost the reference too much."""
+        repeats *= self.repeats
+        if self.depth == DEPTH_MAX or not self.query.affords(collection, repeats):
+            return None
+        inner = Pipeline(
+            self.query, collection, (*self.variables, *variables), repeats, self.depth + 1
+        )
+        inner.in_facet = self.in_facet
+        return inner
+
+    def lookup(self):
+        foreign, is_equality = self.query.collection(), self.chance(0.5)
+        let = {self.expand(("x", "y")): self.operand() for _ in range(self.expand((0, 1, 1, 2)))}
+        if (inner := self._nested(foreign, self.rows, let)) is None:
+            return
+        spec = {"from": foreign}
+        if is_equality:
+            path = self.expand((self.query.scalars, self.query.scalars, ("v", "r.x")))
+            inner.paths.append(path)
+            spec |= {"localField": (path, self.query.scalars), "foreignField": path}
+        if not is_equality or self.chance(0.5):
+            spec |= {"let": let, "pipeline": inner.grow().stages}
+        name = "j" if inner.ordered else UNORDERED
+        self.add({"$lookup": spec | {"as": name}})
+        if self.chance(0.25) and inner.rows < 100:
+            self.add({"$unwind": {"path": f"${name}", "preserveNullAndEmptyArrays?": True}})
+            self.add(Repeat(({"$set": {"n": f"${name}.t"}}, {"$match": {f"{name}.t": 1}}), 0, 1))
+            self.keys, self.ordered = None, self.ordered and inner.ordered
+            self.rows *= inner.rows
+        elif self.chance(0.3) or self.rows * inner.rows > 500:
+            self.add({"$set": {"n": {"$size": f"${name}"}, name: f"${name}._id"}})
+
+    def graph_lookup(self):
+        foreign = self.query.collection()
+        if (inner := self._nested(foreign, 2 * self.rows)) is not None:
+            spec = {"from": foreign, "startWith": self.operand(), "connectToField": inner.path()}
+            spec |= {"connectFromField": ("t", "s", "r.x"), "as": UNORDERED, "maxDepth?": 0}
+            self.add({"$graphLookup": spec}, {"$set": {UNORDERED: f"${UNORDERED}._id"}})
+
+    def union(self):
+        foreign = self.query.collection()
+        if (inner := self._nested(foreign, 1)) is not None:
+            self.stages.append({"$unionWith": {"coll": foreign, "pipeline": inner.grow().stages}})
+            self.keys, self.ordered, self.rows = None, False, self.rows + inner.rows
+
+    def facet(self):
+        branches = {}
+        for name in () if self.in_facet or self.depth == DEPTH_MAX else ("j", "e"):
+            inner = Pipeline(self.query, None, self.variables, self.repeats, self.depth + 1)
+            inner.keys, inner.ordered, inner.rows = self.keys, self.ordered, self.rows
+            inner.in_facet = True
+            if self.chance(0.6):
+                self.query.source.random.choice((inner.slice, inner.count))()
+            if not inner.grow().stages:
+                inner.count()
+            branches[name if inner.ordered else UNORDERED] = inner.stages
+        if branches:
+            self.stages.append({"$facet": branches})
+            self.keys, self.ordered, self.rows = None, True, 1
+
+
+STAGES = {
+    Pipeline.match: 5,
+    Pipeline.sort: 3,
+    Pipeline.slice: 2,
+    Pipeline.page: 3,
+    Pipeline.compute: 3,
+    Pipeline.project: 2,
+    Pipeline.unwind: 1,
+    Pipeline.group: 3,
+    Pipeline.group_ends: 3,
+    Pipeline.count: 1,
+    Pipeline.window: 0.5,
+    Pipeline.reshape: 0.5,
+    Pipeline.bucket: 0.5,
+    Pipeline.lookup: 7,
+    Pipeline.graph_lookup: 0.5,
+    Pipeline.union: 2,
+    Pipeline.facet: 1.5,
+}
+
+
+class Query:
+    """One generated read.
+
+    Args:
+        sizes: The number of documents in each collection.
+        scalars: The paths to prefer. Queries that share them can use each other's indexes.
+
+    Attributes:
+        paths: The collection and the paths of each of its pipelines.
+        ordered: Whether the order of its results is specified.
+    """
+
+    def __init__(self, source, sizes, scalars):
+        self.source, self.sizes, self.scalars, self.paths = source, sizes, scalars, []
+        self.name = source.expand(tuple(sizes))
+        kind = source.expand(
+            Weighted((20, "aggregate"), (3, "find"), (1, "count"), (1, "distinct"))
+        )
+        has_let = kind in ("aggregate", "find") and source.chance(0.15)
+        built = Pipeline(self, self.name, ("x",) * has_let)
+        self.command = {kind: self.name, **source.expand(getattr(self, f"_{kind}")(built))}
+        self.ordered = built.ordered
+        if has_let:
+            self.command["let"] = source.expand({"x": {"$literal": (SMALL, STRINGS)}})
+        if source.chance(0.05):
+            self.command["collation"] = source.expand((CASELESS, {"locale": "simple"}))
+
+    def collection(self):
+        return self.source.expand(Weighted((30, tuple(self.sizes)), (1, "absent")))
+
+    def affords(self, collection, scans):
+        """Return whether the reference can scan a collection so often in a few milliseconds."""
+        return scans * (30 + self.sizes.get(collection, 0)) < 4000 + 50 * max(self.sizes.values())
+
+    def _aggregate(self, built):
+        built.grow()
+        # Only the last stage may fail on a document, since plans read different ones before it.
+        if self.source.chance(0.03):
+            built.add({"$set": {"e": ({"$divide": [1, "$k"]}, "$$undefined")}})
+        elif (
+            self.source.chance(0.02) and built.keys == ["_id"] and "$group" not in str(built.stages)
+        ):
+            built.add({"$out": {"db": OTHER_DATABASE, "coll": "out"}})
+            built.ordered = False
+        return {"pipeline": built.stages, "cursor": Weighted((9, {}), (1, {"batchSize": 5}))}
+
+    def _find(self, built):
+        fields, built.ordered = {"filter": built.filter()}, self.source.chance(0.6)
+        if built.ordered:
+            fields |= {"sort": built.order(), "skip?": 2, "limit?": (1, 4)}
+        return fields | {"projection?": {built.path(): 1, "_id": (0, 1)}}
+
+    def _count(self, built):
+        return {"query": (built.filter(), {}), "skip?": 1, "limit?": 4}
+
+    def _distinct(self, built):
+        return {"query": (built.filter(), {}), "key": built.path()}

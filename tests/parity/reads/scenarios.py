@@ -1,0 +1,119 @@
+"""A seed's collections, their placement on a cluster, and its queries with fitting indexes."""
+
+from __future__ import annotations
+
+from bson import Int64, MaxKey
+
+from parity.generators.grammar import Source, Weighted
+from parity.reads.queries import CASELESS, OTHER_DATABASE, SCALAR_PATHS, VALUES, Query
+from parity.reads.scripts import DATABASE
+
+SIMPLE = {"locale": "simple"}
+ROUNDS, QUERIES = 8, 25
+"""A round replaces the indexes and runs its queries."""
+LARGE = 1100
+"""Beyond a shard's first batch, and the sizes from which plans use columns."""
+
+
+class Scenario:
+    """The scripts of a seed; see `scripts.run`.
+
+    Attributes:
+        plain: The script for a reference, which has no shards and no secondary indexes.
+        placed: The script with the same queries for the subject.
+        descriptions: The placement and the indexes at each query.
+    """
+
+    def __init__(self, seed):
+        self._source = source = Source({}, f"reads {seed}")
+        self.sharded, self.is_large = source.chance(0.7), source.chance(0.08)
+        self.plain, self.placed, self.queries, self.descriptions = [], [], [], []
+        self._sizes = source.expand({"c": (6, 12, 24), "f": LARGE if self.is_large else (4, 8, 16)})
+        self._stored, self._collations, self._placements = {}, {}, {}
+        if self.sharded:
+            self._admin(enableSharding=DATABASE, primaryShard="shard0")
+            self._admin(enableSharding=OTHER_DATABASE, primaryShard="shard1")
+        has_views, collation = source.chance(0.3), source.expand((SIMPLE, SIMPLE, CASELESS))
+        for name in self._sizes:
+            # A view can only be joined under its own collation.
+            own = collation if has_views else source.expand((collation, (SIMPLE, CASELESS)))
+            self._create(name, own, is_view=has_views and source.chance(0.6))
+        for _ in range(1 if self.is_large else ROUNDS):
+            self._add_round()
+
+    def is_caseless(self, query):
+        return query.command.get("collation", self._collations[query.name]) == CASELESS
+
+    def _both(self, **command):
+        self.plain.append((DATABASE, command))
+        self.placed.append((DATABASE, command))
+
+    def _admin(self, **command):
+        self.placed.append(("admin", command))
+
+    def _create(self, name, collation, *, is_view):
+        source, stored = self._source, f"{name}_data" if is_view else name
+        self._stored[name], self._collations[name] = stored, collation
+        documents = [
+            {"_id": number}
+            | source.expand({f: v for f, v in VALUES.items() if f == "k" or source.chance(0.93)})
+            for number in source.random.sample(range(self._sizes[name]), self._sizes[name])
+        ]
+        self._both(create=stored, collation=collation)
+        self._both(insert=stored, documents=documents)
+        if is_view:
+            stages = source.expand(([], [{"$match": {"k": {"$ne": 1}}}], [{"$unset": "o"}]))
+            self._both(create=name, viewOn=stored, pipeline=stages, collation=collation)
+        self._placements[stored] = self.sharded and self._place(stored), collation["locale"]
+
+    def _place(self, name):
+        """Move all or half of a loaded collection to the second shard, or leave it."""
+        ns, source = f"{DATABASE}.{name}", self._source
+        kind = source.expand(Weighted((3, "primary"), (1, "moved"), (3, 1), (3, "hashed")))
+        if kind == "moved":
+            self._admin(moveCollection=ns, toShard="shard1")
+        if kind in ("primary", "moved"):
+            return kind
+        field, has_orphans = source.expand(("k", "_id")), source.chance(0.5)
+        key = {field: kind} if field == "k" or kind == "hashed" else {"k": 1, "_id": 1}
+        index = {"key": key, "name": "shard key", "collation": SIMPLE}
+        self.placed.append((DATABASE, {"createIndexes": name, "indexes": [index]}))
+        self._admin(shardCollection=ns, key=key, collation=SIMPLE)
+        low, high = (dict.fromkeys(key, bound) for bound in (Int64(3), MaxKey()))
+        self._admin(
+            moveRange=ns, min=low, max=high, toShard="shard1", waitForDelete=not has_orphans
+        )
+        return key, "orphans" * has_orphans
+
+    def _add_round(self):
+        source = self._source
+        scalars = tuple(source.random.sample(SCALAR_PATHS, source.expand((2, 3, 5))))
+        queries = [Query(source, self._sizes, scalars) for _ in range(QUERIES)]
+        indexes = {stored: self._indexes(name, queries) for name, stored in self._stored.items()}
+        indexes = {stored: specs for stored, specs in indexes.items() if specs}
+        for name, specs in indexes.items():
+            self.placed.append((DATABASE, {"createIndexes": name, "indexes": specs}))
+        for query in queries:
+            self._both(**query.command)
+        for name, specs in indexes.items():
+            names = [spec["name"] for spec in specs]
+            self.placed.append((DATABASE, {"dropIndexes": name, "index": names}))
+        self.queries += queries
+        self.descriptions += [f"{self._placements} {indexes}"] * QUERIES
+
+    def _indexes(self, name, queries):
+        source, found = self._source, {}
+        used = [paths for query in queries for of, paths in query.paths if of == name and paths]
+        for paths in source.random.sample(used, min(len(used), source.expand((1, 3, 6)))):
+            first, *rest = dict.fromkeys(paths)
+            rest = [path for path in rest if path in SCALAR_PATHS]  # no parallel arrays
+            ordinary = dict.fromkeys([first, *rest[: source.expand((0, 1, 2, 2))]], (1, 1, -1))
+            hashed = (first in SCALAR_PATHS, {first: "hashed"})
+            key = source.expand(Weighted((10, ordinary), hashed, (0.5, {"$**": 1})))
+            if key.keys() <= {"_id", "k"} and ("k" not in key or key["k"] != -1):
+                continue  # it could repeat the index on `_id` or on the shard key
+            partial = {"partialFilterExpression": {"t": {"$gte": 1}}}
+            options = Weighted((10, {}), (1, partial), ("$**" not in key, {"sparse": True}))
+            spec = {"key": key, "...": options, "collation?": (CASELESS, CASELESS, SIMPLE)}
+            found[repr(key)] = source.expand(spec)
+        return [spec | {"name": f"i{number}"} for number, spec in enumerate(found.values())]

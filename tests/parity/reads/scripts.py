@@ -1,0 +1,82 @@
+"""Runs a script, which is a list of `(database, command)` pairs, and returns its reads' answers.
+
+As a program, it runs a pickled script in the simulator of whichever checkout is on `PYTHONPATH`.
+It therefore imports only what released versions have too.
+"""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from collections import Counter
+
+import bson
+
+from parity.simulated import simulated
+
+DATABASE = "reads"
+READS = ("aggregate", "count", "distinct", "find")
+
+
+def run(send, script):
+    """Yield each read's results or error. `send(database, command)` returns a reply."""
+    for database, command in script:
+        if next(iter(command)) in READS:
+            yield _answer(send, database, command)
+        else:
+            reply = send(database, command)
+            assert reply["ok"], (command, reply)
+            assert "writeErrors" not in reply, reply
+
+
+def _answer(send, database, command):
+    reply, results = send(database, command), []
+    while cursor := reply.get("cursor"):
+        results += cursor.get("firstBatch", cursor.get("nextBatch"))
+        if not cursor["id"]:
+            out = (command.get("pipeline") or [{}])[-1].get("$out")
+            return _answer(send, out["db"], {"find": out["coll"]}) if out else results
+        name = cursor["ns"].partition(".")[2]
+        reply = send(database, {"getMore": cursor["id"], "collection": name})
+    if not reply["ok"]:
+        return {"code": reply["code"], "errmsg": reply["errmsg"]}
+    # As in MongoDB, `distinct` returns null for a missing field only if it reads an index.
+    return [reply["n"]] if "n" in reply else [v for v in reply["values"] if v is not None]
+
+
+def sender(deployment):
+    """Return the `send` of a simulated deployment."""
+    client, complete = deployment.client("reader"), deployment.loop.run_until_complete
+    return lambda database, command: bson.decode(complete(client.reply_to(database, command)))
+
+
+def measure(script, sharded):
+    """Return each read's answer, with the documents examined and the bytes between servers."""
+    with simulated(sharded=sharded) as (deployment, _):
+        send, cost, found = sender(deployment), Counter(), []
+        members = deployment.primaries
+
+        def totals():
+            return Counter(
+                documents=sum(member.operations.counters.docs for member in members),
+                bytes=sum(map(_traffic, members)) if sharded else 0,
+            )
+
+        def measured(database, command):
+            before, reply = totals(), send(database, command)
+            if next(iter(command)) in (*READS, "getMore"):
+                cost.update(totals() - before)
+            return reply
+
+        for answer in run(measured, script):
+            found.append((answer, cost.copy()))
+            cost.clear()
+        return found
+
+
+def _traffic(member):
+    return member.server.traffic.bytes_in + member.server.traffic.bytes_out
+
+
+if __name__ == "__main__":
+    pickle.dump(measure(*pickle.load(sys.stdin.buffer)), sys.stdout.buffer)
