@@ -60,6 +60,7 @@ class SplitPipeline(Struct, frozen=True):
         sort: The order in which the shards' streams are sorted and must be merged, or None.
         shard_specs: The specifications of each of `shard_stages`, if they are known to be final.
         is_plain: The shards send ordinary documents, without scores or partial states.
+        whole: The pipeline that was split.
     """
 
     shard_stages: tuple[Stage, ...]
@@ -67,6 +68,13 @@ class SplitPipeline(Struct, frozen=True):
     sort: Sorter | None
     shard_specs: tuple[list[Document], ...] = ()
     is_plain: bool = False
+    whole: Pipeline | None = None
+
+    def without_facet(self) -> SplitPipeline | None:
+        """Return the split for a `$facet` whose pages are too large for a shard to hold."""
+        if self.whole is None or FacetStage not in map(type, self.shard_stages):
+            return None
+        return _split(self.whole, "splitFacet")
 
     @property
     def shard_pipeline(self) -> list[Document]:
@@ -82,9 +90,9 @@ class SplitPipeline(Struct, frozen=True):
         vectorized = takewhile(lambda stage: STAGES[stage.name].vectorized, stages)
         return any(STAGES[stage.name].blocks for stage in vectorized)
 
-    def explain(self, report: Report) -> Document:
+    def explain(self, report: Report | None = None) -> Document:
         """Return the `splitPipeline` section of explain output."""
-        merging = list(map(report.describe, self.merger.stages))
+        merging = [*map(report.describe, self.merger.stages)] if report else self.merger.serialize()
         if self.sort is not None:
             merging = [{"$mergeCursors": {"sort": self.sort.spec}}, *merging]
         return {
@@ -106,7 +114,8 @@ def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
         pipeline.derived["split"] = pipeline.stages, replace(split, shard_specs=specs)
     first, split = pipeline.derived["split"]
     pairs = zip(first, pipeline.stages, strict=True)
-    return _with_stages(split, {id(old): new for old, new in pairs if old is not new})
+    split = _with_stages(split, {id(old): new for old, new in pairs if old is not new})
+    return replace(split, whole=pipeline)
 
 
 def _with_stages(split: SplitPipeline, replacements: dict[int, Stage]) -> SplitPipeline:
@@ -121,7 +130,7 @@ def _with_stages(split: SplitPipeline, replacements: dict[int, Stage]) -> SplitP
     return SplitPipeline(tuple(stages), merger, split.sort, tuple(specs), split.is_plain)
 
 
-def _split(pipeline: Pipeline) -> SplitPipeline:
+def _split(pipeline: Pipeline, *excluded: str) -> SplitPipeline:
     stages, context = list(pipeline.stages), pipeline.context.expressions
     if isinstance(search := pipeline.source_stage, SearchStage):
         on_shards, merging = split_search(search)
@@ -135,7 +144,7 @@ def _split(pipeline: Pipeline) -> SplitPipeline:
     for at, stage in enumerate(stages):
         rules = [(name, rule) for name, kinds, rule in _RULES if isinstance(stage, kinds)]
         for name, rule in rules:
-            if name not in context.disabled and (split := rule(pipeline, at, stage)) is not None:
+            if name not in context.disabled + excluded and (split := rule(pipeline, at, stage)):
                 context.note_use(name)
                 return split
         if rules or not STAGES[stage.name].on_shard:

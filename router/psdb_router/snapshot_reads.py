@@ -2,40 +2,50 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_query.stages.table import row_of
 from psdb_server.dispatch.command import Request
 from psdb_world.hybrid_clock import HybridClock
+
+ATTEMPTS_MAX: Final = 20
 
 
 class SnapshotTime:
     """The cluster time at which a read and its cursor see the data.
 
     Attributes:
-        is_first_choice: Whether the router chose the time and has not yet retried with another.
+        has_written: The router has begun to store the read's results.
     """
 
-    def __init__(self, time: Timestamp, *, is_first_choice: bool = False) -> None:
+    def __init__(self, time: Timestamp) -> None:
         self.time = time
-        self.is_first_choice = is_first_choice
+        self.has_written = False
 
-    def unpin(self) -> None:
-        """Do nothing when the cursor closes: the shards hold the snapshot."""
+    def pin(self) -> None:
+        """Do nothing: the shards hold the snapshot."""
+
+    unpin = pin
 
 
-def should_retry_snapshot(request: Request, error: MongoError) -> bool:
-    """Return whether to retry a read that failed with SnapshotTooOld (239) at a new time.
+def may_retry(request: Request, error: MongoError) -> bool:
+    """Return whether a snapshot read may start again at a later time, since its client chose none.
 
-    A shard starts to keep old versions only at its first snapshot read. If it has advanced past the
-    chosen time, its reply carries its cluster time, so the second choice is late enough.
+    A shard cannot read before its latest migration, or before its first snapshot read, from which
+    it keeps old versions. Its error carries its cluster time, so the next choice is later.
     """
-    moment: SnapshotTime | None = request.op.snapshot
-    if error.code != Code.SNAPSHOT_TOO_OLD or moment is None or not moment.is_first_choice:
+    if error.code not in (Code.SNAPSHOT_TOO_OLD, Code.SNAPSHOT_UNAVAILABLE):
         return False
-    request.op.snapshot = SnapshotTime(moment.time)
-    return True
+    concern, op = request.generic.read_concern, request.op
+    if concern.get("level") != "snapshot" or "atClusterTime" in concern or op.transaction:
+        return False
+    if op.snapshot is None:  # a shard ran all of it, and may have written
+        return not any(row_of(stage).writes for stage in request.body.get("pipeline", ()))
+    return not op.snapshot.has_written
 
 
 def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
@@ -44,9 +54,8 @@ def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:
     if not concern or concern.get("level") != "snapshot" or request.op.transaction is not None:
         return body
     time: Timestamp | None = concern.get("atClusterTime")
-    first = time is None and request.op.snapshot is None
     if time is None:
         time = clock.now
         body = {**body, "readConcern": {**concern, "atClusterTime": time}}
-    request.op.snapshot = SnapshotTime(time, is_first_choice=first)
+    request.op.snapshot = SnapshotTime(time)
     return body

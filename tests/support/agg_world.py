@@ -52,6 +52,9 @@ class MemoryForeign:
         self.world.foreign_runs += 1
         return pipeline.run(batches(self.docs, 3), run)
 
+    async def view_stages(self) -> list[Any]:
+        return []
+
     async def index_entries(self, path: str, values: list[Any], collation: Any) -> int | None:
         """Overestimate for a single value, so that tests reach the planned subqueries too."""
         return 1000 * (len(values) == 1) if path in self.indexed else None

@@ -14,7 +14,6 @@ from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.sizes import check_results, may_multiply
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch, EncodedBatch
-from psdb_query.stages.streaming.match import MatchStage
 from psdb_query.stages.table import STAGES
 
 
@@ -54,9 +53,9 @@ class Pipeline(Struct, frozen=True):
         return first if first is not None and STAGES[first.name].source else None
 
     @property
-    def match(self) -> MatchStage | None:
-        """The leading `$match`, if there is one."""
-        return self.stages[0] if self.stages and type(self.stages[0]) is MatchStage else None
+    def match(self) -> Any:
+        """The leading `MatchStage`, or None."""
+        return self.stages[0] if self.stages and self.stages[0].name == "$match" else None
 
     @property
     def needs_index(self) -> bool:

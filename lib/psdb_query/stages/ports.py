@@ -51,6 +51,10 @@ class ForeignSource(Protocol):
         """Run a `Pipeline` over the collection, with the `Run` of the calling stage."""
         ...
 
+    async def view_stages(self) -> list[Document]:
+        """Return the stages of a view, or none for a collection."""
+        ...
+
     async def lookup(
         self, path: str, values: list[Any], context: CompileContext, run: Any
     ) -> Batch | None:

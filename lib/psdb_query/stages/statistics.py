@@ -26,7 +26,7 @@ class Work(Struct):
         for part in explained if type(explained) is list else [explained]:
             self.keys += part.get("totalKeysExamined", 0)
             self.documents += part.get("totalDocsExamined", 0)
-            self.scans += part.get("collectionScans", part.get("stage") == "COLLSCAN")
+            self.scans += part.get("collectionScans", part.get("stage") in ("COLLSCAN", "scan"))
             self.indexes.update(part.get("indexesUsed", ()), filter(None, [part.get("indexName")]))
             for name in part.keys() & _NESTED:
                 self.add(part[name])

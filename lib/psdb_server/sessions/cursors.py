@@ -19,7 +19,6 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX, FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
-from psdb_base.scheduling.large_requests import retained
 from psdb_server.arguments import numbers
 from psdb_server.dispatch.operations import Operation
 from psdb_world.collector import release_later
@@ -99,16 +98,27 @@ class BatchSource:
             await closer()
 
 
-class EndedSource:
-    """An empty source, which replaces that of an invalidated cursor."""
+class ListSource:
+    """A source over a list of raw documents, which it consumes."""
 
-    exhausted = True
+    def __init__(self, rows: list[bytes]) -> None:
+        self._rows = rows
+
+    @property
+    def exhausted(self) -> bool:
+        return not self._rows
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:  # noqa: ARG002
-        return []
+        taken = self._rows[: count or None]
+        del self._rows[: len(taken)]
+        return taken
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        self._rows = []
+
+
+class EndedSource(ListSource):
+    """An empty source, which replaces that of an invalidated cursor."""
 
 
 class Cursor:
@@ -151,8 +161,8 @@ class Cursor:
         "user",
     )
 
-    def __init__(self, cursor_id: int, ns: str, source: Source, lsid: SessionId | None) -> None:
-        self.id = cursor_id
+    def __init__(self, ns: str, source: Source, lsid: SessionId | None) -> None:
+        self.id = 0
         self.ns = ns
         self.source = source
         self.lsid = lsid
@@ -282,18 +292,13 @@ class Cursors:
         self.total_opened = 0
         self.timed_out = 0
 
-    def register(self, ns: str, source: Source, lsid: SessionId | None) -> Cursor:
-        """Open a cursor with an unused random id."""
-        cursor_id = self._random.cursor_id()
-        while cursor_id in self.open:
-            cursor_id = self._random.cursor_id()
-        cursor = Cursor(cursor_id, ns, source, lsid)
-        cursor.last_use = self._clock.monotonic()
-        cursor.operands = retained()
-        cursor.created_ms = self._clock.now_ms()
-        self.open[cursor_id] = cursor
+    def register(self, cursor: Cursor) -> None:
+        """Give a cursor an unused random id."""
+        while not cursor.id or cursor.id in self.open:
+            cursor.id = self._random.cursor_id()
+        cursor.last_use, cursor.created_ms = self._clock.monotonic(), self._clock.now_ms()
+        self.open[cursor.id] = cursor
         self.total_opened += 1
-        return cursor
 
     def checkout(
         self,
@@ -371,7 +376,7 @@ class Cursors:
             return
         cursor.pending = []
         await cursor.close()
-        cursor.source = EndedSource()
+        cursor.source = EndedSource([])
 
     async def kill_session(self, lsid: SessionId) -> None:
         """Close every cursor of a session."""
@@ -392,7 +397,7 @@ class Cursors:
                 # The cursor may stay registered for long, so release the collection's data now.
                 cursor.pending = []
                 await cursor.close()
-                cursor.source = EndedSource()
+                cursor.source = EndedSource([])
             else:
                 cursor.user.kill(error)
 

@@ -100,19 +100,25 @@ class Route(Command, frozen=True):
         return self.name in STATEMENT_FIELDS
 
 
-async def _answer(request: Request[Router], route: Route) -> Any:
+async def _answer(request: Request[Router], route: Route, number: int = 1) -> Any:
     """Run a command; if it reads a view on sharded collections, run the equivalent pipeline."""
     name = request.target if type(request.target) is str and not route.database_level else ""
     attempt = partial(_attempt, request, route, name)
     try:
-        return await retry_on_stale(request.node.routing, f"{request.db}.{name}", attempt)
+        try:
+            return await retry_on_stale(request.node.routing, f"{request.db}.{name}", attempt)
+        except MongoError as error:
+            if error.code != Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD:
+                raise
+            # The pipeline has a fixed read time, so only the client's request is retried.
+            inner: Any = views.pipeline_for(request, error)
+            reply = await _answer(inner, inner.command, snapshot_reads.ATTEMPTS_MAX)
+            return views.answer_of(request, reply)
     except MongoError as error:
-        if snapshot_reads.should_retry_snapshot(request, error):
-            return await _answer(request, route)
-        if error.code != Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD:
+        if number == snapshot_reads.ATTEMPTS_MAX or not snapshot_reads.may_retry(request, error):
             raise
-        inner = views.pipeline_for(request, error)
-        return views.answer_of(request, await _answer(inner, inner.command))  # type: ignore[arg-type]
+    await asyncio.sleep(0.002 * (number - 1))
+    return await _answer(request, route, number + 1)
 
 
 async def _attempt(request: Request[Router], route: Route, name: str) -> Any:
@@ -132,7 +138,8 @@ async def _attempt(request: Request[Router], route: Route, name: str) -> Any:
         return reply
     if reply[25:37] == NOT_OK:
         error = error_of(bson_codec.decode(reply[BODY_AT:]))
-        if error.code in REROUTE_CODES or (route.batch_write and fails_statements(request, error)):
+        is_retried = error.code in REROUTE_CODES or snapshot_reads.may_retry(request, error)
+        if is_retried or (route.batch_write and fails_statements(request, error)):
             raise error
     elif route.batch_write and has_unfinished(reply):
         return await retry_rejected_statements(request, reply)

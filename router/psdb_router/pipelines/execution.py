@@ -42,6 +42,7 @@ from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.output import PipelineOutput
 from psdb_router.pipelines.row_ports import RowPorts
 from psdb_router.query_context import QueryContexts
+from psdb_router.reads.collection_options import options_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.writes.sharded_writes import ShardedWriter
 from psdb_server.arguments.generic import GENERIC_FIELDS
@@ -57,6 +58,8 @@ from psdb_world.ports import World
 T = TypeVar("T")
 
 _BATCH_DOCUMENTS: Final = 1000
+_TOO_LARGE: Final = (10334, 13548, 4031700)
+"""The errors of a shard whose part of a `$facet` exceeds a limit on sizes."""
 
 
 class RouterPorts(RowPorts):
@@ -83,6 +86,7 @@ class RouterPorts(RowPorts):
         self.contexts = contexts
         self.memory_bytes = memory_bytes
         self.indexes = IndexCache(routing)
+        self.views: dict[tuple[str, str], list[Document]] = {}
         self.scripts: Scripts | None = None
         self._disk = world.disk
         self._output = PipelineOutput(passthrough, routing, writer, self.indexes, world.random)
@@ -131,6 +135,8 @@ class RouterPorts(RowPorts):
         return await self._output.merge_key(target)
 
     async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
+        if self.op.snapshot is not None:
+            self.op.snapshot.has_written = True
         return await self._output.merge(target, key, batch, env)
 
 
@@ -157,6 +163,17 @@ class RouterForeign:
             batches = pipeline.run(read_all(self._ports, self._db, self._name, spec, run.work), run)
         async for batch in batches:
             yield batch
+
+    async def view_stages(self) -> list[Document]:
+        if await self._is_collection():
+            return []
+        ports, ns = self._ports, (self._db, self._name)
+        if ns not in ports.views:
+            options = await options_of(await ports.routing.find(*ns), *ns, ports.passthrough.body)
+            ports.views[ns] = options.get("pipeline", [])
+            if "viewOn" in options:
+                ports.views[ns][:0] = await ports.foreign(self._db, options["viewOn"]).view_stages()
+        return ports.views[ns]
 
     async def _may_split(self, pipeline: Pipeline) -> bool:
         if pipeline.source_stage is not None:
@@ -416,7 +433,16 @@ async def open_pipeline(
     if isinstance(first, ShardSearch) and uses_synonyms(first.serialize()):
         first.synonyms = await _read_synonyms(ports, body, first.search.query.index)
     command = shard_command(body, split, shape_hash) | ports.passthrough.for_read()
-    streams = await _open_on(ports, placement, shards, body["$db"], command, run.work)
+    try:
+        streams = await _open_on(ports, placement, shards, body["$db"], command, run.work)
+    except MongoError as error:
+        if (
+            error.code not in _TOO_LARGE
+            or ports.op.transaction
+            or not (plain := split.without_facet())
+        ):
+            raise
+        return await open_pipeline(ports, body, placement, shards, plain, run, shape_hash)
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, run.env)
     if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
         from psdb_query.columnar.stages.model import as_columns

@@ -12,12 +12,12 @@ from psdb_router.reads.merged_cursors import MergedSource
 from psdb_server.arguments.numbers import at_least
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.command import RawReply, Request
+from psdb_server.dispatch.first_batch import open_cursor
 from psdb_server.dispatch.operations import Operation
-from psdb_server.sessions.cursors import Cursor, Cursors, Source
+from psdb_server.sessions.cursors import Cursor, Cursors
 
 
 async def first_batch(
-    cursors: Cursors,
     request: Request,
     source: Any,
     ns: str,
@@ -30,29 +30,19 @@ async def first_batch(
 
     `interrupt` is called when the cursor is killed, to end a fetch that is waiting.
     """
-    op = request.op
-    cursor = Cursor(0, ns, source, op.lsid)
-    try:
-        batch = await cursor.batch(op, size) if size else []
-    except BaseException:
-        await source.close()
-        raise
-    cursor_id = 0
-    if single or (size and cursor.exhausted):
-        await source.close()
-    else:
-        opened = cursors.register(ns, source, op.lsid)
-        opened.pending, opened.returned = cursor.pending, cursor.returned
-        opened.command = request.body
-        opened.snapshot = op.snapshot
-        opened.interrupt = interrupt
-        opened.no_timeout = bool(request.body.get("noCursorTimeout", False))
-        opened.seconds_left = op.remaining_seconds()
-        cursor_id = opened.id
+    cursor, batch = await open_cursor(request, ns, source, size, is_last=single)
+    cursor.interrupt = interrupt
+    return _reply(request.op, cursor, batch, b"firstBatch")
+
+
+def _reply(op: Operation, cursor: Cursor, batch: list[bytes], name: bytes) -> RawReply:
+    """Return a batch, which is partial if the cursor has skipped unreachable shards."""
+    partial, at = (
+        isinstance(cursor.source, MergedSource) and cursor.source.missing,
+        snapshot_time(op),
+    )
     return RawReply(
-        replies.cursor_elements(
-            cursor_id, ns, batch, b"firstBatch", partial=_is_partial(source), at=snapshot_time(op)
-        )
+        replies.cursor_elements(cursor.id, cursor.ns, batch, name, partial=partial, at=at)
     )
 
 
@@ -61,17 +51,12 @@ def snapshot_time(op: Operation) -> Timestamp | None:
     return None if op.snapshot is None else op.snapshot.time
 
 
-def _is_partial(source: Source) -> bool:
-    """Return whether a cursor has skipped unreachable shards."""
-    return isinstance(source, MergedSource) and source.missing
-
-
 async def next_batch(cursors: Cursors, request: Request) -> RawReply:
     """Answer a getMore on a merged cursor."""
     body, op = request.body, request.op
     op.ns = ns = f"{request.db}.{body.get('collection')}"
     size = at_least(0, body.get("batchSize") or 0, "getMore.batchSize")
-    cursor = cursors.checkout(int(body["getMore"]), ns, op.lsid, op)
+    cursor = cursors.checkout(int(body["getMore"]), ns, op.lsid, op, request.generic.transaction)
     op.snapshot = cursor.snapshot
     try:
         if body.get("maxTimeMS"):
@@ -87,17 +72,7 @@ async def next_batch(cursors: Cursors, request: Request) -> RawReply:
         await cursors.end(cursor)
         raise
     cursors.checkin(cursor)
-    cursor_id = cursor.id
     if cursor.exhausted:
         await cursors.end(cursor)
-        cursor_id = 0
-    return RawReply(
-        replies.cursor_elements(
-            cursor_id,
-            ns,
-            batch,
-            b"nextBatch",
-            partial=_is_partial(cursor.source),
-            at=snapshot_time(op),
-        )
-    )
+        cursor.id = 0
+    return _reply(op, cursor, batch, b"nextBatch")

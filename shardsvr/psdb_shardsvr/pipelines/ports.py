@@ -263,10 +263,25 @@ class Foreign:
         self._db = db
         self._name = name
 
+    @property
+    def _collection(self) -> Collection | None:
+        return self._ports.runner.collections.get(self._ports.op, self._db, self._name)
+
+    async def view_stages(self) -> list[Document]:
+        if (view := self._collection) is None or not view.is_view:
+            return []
+        return self._ports.runner.collections.resolve_view(self._ports.op, view)[1]
+
+    def index_for(self, path: str, values: list[Any], collation: Collation | None) -> Index | None:
+        indexes = () if (collection := self._collection) is None else ready_indexes(collection)
+        return next(
+            (each for each in indexes if may_serve(each.spec, path, values, collation)), None
+        )
+
     def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:
         """Run a compiled pipeline over the collection or view."""
         ports = self._ports
-        collection = ports.runner.collections.get(ports.op, self._db, self._name)
+        collection = self._collection
         if collection is not None and collection.is_view:
             name, prefix, collation = ports.runner.collections.resolve_view(ports.op, collection)
             if not same_collation(
@@ -295,8 +310,7 @@ class Foreign:
         self, path: str, values: list[Any], collation: Collation | None
     ) -> int | None:
         """Count the entries for some values in an index that starts with `path`, if one does."""
-        collection = self._ports.runner.collections.get(self._ports.op, self._db, self._name)
-        if collection is None or (index := _index_for(collection, path, values, collation)) is None:
+        if (index := self.index_for(path, values, collation)) is None:
             return None
         if index.kind == "wildcard" or (index.unique and len(index.key_pattern) == 1):
             return len(values)
@@ -309,13 +323,13 @@ class Foreign:
     ) -> Batch | None:
         """Fetch the documents with some values, or return None if the planner would scan."""
         ports, spec = self._ports, equals_any(path, values)
-        collection = ports.runner.collections.get(ports.op, self._db, self._name)
+        collection = self._collection
         if collection is None:
             return None
         if not context.table_scans:  # the planner rejects the query unless an index serves it
             query = compile_pipeline([{"$match": spec}], context, database=self._db)
             return [document async for batch in self.run(query, run) for document in batch]
-        if _index_for(collection, path, values, context.collation) and context.uses("indexJoin"):
+        if self.index_for(path, values, context.collation) and context.uses("indexJoin"):
             plan = ports.plan(collection, Read(context, run.env, spec), is_nested=True)
             if plan is not None and not (plan.access and plan.access.scans_collection):
                 batches = plan.open().batches(lambda: ports.op)
@@ -326,10 +340,3 @@ class Foreign:
         if not collection.is_view:
             scan_report.report(context, collection, {"join on": path})
         return None
-
-
-def _index_for(
-    collection: Collection, path: str, values: list[Any], collation: Collation | None
-) -> Index | None:
-    indexes = ready_indexes(collection)
-    return next((each for each in indexes if may_serve(each.spec, path, values, collation)), None)

@@ -107,8 +107,8 @@ def _needs_of(read: Read) -> tuple[GroupEnds, Sorter | None] | None:
     if len(sorters) > 1:
         return None
     if read.sort is None and None in sorters:
-        # MongoDB takes an unspecified order from an index only for one of these accumulators.
-        if {each.name for each in stage.accumulators.values()} not in ({"$first"}, {"$last"}):
+        # MongoDB takes an unspecified order from an index only for one document by one field.
+        if sum(counts.values()) > 1 or len(stage.key.expressions) > 1:
             return None
     # The first document also provides the `_id`, whose number type or case may vary in a group.
     return GroupEnds(paths, max(counts[False], 1), counts[True]), next(iter(sorters.values()), None)

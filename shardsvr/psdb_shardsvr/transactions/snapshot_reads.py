@@ -8,7 +8,7 @@ pay for them.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from bson.timestamp import Timestamp
 
@@ -71,13 +71,6 @@ class SnapshotRead:
             self.view.close()
 
 
-def pinned(op: Operation) -> Any:
-    """Return a new reference to the operation's snapshot for its cursor, or None."""
-    if op.snapshot is not None:
-        op.snapshot.pin()
-    return op.snapshot
-
-
 def time_of(op: Operation) -> Timestamp | None:
     """Return the `atClusterTime` for a reply, or None."""
     return None if op.snapshot is None else op.snapshot.time
@@ -85,6 +78,7 @@ def time_of(op: Operation) -> Timestamp | None:
 
 def first_reply(op: Operation, cursor_id: int, batch: list[bytes]) -> RawReply:
     """Return the first reply of a cursor, with `atClusterTime` for a snapshot read."""
+    op.returned = len(batch)
     return RawReply(cursor_elements(cursor_id, op.ns, batch, b"firstBatch", at=time_of(op)))
 
 

@@ -8,6 +8,7 @@ import pytest
 from pymongo.errors import OperationFailure
 
 POSTS, CATEGORIES = 1200, 6
+INDEX_STATS = [{"$indexStats": {}}]
 ENGLISH = {"locale": "en", "strength": 1}
 
 
@@ -70,7 +71,7 @@ def test_a_correlated_range_reaches_the_index(blog):
     stages = [{"$match": {"$expr": {"$gt": ["$at", "$$since"]}}}, {"$count": "n"}]
     found, keys, docs = join(blog, stages, let={"since": "$since"})
     assert found == [[{"n": 2}]] * CATEGORIES
-    assert keys == docs == 2 * CATEGORIES
+    assert keys == docs == 2  # all categories have the same value, and share one subquery
 
 
 IN_ORDER = {"$sort": {"cat": 1, "at": -1}}
@@ -248,3 +249,74 @@ def test_an_index_of_another_collation_loses_no_group(blog):
     group = {"$group": {"_id": "$s", "n": {"$first": "$t"}}}
     results, *_ = run(blog.cased, [{"$match": {"t": {"$gte": 0}}}, {"$sort": {"t": 1}}, group])
     assert sorted(row["_id"] for row in results) == ["A", "a"]
+
+
+def explained(collection, command):
+    return collection.database.command("explain", command, verbosity="executionStats")
+
+
+def explained_pipeline(collection, stages):
+    return explained(collection, {"aggregate": collection.name, "pipeline": stages, "cursor": {}})
+
+
+def test_skipped_index_entries_are_not_fetched(blog):
+    stages = [{"$sort": {"at": 1}}, {"$skip": 1000}, {"$limit": 10}]
+    results, keys, docs = run(blog.posts, stages)
+    assert ([row["at"] for row in results], keys, docs) == ([*range(1000, 1010)], 1010, 10)
+    assert explained_pipeline(blog.posts, stages)["executionStats"]["totalDocsExamined"] == 10
+
+
+@pytest.mark.parametrize("key", [{"at": "hashed"}, {"$**": 1}, {"at.$**": 1}])
+def test_a_join_uses_any_index_that_a_find_would(blog, key):
+    blog.other.drop()
+    blog.other.insert_many({"at": n} for n in range(50))
+    blog.other.create_index(key)
+    found, _, docs = join(blog, [], localField="_id", foreignField="at", **{"from": "other"})
+    assert ([post["at"] for (post,) in found], docs) == ([*range(CATEGORIES)], CATEGORIES)
+
+
+def test_explain_reports_the_work_of_a_join(blog):
+    spec = {"from": "posts", "as": "p", "localField": "_id", "foreignField": "title"}
+    statistics = explained_pipeline(blog.cats, [{"$lookup": spec}])["executionStats"]
+    assert statistics["totalDocsExamined"] == CATEGORIES + POSTS
+    names = ("totalDocsExamined", "collectionScans", "indexesUsed", "nReturned")
+    for field, work in (("title", [POSTS, 1, []]), ("at", [CATEGORIES, 0, ["at_1"]])):
+        stage = {"$lookup": spec | {"foreignField": field, "pipeline": [{"$unset": "cat"}]}}
+        shown = explained_pipeline(blog.cats, [stage])["stages"][1]
+        assert [shown[name] for name in names] == [*work, CATEGORIES]
+
+
+@pytest.mark.slow
+def test_a_query_does_the_same_work_in_every_form(blog):
+    blog.command("create", "all_posts", viewOn="posts", pipeline=[])
+    rng = random.Random(1)
+
+    def accesses():
+        return {row["name"]: row["accesses"]["ops"] for row in blog.posts.aggregate(INDEX_STATS)}
+
+    def work_of(command):
+        blog.command("planCacheClear", "posts")
+        before, reply = accesses(), blog.command(command)
+        if "explain" in command:
+            docs = reply["executionStats"]["totalDocsExamined"]
+        else:
+            docs = blog.system.profile.find_one(sort=[("$natural", -1)])["docsExamined"]
+        return [name for name, count in accesses().items() if count > before[name]], docs
+
+    for _ in range(25):
+        conditions = {"cat": rng.randrange(6), "at": {"$gt": rng.randrange(POSTS)}, "title": "a8"}
+        query = {
+            "filter": dict(rng.sample(list(conditions.items()), rng.randrange(3))),
+            "sort": rng.choice([None, {"at": -1}, {"_id": 1}, {"title": 1}]),
+            "skip": rng.choice([0, 3, 150]),
+            "limit": rng.choice([0, 1, 20]),
+        }
+        query = {name: value for name, value in query.items() if value}
+        stages = [{"$match" if name == "filter" else f"${name}": query[name]} for name in query]
+        find = {"find": "posts", **query, "batchSize": POSTS + 1}
+        aggregate = {"aggregate": "posts", "pipeline": stages, "cursor": {"batchSize": POSTS + 1}}
+        union = [{"$unionWith": {"coll": "posts", "pipeline": stages}}]
+        forms = [find, aggregate, find | {"find": "all_posts"}]
+        forms += [aggregate | {"aggregate": "absent", "pipeline": union}]
+        works = [work_of(form) for form in (*forms, {"explain": find}, {"explain": aggregate})]
+        assert works == works[:1] * 6, query

@@ -122,3 +122,38 @@ def test_a_join_reads_the_catalog_or_a_missing_collection(blog, source, count):
     stages = [{"$match": {"_id": blog.posts.full_name}}, {"$project": {"key": 1}}]
     rows = blog.users.aggregate([{"$lookup": {"from": source, "pipeline": stages, "as": "c"}}])
     assert [len(row["c"]) for row in rows] == [count] * AUTHORS
+
+
+def test_equal_subqueries_run_once(blog, work):
+    stages = [{"$match": {"$expr": {"$eq": ["$author", "$$a"]}}}, {"$limit": 2}]
+    join = {"from": "posts", "let": {"a": "$author"}, "pipeline": stages, "as": "j"}
+    results, _, sent = work(blog.posts, [{"$lookup": join}])
+    assert all([post["author"] for post in row["j"]] == [row["author"]] * 2 for row in results)
+    assert POSTS <= sent < POSTS + 100
+
+
+def test_explain_reports_the_work_of_a_join_on_the_router(blog):
+    join = {"$lookup": {"from": "posts", "localField": "_id", "foreignField": "at", "as": "j"}}
+    for name, count in (("users", AUTHORS), ("plain", POSTS)):
+        reply = blog.command("explain", {"aggregate": name, "pipeline": [join], "cursor": {}})
+        (stage,) = reply["splitPipeline"]["mergerPart"]
+        assert (stage["nReturned"], stage["totalDocsExamined"]) == (count, POSTS)
+        assert stage["collectionScans"] == 2
+
+
+@pytest.mark.workload
+def test_a_split_facet_holds_only_the_needed_fields(cluster):
+    large = cluster.large_facets.c
+    cluster.admin.command("shardCollection", large.full_name, key={"sk": "hashed"})
+    large.insert_many(
+        {"_id": n, "sk": 1, "p": "x" * (9 if n == 0 else 1) * 2**20} for n in range(140)
+    )
+    page = [{"$sort": {"_id": 1}}, {"$limit": 200}]
+    copies = [{"$set": {"o.z": 1, "o.y": "$sk"}}, {"$set": {"y": "$o"}}]
+    for first in ([], copies, [{"$set": {"q": "$p"}}]):
+        facet = {"$facet": {"rows": [*page, {"$project": {"_id": 1}}], "total": COUNT}}
+        (result,) = large.aggregate([*first, facet], allowDiskUse=False)
+        assert result == {"rows": [{"_id": n} for n in range(140)], "total": [{"n": 140}]}
+    (result,) = large.aggregate([*copies, {"$facet": {"rows": [*page, {"$skip": 138}]}}])
+    assert [row["_id"] for row in result["rows"]] == [138, 139]
+    cluster.drop_database("large_facets")

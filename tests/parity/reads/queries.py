@@ -293,7 +293,7 @@ class Query:
         self.ordered = built.ordered
         if has_let:
             self.command["let"] = source.expand({"x": {"$literal": (SMALL, STRINGS)}})
-        if source.chance(0.05):
+        if source.chance(0.05) and "$$undefined" not in str(built.stages):  # one mistake at most
             self.command["collation"] = source.expand((CASELESS, {"locale": "simple"}))
 
     def collection(self):

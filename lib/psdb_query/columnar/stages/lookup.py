@@ -12,7 +12,7 @@ from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materi
 from psdb_query.columnar.stages.unwind import Unwind
 from psdb_query.stages.batch_sizes import BatchSizer, memory_of
 from psdb_query.stages.joins.lookup import LookupStage
-from psdb_query.stages.joins.lookup_plans import Join, plan_join
+from psdb_query.stages.joins.lookup_plans import Join, RandomViewJoin, plan_join
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import Batch
 
@@ -28,7 +28,7 @@ class Lookup(ColumnStage[LookupStage]):
         return joined if unwind is None else Unwind(unwind, self.later).run(joined, run)
 
     async def _joined(self, source: Batches, run: Run) -> Batches:
-        join = plan_join(self.stage, run)
+        join = await plan_join(self.stage, run)
         sizer = BatchSizer()
         async for whole in source:
             start = 0
@@ -41,6 +41,8 @@ class Lookup(ColumnStage[LookupStage]):
     async def _join(self, batch: Column, join: Join, sizer: BatchSizer, run: Run) -> Column:
         keys, inputs = pruned(batch, self.stage.reads)
         groups, first = distinct_rows(inputs, len(batch))
+        if type(join) is RandomViewJoin:
+            groups = first = np.arange(len(batch))
         matches = await _matches(join, keys.take(first), run)
         self.stage.check_sizes(matches)
         sizer.adapt(len(batch), memory_of(matches))

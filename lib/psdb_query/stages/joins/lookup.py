@@ -116,7 +116,7 @@ class LookupStage(Stage):
         return self.unwind is None
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        join = plan_join(self, run)
+        join = await plan_join(self, run)
         sizer = BatchSizer()
         async for batch in self._blocks(source, join, sizer):
             await run.ports.yield_point(len(batch))

@@ -26,14 +26,15 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from psdb_base.documents import order, paths
-from psdb_base.documents.values import MISSING, SCALAR_TYPES, Document
+from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression
-from psdb_query.expressions.volatility import RANDOM, is_nondeterministic
+from psdb_query.expressions.volatility import is_nondeterministic, is_random
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.joins.hash_join import HashTable, local_values
@@ -48,7 +49,6 @@ _CACHE_BYTES: Final = 8 * 1024 * 1024
 """The limit on the results of index lookups that are kept for later local documents."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
-_KEY_TYPES: Final = SCALAR_TYPES | {type(None), type(MISSING)}
 _SUBQUERY_WORK: Final = 32
 """Planning a subquery counts as this many documents toward a yield."""
 
@@ -88,14 +88,16 @@ class Join:
         self._run = replace(run, scripted=run.scripted and self._pipeline.calls_scripts)
         if stage.collection:
             self._foreign = run.ports.foreign(stage.database, stage.collection)
-        self._results: dict[str, Batch] = {}
+        self._results: dict[bytes, Batch] = {}
         self._results_bytes = 0
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
         stage, path = self._stage, self._path
         return [
-            await self._subquery(stage.bind(doc, env), path, local_values(doc, self._parts))
+            await self._subquery(
+                stage.bind(doc, env), path, local_values(doc, self._parts) if path else []
+            )
             for doc, env in zip(batch, envs, strict=True)
         ]
 
@@ -128,14 +130,12 @@ class Join:
             self._results_bytes += len(key) + sizes_of(found)
         return found
 
-    def _key_of(self, env: Env, values: list[Any]) -> str:
-        """Return the exact inputs of a subquery as text, or "" if its result is not to be kept."""
+    def _key_of(self, env: Env, values: list[Any]) -> bytes:
+        """Return the exact inputs of a subquery, or nothing if its result is not to be kept."""
         if self._variables is None:
-            return ""
-        bound = [env[name] for name in self._variables]
-        if not _KEY_TYPES.issuperset(types := list(map(type, bound))):
-            return ""
-        return repr((order.key(values, self._collation), types, bound))
+            return b""
+        bound = {name: env[name] for name in self._variables if env[name] is not MISSING}
+        return bson_codec.encode(bound) + order.key(values, self._collation)
 
     @cached_property
     def _variables(self) -> list[str] | None:
@@ -144,7 +144,18 @@ class Join:
         return None if is_nondeterministic(spec) else [*variables_in(spec) & self._stage.let.keys()]
 
 
-def plan_join(stage: JoinStage, run: Run) -> Join:
+class RandomViewJoin(Join):
+    """A nested loop that reuses no result."""
+
+    _variables = None
+
+
+async def plan_join(stage: JoinStage, run: Run) -> Join:
+    if stage.collection:
+        if any(
+            map(is_random, await run.ports.foreign(stage.database, stage.collection).view_stages())
+        ):
+            return RandomViewJoin(stage, run)
     pipeline, uses = stage.pipeline, stage.context.expressions.uses
     spec = () if pipeline is None else pipeline.spec
     at = next((at for at, each in enumerate(spec) if _varies(each, stage)), None)
@@ -161,7 +172,7 @@ def plan_join(stage: JoinStage, run: Run) -> Join:
 
 def _varies(spec: Document, stage: JoinStage) -> bool:
     """Return whether a stage of the sub-pipeline must run again for each local document."""
-    return references_variable(spec, stage.let) or is_nondeterministic(spec, RANDOM)
+    return references_variable(spec, stage.let) or is_random(spec)
 
 
 def references_variable(spec: Any, names: dict[str, Any]) -> bool:
@@ -378,6 +389,8 @@ class UncorrelatedJoin(Join):
     _found: Batch | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
+        for doc, env in zip(batch, envs, strict=True) if self._stage.let else ():
+            self._stage.bind(doc, env)  # an unused variable can still fail
         if self._found is None:
             self._found = await collect(self._read(self._pipeline, envs[0])) or []
         return [self._found for _ in batch]
@@ -523,7 +536,7 @@ def find_equalities(match: Any, stage: JoinStage, operator: str = "$eq") -> list
             if not (_is_path(first) and references_variable(second, stage.let)):
                 continue
             local = compile_expression(second, ctx)
-            if not local.paths and not is_nondeterministic(second, RANDOM):
+            if not local.paths and not is_nondeterministic(second):
                 foreign = compile_expression(first, ctx)
                 found.append(EqualityKey(foreign, local, ctx.collation, is_list=is_list))
     return found

@@ -7,12 +7,12 @@ reach the index. The number of index entries for a sample of the join values dec
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Any, Final
 
 from bson.regex import Regex
 from msgspec.structs import replace
 
+from psdb_base.documents import order
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.scheduling.pausing import paced
 from psdb_query.collation import spec as collations
@@ -53,9 +53,10 @@ async def has_many_matches(
         STAGES[s.name].needs_index for s in pipeline.stages
     ):
         return False
-    sample = values[:: len(values) // _SAMPLED_DOCUMENTS + 1]
-    wanted = [value for each in sample for value in islice(each, _SAMPLED_VALUES)]
     collation = pipeline.context.expressions.collation
+    taken = [each[:_SAMPLED_VALUES] for each in values[:: len(values) // _SAMPLED_DOCUMENTS + 1]]
+    sample = {order.key(each, collation): each for each in taken}  # a router counts a value once
+    wanted = [value for each in sample.values() for value in each]
     entries = await foreign.index_entries(path, wanted, collation)
     if entries is None or entries < MATCHES_MIN * foreign.query_cost * len(sample):
         return False

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from typing import Any
-
-from bson.int64 import Int64
 
 from psdb_base.collection_definitions import changed_fields
 from psdb_base.documents.values import Document
@@ -15,8 +12,9 @@ from psdb_router.catalog.collections import describe_parts
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
-from psdb_server.sessions.cursors import BatchSource, batch_size_of
+from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.first_batch import listing
+from psdb_server.sessions.cursors import batch_size_of
 
 
 async def check_metadata(request: Request[Router]) -> Reply:
@@ -32,23 +30,8 @@ async def check_metadata(request: Request[Router]) -> Reply:
     ]
     rows += await _shard_differences(router, request)
     name = target if type(target) is str else "$cmd.aggregate"
-    return _with_cursor(router, request, f"{request.db}.{name}", rows, size)
-
-
-def _with_cursor(
-    router: Router, request: Request[Router], ns: str, rows: list[Document], size: int
-) -> Document:
-    """Return the first `size` rows, and register a cursor for the rest."""
-    cursor_id = 0
-    if len(rows) > size or not size:
-
-        async def rest() -> AsyncIterator[list[bytes]]:
-            yield [bson_codec.encode(row) for row in rows[size:]]
-
-        opened = router.cursors.register(ns, BatchSource(rest()), request.op.lsid)
-        opened.returned, opened.command = min(size, len(rows)), request.body
-        cursor_id = opened.id
-    return {"cursor": {"firstBatch": rows[:size], "id": Int64(cursor_id), "ns": ns}}
+    raws = [bson_codec.encode(row) for row in rows]
+    return RawReply(await listing(request, f"{request.db}.{name}", raws, size))
 
 
 def _is_about(ns: str, request: Request[Router]) -> bool:

@@ -22,8 +22,9 @@ from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.arguments.writes import bulk_write_of
 from psdb_server.dispatch.command import RawReply, Request
-from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
-from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
+from psdb_server.dispatch.first_batch import listing
+from psdb_server.dispatch.replies import document_elements, error_document
+from psdb_server.sessions.cursors import batch_size_of
 from psdb_wire.frames import BODY_AT, Message
 
 
@@ -211,22 +212,7 @@ def _rows(kind: str, writes: list[Write], result: Result, counts: dict[str, int]
 async def _reply(request: Request[Router], rows: list[Document], counts: Document) -> RawReply:
     ns = "admin.$cmd.bulkWrite"
     raws = [bson_codec.encode(row) for row in paced(rows, 2)]
-
-    async def batches() -> Any:
-        if raws:
-            yield raws
-
-    source = BatchSource(batches())
-    size = batch_size_of(request.body.get("cursor", {}), max(1, len(raws)))
-    lsid = request.op.lsid
-    cursor = Cursor(0, ns, source, lsid)
-    batch = await cursor.batch(request.op, size) if raws else []
-    cursor_id = 0
-    if len(batch) < len(raws):
-        opened = request.node.cursors.register(ns, source, lsid)
-        opened.pending = cursor.pending
-        cursor_id = opened.id
-    pace(len(batch))
-    elements = cursor_elements(cursor_id, ns, batch, b"firstBatch")
-    pace(len(batch))
+    size = batch_size_of(request.body.get("cursor", {}), 0) or len(raws) + 1
+    elements = await listing(request, ns, raws, size)
+    pace(len(rows))
     return RawReply(elements + document_elements(dict(counts)))

@@ -21,6 +21,7 @@ from psdb_router.server import Router
 from psdb_server.arguments.numbers import at_least
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.error_labels import with_stream_label
+from psdb_server.dispatch.first_batch import open_cursor
 from psdb_server.dispatch.replies import close_body, cursor_elements, document_elements
 from psdb_server.peers.shards import Shard
 from psdb_server.sessions.cursors import Cursor, batch_size_of
@@ -75,7 +76,9 @@ async def open_stream(request: Request[Router]) -> Any:
     command = _shard_command(ports.passthrough, start["stage"], pipeline)
     try:
         await _open_on_all(ports.passthrough, source, request.db, command, shards)
-        return await _first_batch(request, source, ns, size)
+        cursor, batch = await open_cursor(request, ns, source, size)
+        cursor.tailable = cursor.await_data = True
+        return await _reply(router, cursor, batch, b"firstBatch")
     except BaseException:
         await source.close()
         raise
@@ -186,19 +189,6 @@ async def _open_on_all(
     if failure is not None:
         raise failure
     await source.check_shards()
-
-
-async def _first_batch(
-    request: Request[Router], source: MergedEvents, ns: str, size: int
-) -> RawReply:
-    router, op = request.node, request.op
-    cursor = Cursor(0, ns, source, op.lsid)
-    batch = await cursor.batch(op, size) if size else []
-    opened = router.cursors.register(ns, source, op.lsid)
-    opened.pending, opened.returned = cursor.pending, cursor.returned
-    opened.command = request.body
-    opened.tailable = opened.await_data = True
-    return await _reply(router, opened, batch, b"firstBatch")
 
 
 async def _reply(router: Router, cursor: Cursor, batch: list[bytes], name: bytes) -> RawReply:

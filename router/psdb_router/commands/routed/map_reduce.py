@@ -10,7 +10,7 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.execution import run_pipeline
-from psdb_router.reads.collations import with_default_collation
+from psdb_router.reads.collection_options import with_default_collation
 from psdb_router.server import Router
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Request

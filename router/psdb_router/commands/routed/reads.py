@@ -56,7 +56,6 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
         request.op.deadline += request.generic.max_time_ms / 1000
     size = body.get("batchSize", FIRST_BATCH_COUNT)
     return await first_batch(
-        router.cursors,
         request,
         source,
         chunk_map.ns,

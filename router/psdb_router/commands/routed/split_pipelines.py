@@ -25,7 +25,7 @@ from psdb_router.pipelines.execution import (
     target_shards,
 )
 from psdb_router.reads.batches import first_batch
-from psdb_router.reads.collations import with_default_collation
+from psdb_router.reads.collection_options import with_default_collation
 from psdb_router.reads.explain import server_info, shared_fields
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
@@ -65,7 +65,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     if compiled.writes is not None:
         check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)
         size = max(size, 1)
-    return await first_batch(router.cursors, request, source, ns, size)
+    return await first_batch(request, source, ns, size)
 
 
 async def explain(

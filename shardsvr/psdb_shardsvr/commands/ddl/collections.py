@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from bson.int64 import Int64
 
@@ -11,7 +11,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name, check_new_namespace
-from psdb_base.limits import NAMESPACE_BYTES_MAX, YIELD_BYTES
+from psdb_base.limits import NAMESPACE_BYTES_MAX
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.namespaces import foreign_names
@@ -19,8 +19,8 @@ from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.auth.listings import may_list_database
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
-from psdb_server.dispatch.replies import cursor_elements
-from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
+from psdb_server.dispatch.first_batch import listing
+from psdb_server.sessions.cursors import batch_size_of
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import PROFILE, VIEW_DEPTH_MAX, VIEWS, dropped
 from psdb_shardsvr.catalog.system_views import system_views
@@ -357,21 +357,7 @@ async def cursor_reply(request: Request[Member], ns: str, rows: list[Document]) 
     """Reply with a cursor over a precomputed list of documents."""
     size = batch_size_of(request.args.get("cursor", {}))
     raws = [bson_codec.encode(row) for row in rows]
-    if len(raws) < size and sum(map(len, raws)) < YIELD_BYTES:
-        return RawReply(cursor_elements(0, ns, raws, b"firstBatch"))
-    source = BatchSource(_once(raws))
-    cursor = Cursor(0, ns, source, request.generic.lsid)
-    batch = await cursor.batch(request.op, size) if size else []
-    if size and (cursor.exhausted or len(batch) == len(raws)):
-        return RawReply(cursor_elements(0, ns, batch, b"firstBatch"))
-    opened = request.node.cursors.register(ns, source, request.generic.lsid)
-    opened.pending = cursor.pending
-    return RawReply(cursor_elements(opened.id, ns, batch, b"firstBatch"))
-
-
-async def _once(raws: list[bytes]) -> Any:
-    if raws:
-        yield raws
+    return RawReply(await listing(request, ns, raws, size))
 
 
 async def list_databases(request: Request[Member]) -> Reply:

@@ -13,19 +13,20 @@ from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.output import check_output_read_concern
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.arguments.fields import is_number
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
-from psdb_server.sessions.cursors import Cursor, batch_size_of
+from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.sessions.cursors import batch_size_of
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
 from psdb_shardsvr.commands.queries.change_stream import open_stream
 from psdb_shardsvr.commands.queries.explain import explain_aggregate
+from psdb_shardsvr.commands.queries.find import first_batch
 from psdb_shardsvr.commands.queries.sources import prepared_state
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads.prepared_reads import prepare_stages, stage_of
 from psdb_shardsvr.reads.prepared_stages import SUPPORTED_STAGES
 from psdb_shardsvr.replication import replicated_writes
-from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
+from psdb_shardsvr.transactions.snapshot_reads import first_reply
 
 
 @pausable
@@ -47,13 +48,12 @@ async def aggregate(request: Request[Member]) -> Reply:
             "The 'cursor' option is required, except for aggregate with the explain argument",
         )
     name = _collection_name(request)
-    request.op.ns = ns = f"{request.db}.{name if name is not None else '$cmd.aggregate'}"
+    request.op.ns = f"{request.db}.{name if name is not None else '$cmd.aggregate'}"
     if is_change_stream(args["pipeline"]):
         if request.generic.autocommit is not None:
             check_in_transaction(args["pipeline"])
         return await open_stream(request, name, size)
     if name is not None and (whole := _prepared(request, name)) is not None:
-        request.op.returned = len(whole)
         return first_reply(request.op, 0, whole)
     apply_query_settings(request.node.settings, request)
     _check_local(request)
@@ -61,9 +61,10 @@ async def aggregate(request: Request[Member]) -> Reply:
     source = PipelineSource(aggregation)
     writing = aggregation.pipeline.writes
     if writing is None:
-        return await first_batch(request, source, ns, size, writes=False)
+        return await first_batch(request, source, size)
     check_output_read_concern(request.generic.read_concern.get("level"), writing.name)
-    return await _write(request, lambda: first_batch(request, source, ns, size, writes=True))
+    # A pipeline with an output stage runs even if the batch size is 0.
+    return await _write(request, lambda: first_batch(request, source, size or 1))
 
 
 _PREPARED_OPTIONS: Final = frozenset(
@@ -115,29 +116,6 @@ async def _write(request: Request[Member], run: Callable[[], Coroutine[Any, Any,
     if replica_set is not None and not replica_set.is_primary:
         return await replicated_writes.forward_to_primary(replica_set, request)
     return await member.write_layers.write_through(request, run)
-
-
-async def first_batch(
-    request: Request[Member], source: PipelineSource, ns: str, size: int, *, writes: bool
-) -> RawReply:
-    """Return the first batch, and register a cursor if more remains.
-
-    A pipeline with an output stage runs even if the batch size is 0.
-    """
-    cursor = Cursor(0, ns, source, request.generic.lsid)
-    batch = await cursor.batch(request.op, size) if size or writes else []
-    request.op.returned = len(batch)
-    if (size or writes) and cursor.exhausted:
-        await source.close()
-        return first_reply(request.op, 0, batch)
-    opened = request.node.cursors.register(ns, source, request.generic.lsid)
-    opened.txn_number = request.generic.transaction
-    opened.pending = cursor.pending
-    opened.command = request.body
-    opened.committed = request.op.committed
-    opened.snapshot = pinned(request.op)
-    opened.seconds_left = request.op.remaining_seconds()
-    return first_reply(request.op, opened.id, batch)
 
 
 def _collection_name(request: Request[Member]) -> str | None:

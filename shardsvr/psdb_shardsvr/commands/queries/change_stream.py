@@ -9,6 +9,7 @@ from psdb_query.event_pipeline import EventPipeline
 from psdb_query.stages.events.change_stream import check_stream_read_concern
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.error_labels import with_stream_label
+from psdb_server.dispatch.first_batch import open_cursor
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.catalog.collections import not_on_view
@@ -53,19 +54,12 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
             is_part=is_part,
             prefilter=prefilter,
         )
-        cursor = Cursor(0, op.ns, source, request.generic.lsid)
-        try:
-            batch = await cursor.batch(op, size) if size else []
-        except BaseException:
-            await source.close()
-            raise
+        opened, batch = await open_cursor(request, op.ns, source, size)
     except MongoError as error:
         raise stream_error(error, "PlanExecutor error during aggregation") from error
     op.returned = len(batch)
-    opened = member.cursors.register(op.ns, source, request.generic.lsid)
-    opened.pending, opened.returned = cursor.pending, cursor.returned
     opened.tailable = opened.await_data = opened.outlives = True
-    opened.command, opened.committed = request.body, True
+    opened.seconds_left, opened.committed = None, True
     return await stream_reply(member, opened, batch, b"firstBatch")
 
 

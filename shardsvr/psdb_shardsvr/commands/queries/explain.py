@@ -232,7 +232,7 @@ _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
     "aggregate": _plan_find,
     "count": _plan_count,
     "delete": explain_writes.plan_delete,
-    "distinct": count_distinct.query_plan,
+    "distinct": lambda request, collection: count_distinct.query_plan(request, collection).planned,
     "find": _plan_find,
     "findAndModify": explain_writes.plan_find_and_modify,
     "update": explain_writes.plan_update,

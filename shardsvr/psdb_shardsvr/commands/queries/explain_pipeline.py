@@ -4,20 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import count
-from typing import Final
+from typing import Final, cast
 
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.statistics import Work
 from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
+from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.access_paths.index_only import is_simple
 
 _NOT_IN_PLANS: Final = frozenset({"$accumulator", "$median", "$percentile"})
+_SLOT_BASED_NAMES: Final = {
+    "COLLSCAN": "scan",
+    "FETCH": "seek",
+    "GROUP": "group",
+    "IXSCAN": "ixseek",
+}
+"""The names under which clients look for examined counts in the statistics of version 2."""
 
 
 def plan_stage(stage: Stage) -> Document | None:
@@ -48,21 +57,40 @@ def with_stages(cursor: Document, stages: Sequence[Stage], run: Run) -> Document
             memory = {"memLimit": run.memory_bytes} if "sortPattern" in node else {}
             _add_root(cursor, node | memory, report.get(stage))
         return cursor
-    if type(group := stages[0]) is GroupStage:
-        if _NOT_IN_PLANS.isdisjoint(each.name for each in group.accumulators.values()):
-            _add_root(cursor, {"stage": "GROUP"}, report.get(group))
-            version, stages, root = "2", stages[1:], planner["winningPlan"]
-            planner["winningPlan"] = {"isCached": root.pop("isCached"), "queryPlan": root}
-            _number(root, count(1))
-            if "executionStats" in cursor:
-                cursor["executionStats"]["executionStages"]["stage"] = "group"
-                _number(cursor["executionStats"]["executionStages"], count(1))
+    while stages and (node := _slot_based(stages[0], cast("Ports", run.ports))):
+        _add_root(cursor, node, report.get(stages[0]))
+        version, stages = "2", stages[1:]
+    if version == "2":
+        root = planner["winningPlan"]
+        planner["winningPlan"] = {"isCached": root.pop("isCached"), "queryPlan": root}
+        _number(root, count(1))
+        if "executionStats" in cursor:
+            _number(cursor["executionStats"]["executionStages"], count(1))
     if not stages:
         return {"explainVersion": version, **cursor}
     first: Document = {"$cursor": cursor}
     if "executionStats" in cursor:
         first["nReturned"] = Int64(cursor["executionStats"]["nReturned"])
     return {"explainVersion": version, "stages": [first, *map(report.describe, stages)]}
+
+
+def _slot_based(stage: Stage, ports: Ports) -> Document | None:
+    """Return a stage as a node of a query plan, if MongoDB's slot-based engine has one."""
+    if type(stage) is GroupStage:
+        names = (each.name for each in stage.accumulators.values())
+        return {"stage": "GROUP"} if _NOT_IN_PLANS.isdisjoint(names) else None
+    if type(stage) is not LookupStage or not stage.slot_based or stage.equality is None:
+        return None
+    (local, path), foreign = stage.equality, ports.foreign(stage.database, stage.collection)
+    index = foreign.index_for(path, [""], stage.context.expressions.collation)
+    return {
+        "stage": "EQ_LOOKUP",
+        "foreignCollection": f"{stage.database}.{stage.collection}",
+        "localField": local,
+        "foreignField": path,
+        "asField": stage.as_path,
+        "strategy": "HashJoin" if index is None else "IndexedLoopJoin",
+    } | ({} if index is None else {"indexName": index.name, "indexKeyPattern": index.key_pattern})
 
 
 def _add_root(cursor: Document, node: Document, work: Work | None) -> None:
@@ -73,6 +101,8 @@ def _add_root(cursor: Document, node: Document, work: Work | None) -> None:
     if work is not None:
         statistics = cursor["executionStats"]
         statistics["nReturned"] = work.returned
+        statistics["totalKeysExamined"] += work.keys
+        statistics["totalDocsExamined"] += work.documents
         statistics["executionStages"] = node | {
             "nReturned": work.returned,
             "executionTimeMillisEstimate": work.millis,
@@ -91,3 +121,6 @@ def _number(node: Document, numbers: Iterator[int]) -> None:
     for child in [node["inputStage"]] if "inputStage" in node else node.get("inputStages", ()):
         _number(child, numbers)
     node["planNodeId"] = next(numbers)
+    if "nReturned" in node and node["stage"] in _SLOT_BASED_NAMES:
+        node["stage"] = _SLOT_BASED_NAMES[node["stage"]]
+        node["numReads"] = node.get("docsExamined", node.get("keysExamined", 0))

@@ -13,8 +13,8 @@ from psdb_query.context import CompileContext
 from psdb_query.filters.restricted import reject_near
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.first_batch import open_cursor
 from psdb_server.dispatch.operations import Operation
-from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import views
@@ -37,7 +37,7 @@ from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.return_key import key_reader
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
-from psdb_shardsvr.transactions.snapshot_reads import first_reply, pinned
+from psdb_shardsvr.transactions.snapshot_reads import first_reply
 from psdb_store.records.collection import Collection, Record
 
 SORT_MEMORY: Final = "internalQueryMaxBlockingSortMemoryUsageBytes"
@@ -137,7 +137,6 @@ async def find(request: Request[Member]) -> Reply:
         check_options(args)
         return await first_batch(request, views.open_find(request, collection))
     if (whole := _prepared(request, collection)) is not None:
-        request.op.returned = len(whole)
         return first_reply(request.op, 0, whole)
     apply_query_settings(request.node.settings, request)
     check_options(args)
@@ -293,33 +292,19 @@ def _open_log(request: Request[Member], collection: Collection) -> Any:
     return OplogSource(scan, engine, read.filter, read.env, read.options["projection"], args)
 
 
-async def first_batch(request: Request[Member], source: Any) -> RawReply:
-    """Return the first batch, and register a cursor if more remains."""
-    args = request.args
-    size = args.get("batchSize", FIRST_BATCH_COUNT)
-    limit = args.get("limit") or 0
-    cursor = Cursor(0, request.op.ns, source, request.generic.lsid)
-    batch: list[bytes] = []
-    if size:
-        wanted = min(size, limit) if limit else size
-        batch = await cursor.batch(request.op, wanted)
-    request.op.returned = len(batch)
-    ended = args.get("singleBatch", False) or (size and cursor.exhausted)
-    if ended or (limit and len(batch) >= limit and not args.get("tailable")):
-        await source.close()
-        return first_reply(request.op, 0, batch)
-    opened = request.node.cursors.register(request.op.ns, source, request.generic.lsid)
-    opened.txn_number = request.generic.transaction
-    opened.pending = cursor.pending
-    opened.returned = cursor.returned
-    opened.no_timeout = args.get("noCursorTimeout", False)
-    opened.tailable = args.get("tailable", False)
-    opened.await_data = args.get("awaitData", False)
-    opened.command = request.body
-    opened.committed = request.op.committed
-    opened.snapshot = pinned(request.op)
-    opened.seconds_left = request.op.remaining_seconds()
-    return first_reply(request.op, opened.id, batch)
+async def first_batch(
+    request: Request[Member], source: Any, size: int = FIRST_BATCH_COUNT
+) -> RawReply:
+    """Reply with the first batch of a `find`, or with `size` results of an `aggregate`."""
+    args, op = request.args, request.op
+    size, is_last = args.get("batchSize", size), args.get("singleBatch", False)
+    limit = args.get("limit") or size + 1
+    cursor, batch = await open_cursor(request, op.ns, source, min(size, limit), is_last=is_last)
+    cursor.tailable, cursor.await_data = args.get("tailable", False), args.get("awaitData", False)
+    if cursor.id and len(batch) >= limit and not cursor.tailable:
+        await request.node.cursors.end(cursor)
+        cursor.id = 0
+    return first_reply(op, cursor.id, batch)
 
 
 COMMANDS = (Command("find", find, read_concern=True, api_v1=True, secondary_ok=False),)

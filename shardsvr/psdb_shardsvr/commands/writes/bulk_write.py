@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import groupby, islice
 from operator import is_
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -16,8 +16,9 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_server.arguments.writes import BulkNamespace, bulk_write_of, check_batch_size
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
-from psdb_server.dispatch.replies import cursor_elements, document_elements, error_document
-from psdb_server.sessions.cursors import BatchSource, Cursor, batch_size_of
+from psdb_server.dispatch.first_batch import listing
+from psdb_server.dispatch.replies import document_elements, error_document
+from psdb_server.sessions.cursors import batch_size_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_shardsvr.writes.writer import Writer
@@ -168,21 +169,8 @@ async def _reply(bulk: _Bulk) -> RawReply:
     rows = [bson_codec.encode(row) for row in paced(bulk.rows, 2)]
     size = batch_size_of(request.args.get("cursor", {}), len(rows))
     ns = "admin.$cmd.bulkWrite"
-    source = BatchSource(_once(rows))
-    cursor = Cursor(0, ns, source, request.generic.lsid)
-    batch = await cursor.batch(request.op, size) if size and rows else []
-    cursor_id = 0
-    if len(batch) < len(rows):
-        opened = request.node.cursors.register(ns, source, request.generic.lsid)
-        opened.txn_number = request.generic.transaction
-        opened.pending = cursor.pending
-        cursor_id = opened.id
-    elements = cursor_elements(cursor_id, ns, batch, b"firstBatch")
+    elements = await listing(request, ns, rows, size if rows else 1)
     return RawReply(elements + document_elements(dict(bulk.counts)))
-
-
-async def _once(rows: list[bytes]) -> Any:
-    yield rows
 
 
 COMMANDS = (

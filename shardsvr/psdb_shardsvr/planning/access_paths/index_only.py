@@ -122,6 +122,8 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
     descending = tuple(column.descending for column in access.columns[: position + 1])
     guard = query.filter.guard
     fetched = None if guard is None or guard.paths <= index.key_pattern.keys() else query.distinct
+    if query.projection is not None:
+        fetched = None  # unlike `distinct`, a `$group` also needs a document that lacks the field
     scan = nodes.DistinctScan(index, access.bounds, access.ranges, descending, fetched)
     projection_spec = {"_id": 0, query.distinct: 1} if query.distinct != "_id" else {"_id": 1}
     return nodes.Project(scan, projection_spec, "PROJECTION_COVERED")

@@ -1,0 +1,41 @@
+"""Opening a cursor, for every command that replies with one."""
+
+from __future__ import annotations
+
+from psdb_base.scheduling.large_requests import retained
+from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.replies import cursor_elements
+from psdb_server.sessions.cursors import Cursor, ListSource, Source
+
+
+async def open_cursor(
+    request: Request, ns: str, source: Source, size: int, *, is_last: bool = False
+) -> tuple[Cursor, list[bytes]]:
+    """Return a cursor over a source, and its first `size` documents.
+
+    The cursor is closed and has the id 0 if that batch `is_last` or exhausts the source.
+    Otherwise it inherits the request's session, snapshot and time limit.
+    """
+    op, cursor = request.op, Cursor(ns, source, request.generic.lsid)
+    try:
+        batch = await cursor.batch(op, size) if size else []
+    except BaseException:
+        await source.close()
+        raise
+    if is_last or (size and cursor.exhausted):
+        await source.close()
+        return cursor, batch
+    cursor.command, cursor.operands = request.body, retained()
+    cursor.txn_number, cursor.committed = request.generic.transaction, op.committed
+    cursor.no_timeout = bool(request.body.get("noCursorTimeout"))
+    cursor.snapshot, cursor.seconds_left = op.snapshot, op.remaining_seconds()
+    if op.snapshot is not None:
+        op.snapshot.pin()
+    request.node.cursors.register(cursor)
+    return cursor, batch
+
+
+async def listing(request: Request, ns: str, rows: list[bytes], size: int) -> bytes:
+    """Return the `cursor` element of a reply whose documents are all known."""
+    cursor, batch = await open_cursor(request, ns, ListSource(rows), size)
+    return cursor_elements(cursor.id, ns, batch, b"firstBatch")
