@@ -4,6 +4,7 @@
 
 A seed selects one batch of cases. The reference runs each case once. The subject runs it twice,
 because its caches and fast paths serve only repeated requests. Both run in the simulator.
+A seed of the area `pipelines` also runs `parity.reads.tester`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from bson import ObjectId
 
 from parity.generators import bulk
 from parity.generators.areas import AREAS, Area, generate
+from parity.reads import tester
 from parity.seeds import run_seeds
 from parity.simulated import depends_on_documents, simulated
 from psdb.compat.cases import DATABASE, Case, Effect, Leeway, Step, View
@@ -79,7 +81,8 @@ def compare(seed, uses):
         if sharded:
             routed = subject[0].entry.node.optimizations.uses()
             uses.update({f"{name} on a router": routed[name] for name in OF_ROUTER})
-    return len(cases), differences
+    reads, others = tester.compare(seed, uses) if area == "pipelines" else (0, [])
+    return len(cases) + reads, differences + others
 
 
 def _watched(case):

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from parity import itself, topologies
+from parity.reads import tester
 from parity.topology_commands import COMMANDS
 from psdb_router.commands.routes import ROUTES
+from support.sources import ROOT
 
 pytestmark = pytest.mark.slow
 WITHOUT_COMMAND = {
@@ -31,3 +35,17 @@ def test_placements_give_the_same_answers(seed):
 @pytest.mark.timeout(600)
 def test_optimizations_and_thresholds_change_no_answer():
     assert itself.main(["--count", str(2 * len(itself.ROTATION))]) == 0
+
+
+@pytest.mark.workload
+@pytest.mark.timeout(900)
+def test_generated_reads_equal_the_reference_and_use_every_optimization():
+    assert tester.main(["--count", "14"]) == 0
+
+
+@pytest.mark.workload
+def test_reads_can_be_compared_with_a_checkout():
+    totals = Counter()
+    assert tester.compare_with_release(1, ROOT, totals)[1] == []
+    assert totals["documents"] == totals["documents before"] > 0
+    assert totals["bytes"] > 0

@@ -77,6 +77,8 @@ class Pipeline:
             field, variable = f"${self.path()}", "$$" + self.expand(self.variables)
             compared = {("$eq", "$eq", RANGES): [field, variable]}
             return {"$expr": Weighted((5, compared), (1, {"$in": [field, [variable, 1]]}))}
+        if self.chance(0.1):
+            return {"$expr": {("$eq", RANGES): [f"${self.path()}", SMALL]}}
         path = self.path(scalar=False)
         value = STRINGS if path == "s" else SMALL
         return {
@@ -99,7 +101,7 @@ class Pipeline:
     def order(self):
         paths = [self.path() for _ in range(self.expand((0, 1, 1, 2)))] + self.keys
         self.paths += self.keys[:1]
-        direction = self.expand((1, -1, (1, -1)))
+        direction = self.expand((1, -1))
         return {path: -direction if self.chance(0.15) else direction for path in paths}
 
     def establish_order(self):
@@ -119,6 +121,14 @@ class Pipeline:
         if self.establish_order():
             self.add(Repeat(({"$limit": (1, 3, 6)}, {"$skip": (1, 2)}), 1, 2))
             self.rows = min(self.rows, self.stages[-1].get("$limit", self.rows))
+
+    def take_all(self):
+        self.add(({"$limit": 10**6}, {"$limit": 10**6}, {"$sample": {"size": 10**6}}))
+        self.ordered &= "$limit" in self.stages[-1]
+
+    def densify(self):
+        self._group({"_id": {"$ifNull": ["$k", 0]}, "t": {"$sum": 1}})
+        self.add({"$densify": {"field": "_id", "range": {"step": 1, "bounds": "full"}}})
 
     def page(self):
         self.sort()
@@ -183,7 +193,8 @@ class Pipeline:
     def bucket(self):
         by = f"${self.path()}"
         fixed = {"groupBy": by, "boundaries": [0, 1, 3], "default": -1}
-        self.add(({"$bucket": fixed}, {"$sortByCount": by}))
+        automatic = [{"$bucketAuto": {"groupBy": by, "buckets": 2}}, {"$set": {"_id": "$_id.min"}}]
+        self.stages += self.expand(([{"$bucket": fixed}], [{"$sortByCount": by}], automatic))
         self.keys, self.ordered = ["_id"], False
 
     def _nested(self, collection, repeats, variables=()):
@@ -203,11 +214,15 @@ class Pipeline:
         if (inner := self._nested(foreign, self.rows, let)) is None:
             return
         spec = {"from": foreign}
+        if is_inline := not self.in_facet and self.chance(0.05):
+            value = (SMALL, *(f"$${name}" for name in inner.variables))
+            inner.add({"$documents": [{"_id": n, "t": SMALL, "n": value} for n in range(3)]})
+            spec = {}
         if is_equality:
             path = self.expand((self.query.scalars, self.query.scalars, ("v", "r.x")))
             inner.paths.append(path)
             spec |= {"localField": (path, self.query.scalars), "foreignField": path}
-        if not is_equality or self.chance(0.5):
+        if is_inline or not is_equality or self.chance(0.5):
             spec |= {"let": let, "pipeline": inner.grow().stages}
         name = "j" if inner.ordered else UNORDERED
         self.add({"$lookup": spec | {"as": name}})
@@ -253,6 +268,8 @@ STAGES = {
     Pipeline.sort: 3,
     Pipeline.slice: 2,
     Pipeline.page: 3,
+    Pipeline.take_all: 1.5,
+    Pipeline.densify: 0.3,
     Pipeline.compute: 3,
     Pipeline.project: 2,
     Pipeline.unwind: 1,

@@ -11,7 +11,32 @@ def _interleaved(name, *patches):
     return Fault(name, patches, ("interleavings",))
 
 
+def _of_reads(name, *patch):
+    return Fault(name, (patch,), ("reads",))
+
+
 FAULTS = (
+    _of_reads(
+        "a router sends unbound variables", "psdb_router.pipelines.execution", "env.keys() & ", ""
+    ),
+    _of_reads(
+        "a router ignores the collation of an unsharded source",
+        "psdb_router.reads.collection_options",
+        'if body.get("collation") or',
+        'if type(placement) is Target or body.get("collation") or',
+    ),
+    _of_reads(
+        "a group scan uses an index of another collation",
+        "psdb_shardsvr.reads.group_scans",
+        "if not same_collation(scan.index.collation, plan.query.collation):",
+        "if False:",
+    ),
+    _of_reads(
+        "an index on an array position bounds $elemMatch",
+        "psdb_query.bounds.index",
+        "UNBOUNDED if is_in else part",
+        "part",
+    ),
     _interleaved(
         "a top-k sort drops the rows that have changed",
         (

@@ -12,6 +12,7 @@ import importlib
 import os
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
 from _pytest.outcomes import Failed
@@ -21,6 +22,7 @@ from sim.planted.hook import plant
 from sim.planted.table import FAULTS
 from support.sources import ROOT
 
+READS_SEEDS_MAX = 250
 STORMS_MAX = 400
 SIM_SEEDS_MAX = 40
 INTERLEAVING_SEEDS_MAX = 300
@@ -120,9 +122,20 @@ def by_topologies(fault: Fault) -> str:
     return next(iter(compare_commands()[1]), "")[:160]
 
 
+def by_reads(fault: Fault) -> str:
+    """Run the tester of reads until a seed differs from the reference."""
+    from parity.reads.tester import compare
+
+    for seed in range(READS_SEEDS_MAX):
+        for difference in compare(seed, Counter())[1]:
+            return f"seed {seed}: {difference}"
+    return ""
+
+
 FINDERS = {
     "interleavings": by_interleavings,
     "operations": by_operations,
+    "reads": by_reads,
     "scripts": by_scripts,
     "sim": by_sim,
     "storm": by_storm,
