@@ -15,6 +15,7 @@ from parity import cliffs, operations, saved
 from parity.campaign import Campaign
 from parity.generators.areas import AREAS, generate, generate_collections
 from parity.judge import Judge
+from parity.reads import tester
 from parity.record import record, record_older
 from parity.servers import PSDB, MongoDB
 from psdb.compat import recordings
@@ -27,6 +28,8 @@ OUTPUT = ROOT / ".cache" / "parity" / "differences.jsonl"
 OPERATIONS = "operations"
 """The area of `parity.operations`, whose cases are sequences on a cluster of their own."""
 SEQUENCES = 3
+READS = "reads"
+"""The area of `parity.reads.tester`, which chooses its own placements."""
 UNSHARDED_EVERY = 5
 """On a cluster, one batch in this many uses unsharded collections."""
 
@@ -40,7 +43,7 @@ def parse(arguments):
     add(
         "--area",
         action="append",
-        choices=[*AREAS, OPERATIONS, "regressions"],
+        choices=[*AREAS, OPERATIONS, READS, "regressions"],
         help="may be repeated",
     )
     add("--topology", action="append", type=Topology, choices=Topology, help="may be repeated")
@@ -63,7 +66,7 @@ def parse(arguments):
 def generated_batches(options, topology):
     for first in range(0, options.rounds, options.group):
         rounds = range(first, min(first + options.group, options.rounds))
-        for name in [name for name in options.area or AREAS if name != OPERATIONS]:
+        for name in [name for name in options.area or AREAS if name in AREAS]:
             area = AREAS[name]
             if topology in area.topologies:
                 numbers = range(1 if options.brief else area.share)
@@ -94,6 +97,16 @@ def compare_operations(options, mongod):
     return operations.compare(mongod, [f"{options.seed}.{number}" for number in range(count)])
 
 
+def compare_reads(options):
+    """Run the area `reads` if the options include it, and return whether it finds a difference."""
+    if options.replay or options.uri or options.mongodb_version != VERSION:
+        return False
+    if READS not in (options.area or [READS]):
+        return False
+    seeds = [f"--first={options.seed}", f"--count={options.rounds * SEQUENCES}"]
+    return tester.main(["--mongodb", *seeds], needs_all=False)
+
+
 def main(arguments=None):
     options = parse(arguments)
     if options.cliffs:
@@ -116,10 +129,11 @@ def main(arguments=None):
     options.output.unlink(missing_ok=True)
     campaign = Campaign(options.shrink, options.output)
     print(f"Seed {options.seed}", flush=True)
+    has_batches = not {OPERATIONS, READS}.issuperset(options.area or AREAS)
     interrupted, differences = False, 0
     try:
-        differences = compare_operations(options, mongod)
-        for topology in () if options.area == [OPERATIONS] else options.topology or Topology:
+        differences = compare_operations(options, mongod) + compare_reads(options)
+        for topology in (options.topology or Topology) if has_batches else ():
             batches = replayed if options.replay else generated_batches(options, topology)
             with MongoDB(topology, mongod) as mongodb, PSDB(topology, options.uri, version) as psdb:
                 for batch in batches:
@@ -129,7 +143,7 @@ def main(arguments=None):
     except KeyboardInterrupt:
         interrupted = True
     finally:
-        if options.area != [OPERATIONS]:
+        if has_batches:
             print("", *campaign.summary(), sep="\n")
     if campaign.kinds:
         print(f"The differences are in {options.output}; --replay runs them again.")

@@ -131,7 +131,7 @@ def _describe(scenario, at, name, expected, actual):
     )
 
 
-def main(arguments):
+def main(arguments, *, needs_all=True):
     parser = argparse.ArgumentParser(add_help=False)
     parser.add_argument("--mongodb", action="store_true")
     parser.add_argument("--release", type=Path)
@@ -149,7 +149,7 @@ def main(arguments):
     print("Uses:", {name: int(counts[name]) for name in QUERY_OPTIMIZATIONS})
     if unused := [name for name in QUERY_OPTIMIZATIONS if not counts[name]]:
         print("Never used:", *unused)
-    return int(failed or bool(unused))
+    return int(failed or (needs_all and bool(unused)))
 
 
 if __name__ == "__main__":
