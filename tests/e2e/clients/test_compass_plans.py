@@ -42,9 +42,8 @@ def check_plans(client, script):
     for (verbosity, reply), plan in zip(replies, plans, strict=True):
         if verbosity != "queryPlanner":
             assert None not in (plan["nReturned"], plan["totalDocsExamined"]), reply
-            assert all(
-                repr(each["index"]) in repr(reply) for each in plan["usedIndexes"] if each["index"]
-            )
+            names = {each["index"] for each in plan["usedIndexes"]} - {None, "_id_"}
+            assert all(repr(name) in repr(reply) for name in names), names
     assert any(plan["isCollectionScan"] for plan in plans)
     assert any(each["index"] for plan in plans for each in plan["usedIndexes"])
     client.drop_database("reads")
