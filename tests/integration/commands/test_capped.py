@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 from pymongo import CursorType
 from pymongo.errors import OperationFailure
+
+from support.errors import code_of
+from support.waiting import wait_until
 
 REFUSED_OPTIONS = {
     "size is missing": ({"capped": True}, 72),
@@ -141,3 +145,15 @@ def test_natural_sort_may_tail(db: Any) -> None:
     reply = db.command("find", "c", tailable=True, sort={"$natural": 1})
     assert [row["_id"] for row in reply["cursor"]["firstBatch"]] == [1]
     assert reply["cursor"]["id"] != 0
+
+
+def test_a_drop_fails_a_waiting_tailable_cursor(db):
+    db.create_collection("c", capped=True, size=10_000).insert_one({})
+    with db.client.start_session() as session, ThreadPoolExecutor() as pool:
+        reply = db.command("find", "c", tailable=True, awaitData=True, session=session)
+        more = {"getMore": reply["cursor"]["id"], "collection": "c", "maxTimeMS": 30_000}
+        code = pool.submit(code_of, db.command, more, session=session)
+        waiting = {"op": "getmore", "ns": db.c.full_name}
+        wait_until(lambda: db.client.admin.command("currentOp", **waiting)["inprog"])
+        db.c.drop()
+        assert code.result() == 175

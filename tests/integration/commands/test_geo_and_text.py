@@ -382,3 +382,53 @@ def test_all_survive_a_restart(fresh_server: Any) -> None:
         assert db.c.count_documents({"$text": {"$search": "run"}}) == 1
         assert len(list(db.c.find({"p": {"$nearSphere": [1, 2]}}))) == 1
         assert len(list(db.g.find({"p": {"$near": [1, 2]}}))) == 1
+
+
+SCORE = {"score": {"$meta": "textScore"}}
+
+
+def test_find_and_modify_projects_the_metadata_of_the_match(db):
+    db.c.create_index([("t", "text")])
+    db.c.insert_many({"_id": n, "t": "cat " * n + "dog"} for n in range(1, 6))
+    cats, change = {"$text": {"$search": "cat"}}, {"$set": {"t": "bird"}}
+    new = db.c.find_one_and_update({**cats, "_id": 3}, change, SCORE, return_document=True)
+    assert new == {"_id": 3, "t": "bird", "score": 1.53125}
+    assert db.c.find_one_and_delete(cats, SCORE, list(SCORE.items()))["score"] == 1.7760416666666667
+    assert code_of(db.c.find_one_and_delete, {}, {"k": {"$meta": "sortKey"}}) == 2
+    assert code_of(db.c.find_one_and_delete, {}, sort=list(SCORE.items())) == 40218
+    db.g.create_index([("at", "2d")])
+    db.g.insert_one({"at": [3, 4]})
+    distance = {"d": {"$meta": "geoNearDistance"}}
+    assert db.g.find_one_and_delete({"at": {"$near": [0, 0]}}, distance)["d"] == 5
+
+
+@pytest.mark.parametrize("indexed", [False, True])
+@pytest.mark.parametrize("latitude", [-25, -30])
+def test_a_point_on_the_antimeridian_belongs_to_one_side(db, indexed, latitude):
+    for side in (1, -1):
+        ring = [[170, -30], [180, -30], [180, -20], [170, -20], [170, -30]]
+        shape = {"type": "Polygon", "coordinates": [[[side * x, y] for x, y in ring]]}
+        db.c.insert_one({"_id": side, "g": shape})
+    if indexed:
+        db.c.create_index([("g", "2dsphere")])
+    for side in (1, -1):
+        point = {"type": "Point", "coordinates": [side * 180, latitude]}
+        assert db.c.distinct("_id", {"g": {"$geoIntersects": {"$geometry": point}}}) == [side]
+
+
+@pytest.mark.parametrize(
+    ("language", "stored", "search", "count"),
+    [
+        ("russian", "ёлки", "елка", 0),
+        ("russian", "ёлки", "Ёлки", 1),
+        ("english", "İstanbul", "istanbul", 0),
+        ("english", "İstanbul", "İSTANBUL", 1),
+        ("turkish", "İstanbul", "istanbul", 1),
+        ("english", "οδος", "οδοσ", 1),
+        ("english", "हिंदी", "हिदी", 0),
+    ],
+)
+def test_text_search_folds_letters_as_mongodb_does(db, language, stored, search, count):
+    db.c.create_index([("t", "text")], default_language=language)
+    db.c.insert_one({"t": stored})
+    assert db.c.count_documents({"$text": {"$search": search}}) == count

@@ -309,3 +309,32 @@ def test_a_limit_bounds_the_documents_examined(member_db: Db) -> None:
     with member_db.things.find({"$where": counting}, batch_size=5) as cursor:
         assert next(cursor) == {"_id": 0}
     assert member_db.things.find_one({"$where": "this._id == 500"}) == {"_id": 500}
+
+
+@pytest.mark.slow
+def test_map_reduce_reduces_a_single_value(db):
+    db.c.insert_many([{"k": 1, "v": 1}, {"k": 1, "v": 2}, {"k": 2, "v": 6}])
+    reply = db.command(
+        "mapReduce",
+        "c",
+        map=Code("function () { emit(this.k, this.v); }"),
+        reduce=Code("function (k, v) { return v.length; }"),
+        out={"inline": 1},
+    )
+    assert reply["results"] == [{"_id": 1, "value": 2}, {"_id": 2, "value": 1}]
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("return o.l", [1.0, 2.0]),
+        ("return o", {"i": 1, "l": [1, 2]}),
+        ("return [o]", [{"i": 1, "l": [1.0, 2.0]}]),
+        ("o.z = 1; return o", {"i": 1, "l": [1.0, 2.0], "z": 1.0}),
+    ],
+)
+def test_scripts_return_array_elements_as_doubles(db: Any, body: str, expected: Any) -> None:
+    db.c.insert_one({"o": {"i": 1, "l": [1, 2]}})
+    call = {"body": f"function(o) {{ {body} }}", "args": ["$o"], "lang": "js"}
+    (row,) = db.c.aggregate([{"$project": {"r": {"$function": call}}}])
+    assert repr(row["r"]) == repr(expected)

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 from pymongo.errors import OperationFailure
 
+from support.errors import code_of
+
 Doc = dict[str, Any]
 KEY: list[Doc] = [{"key": {"key": 1}, "name": "key_1", "unique": True}]
 
@@ -137,3 +139,30 @@ def test_a_snapshot_read_creates_the_target_of_merge(db: Any) -> None:
         "aggregate", "source", pipeline=pipeline, cursor={}, readConcern={"level": "snapshot"}
     )
     assert list(db.target.find()) == [{"_id": 1}]
+
+
+ENGLISH = {"locale": "en", "strength": 2}
+
+
+@pytest.mark.parametrize("options", [{}, {"clusteredIndex": {"key": {"_id": 1}, "unique": True}}])
+@pytest.mark.parametrize("on", [{}, {"on": "_id"}])
+def test_merge_on_id_needs_the_collation_of_the_target(db: Any, on: Any, options: Any) -> None:
+    db.c.insert_one({"_id": 0})
+    db.create_collection("simple", **options)
+    db.create_collection("english", collation=ENGLISH, **options)
+
+    def merge(target: str, **collation: Any) -> None:
+        db.c.aggregate([{"$merge": {"into": target, **on}}], **collation)
+
+    assert code_of(lambda: merge("simple", collation=ENGLISH)) == 51190
+    assert code_of(lambda: merge("english")) == 51190
+    for target in ("english", "absent"):
+        merge(target, collation=ENGLISH)
+        assert list(db[target].find()) == [{"_id": 0}]
+
+
+@pytest.mark.parametrize("when_matched", ["merge", "keepExisting"])
+def test_merge_inserts_a_document_unchanged(db: Any, when_matched: str) -> None:
+    db.c.insert_one({"_id": 0, "z": 1, "10": 1, "a": 2})
+    db.c.aggregate([{"$merge": {"into": "t", "whenMatched": when_matched}}])
+    assert list(db.t.find_one()) == ["_id", "z", "10", "a"]

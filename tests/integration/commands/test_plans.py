@@ -296,3 +296,13 @@ def test_skip_scans_are_off_unless_enabled(member_db: Any) -> None:
         assert examined() == 1
     finally:
         member_db.client.admin.command({"setParameter": 1, "enableIndexSkipScans": False})
+
+
+@pytest.mark.parametrize(
+    "query", [{"a": {"$exists": True}}, {"$or": [{"a": {"$exists": True}}, {"_id": 1}]}]
+)
+def test_exists_scans_an_index(db, query):
+    db.c.create_index([("a", 1), ("b", -1)])
+    db.c.insert_many([{"_id": 1, "a": 1}, {"_id": 2, "b": 1}, {"_id": 3, "a": None}])
+    assert "IXSCAN" in str(db.c.find(query).explain()["queryPlanner"]["winningPlan"])
+    assert [row["_id"] for row in db.c.find(query)] == [3, 1]

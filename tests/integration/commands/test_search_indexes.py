@@ -258,3 +258,16 @@ def test_a_build_reports_progress_while_other_commands_run(member_db: Any) -> No
         created.result()
     assert rows[0]["msg"].startswith("Search Index Build: scanning collection")
     assert rows[0]["progress"]["total"] == 15_000
+
+
+@pytest.mark.slow
+def test_creating_an_equal_search_index_changes_nothing(db):
+    def create(dimensions):
+        field = {"type": "vector", "path": "e", "numDimensions": dimensions, "similarity": "cosine"}
+        index = {"name": "v", "type": "vectorSearch", "definition": {"fields": [field]}}
+        return db.command("createSearchIndexes", "c", indexes=[index])["indexesCreated"]
+
+    db.c.insert_one({})
+    assert create(5) == create(5)
+    assert code_of(create, 6) == 68
+    assert [index["name"] for index in db.c.list_search_indexes()] == ["v"]

@@ -259,3 +259,33 @@ def test_metadata_fields_are_sorted_on_insert(db: Any) -> None:
     assert repr(series.find_one()["v"]) == repr(meta)
     series.update_many({}, {"$set": {"m": {"y": 1, "c": 1}}})
     assert list(series.find_one()["m"]) == ["y", "c"]
+
+
+ENGLISH = {"locale": "en", "strength": 2}
+
+
+@pytest.mark.parametrize(
+    "join",
+    [
+        {"$unionWith": "s"},
+        {"$lookup": {"from": "s", "localField": "x", "foreignField": "_id", "as": "r"}},
+    ],
+)
+def test_a_joined_time_series_must_have_the_same_collation(db: Any, join: Any) -> None:
+    db.create_collection("s", timeseries={"timeField": "t"})
+    db.c.insert_one({})
+    assert len(list(db.c.aggregate([join]))) == 1
+    assert code_of(lambda: db.c.aggregate([join], collation=ENGLISH)) == 167
+    view = {"create": "v", "collation": ENGLISH}
+    assert code_of(lambda: db.command({**view, "viewOn": "c", "pipeline": [join]})) == 167
+    assert code_of(lambda: db.command({**view, "viewOn": "s"})) == 167
+
+
+def test_find_and_modify_on_a_time_series(db: Any) -> None:
+    series = db.create_collection("s", timeseries={"timeField": "t", "metaField": "m"})
+    series.insert_one({"_id": 1, "t": datetime.datetime(2026, 1, 1)})
+    remove = {"findAndModify": "s", "query": {"_id": 1}, "remove": True}
+    assert code_of(series.find_one_and_delete, {"_id": 1}) == 7308305
+    assert code_of(series.find_one_and_update, {}, {"$set": {"m": 1}}, upsert=True) == 7314600
+    assert code_of(db.command, {**remove, "sort": {"t": 1}}) == 72
+    assert db.command(remove)["value"]["_id"] == 1

@@ -65,3 +65,11 @@ def test_upsert_supplied_without_its_document(db: Any, change: dict[str, Any]) -
     error = db.command("update", "c", updates=[statement])["writeErrors"][0]
     assert error["code"] == (52 if "$set" in str(change) else 9)
     assert db.c.count_documents({}) == 0
+
+
+@pytest.mark.parametrize(("diff", "code"), [(5, 4772601), ([], 4772601), ({"sa": 5}, 4770507)])
+def test_apply_ops_rejects_a_malformed_diff(member_db, diff, code):
+    member_db.c.insert_one({"_id": 1, "a": {"b": 1}})
+    entry = {"op": "u", "ns": member_db.c.full_name, "o2": {"_id": 1}, "o": {"$v": 2, "diff": diff}}
+    assert member_db.client.admin.command("applyOps", [entry], check=False)["code"] == code
+    assert member_db.c.find_one() == {"_id": 1, "a": {"b": 1}}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 from pymongo import MongoClient
@@ -14,6 +15,7 @@ from psdb_shardsvr.replication.config import ReplSetConfig
 from support.certificates import Authority
 from support.errors import code_of
 from support.forking import run_psdb
+from support.replication_kit import Replicas
 from support.servers import Launched
 from support.waiting import wait_until
 
@@ -230,3 +232,11 @@ def test_a_resized_oplog_is_reported_and_keeps_its_size(tmp_path):
         server.start()
         client = stack.enter_context(direct(f"127.0.0.1:{server.port}"))
         assert client.local.command("collStats", "oplog.rs")["maxSize"] == 1573388288
+
+
+def test_config_servers_behave_as_ordinary_members(tmp_path: Path) -> None:
+    with Replicas(tmp_path, 1, role="configsvr") as replicas:
+        replicas.initiate()
+        version = replicas.client().config.version.find_one()
+        assert version is not None
+        assert "clusterId" in version

@@ -84,3 +84,54 @@ def test_invalid_configurations_do_not_initiate_a_set(tmp_path: Path) -> None:
                 admin.command("replSetInitiate", bad)
             assert caught.value.code == code, bad
         replicas.initiate()
+
+
+def test_a_standalone_becomes_a_set_and_stays_one(tmp_path: Path) -> None:
+    replicas = Replicas(tmp_path, 2)
+    member = replicas.members[0]
+    arguments = member.arguments
+    member.arguments = [one for one in arguments if one not in ("--replSet", "rs0")]
+    with member:
+        client = replicas.direct(0)
+        client.t.c.insert_many([{"_id": number} for number in range(50)])
+        client.t.c.create_index("x")
+        with pytest.raises(OperationFailure) as caught:
+            client.admin.command("replSetInitiate")
+        assert caught.value.code == 76
+    alone, member.arguments = member.arguments, arguments
+    with replicas:
+        replicas.direct(0).admin.command("replSetInitiate")
+        assert replicas.primary() == 0
+        reply = replicas.direct(0).admin.command("hello")
+        assert reply["hosts"] == [replicas.hosts[0]] == [reply["me"]]
+        admin = replicas.direct(0).admin
+        config = admin.command("replSetGetConfig")["config"]
+        config["members"].append({"_id": 1, "host": replicas.hosts[1], "votes": 0, "priority": 0})
+        admin.command("replSetReconfig", {**config, "version": config["version"] + 1})
+        there = replicas.direct(1).t.get_collection("c", read_preference=ReadPreference.NEAREST)
+        wait_until(lambda: there.count_documents({}) == 50)
+        assert list(there.index_information()) == ["_id_", "x_1"]
+        status = admin.command("replSetGetStatus")
+        assert status["votingMembersCount"] == 1
+        config_members = admin.command("replSetGetConfig")["config"]["members"]
+        admin.client.local.command("insert", "notes", documents=[{}])
+    member.arguments = alone
+    with member:
+        client = replicas.direct(0)
+        assert "setName" not in client.admin.command("hello")
+        assert client.t.c.count_documents({}) == 50
+        assert "without --replSet" in str(client.admin.command("getLog", "startupWarnings"))
+        assert client.local.system.replset.find_one()["members"] == config_members
+        assert client.local.oplog.rs.find_one({"op": "n"})
+        with pytest.raises(OperationFailure, match="replSetReconfig"):
+            client.local.system.replset.delete_many({})
+        assert client.local.notes.count_documents({}) == 1
+        client.drop_database("local")
+        assert client.local.list_collection_names() == []
+        client.t.c.insert_one({"_id": 50})
+    member.arguments = arguments
+    with member:
+        client = replicas.direct(0)
+        client.admin.command("replSetInitiate")
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        assert client.t.c.count_documents({}) == 51

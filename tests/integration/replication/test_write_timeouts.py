@@ -9,8 +9,12 @@ from typing import Any
 import bson
 import pytest
 from bson.int64 import Int64
+from pymongo import ReadPreference, WriteConcern
+from pymongo.errors import WriteConcernError
 
 from integration.replication.test_interruptions import Node, begin, hold_replication
+from support.replication_kit import Replicas
+from support.waiting import wait_until
 
 CONCERN = {"w": "majority", "wtimeout": 20}
 Case = tuple[str, dict[str, Any], dict[str, Any]]
@@ -122,3 +126,45 @@ def test_a_healthy_set_executes_a_command_despite_a_short_wtimeout(tmp_path: Pat
             await node.member.stop()
 
     asyncio.run(main())
+
+
+@pytest.mark.long
+def test_large_documents_time_limits_and_priorities(tmp_path: Path) -> None:
+    with Replicas(tmp_path, 3) as replicas:
+        document = replicas.configuration()
+        document["members"][1]["priority"] = 5
+        document["settings"] = {
+            "getLastErrorModes": {"both": {"place": 2}},
+            "electionTimeoutMillis": 1500,
+        }
+        for number, place in enumerate(("here", "there", "there")):
+            document["members"][number]["tags"] = {"place": place}
+        replicas.direct(0).admin.command("replSetInitiate", document)
+        wait_until(lambda: replicas.primary() == 1)
+
+        client = replicas.client()
+        large = {"_id": 1, "text": "x" * 9_000_000}
+        all_three = client.t.get_collection("c", write_concern=WriteConcern(3))
+        all_three.insert_one(large)
+        for number in range(3):
+            there = replicas.direct(number).t.get_collection(
+                "c", read_preference=ReadPreference.NEAREST
+            )
+            assert there.find_one() == large
+
+        tagged = client.t.get_collection("c", write_concern=WriteConcern("both"))
+        tagged.insert_one({"_id": 2})
+        replicas.members[0].kill()
+        for w in (3, "both"):
+            with pytest.raises(WriteConcernError) as caught:
+                client.t.get_collection(
+                    "c", write_concern=WriteConcern(w, wtimeout=300)
+                ).insert_one({"w": w})
+            assert caught.value.code == 64
+            assert caught.value.details["errInfo"]["wtimeout"] is True  # type: ignore[index]
+        assert client.t.c.count_documents({}) == 4
+
+        replicas.members[2].kill()
+        wait_until(lambda: not replicas.direct(1).admin.command("hello")["isWritablePrimary"])
+        there = replicas.direct(1).t.get_collection("c", read_preference=ReadPreference.NEAREST)
+        assert there.count_documents({}) == 4

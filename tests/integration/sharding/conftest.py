@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pymongo
 import pytest
@@ -71,3 +72,25 @@ def db(sharded: Sharded, request: pytest.FixtureRequest) -> Iterator[pymongo.dat
     name = request.node.name.replace("[", "_").replace("]", "").replace(".", "_")[:50]
     yield sharded.client[name]
     sharded.client.drop_database(name)
+
+
+@pytest.fixture
+def parts(db):
+    """A collection with one document on each of two shards."""
+    admin, ns = db.client.admin.command, db.parts.full_name
+    admin("shardCollection", ns, key={"z": 1})
+    admin("split", ns, middle={"z": 5})
+    primary = db.client.config.databases.find_one(db.name)["primary"]
+    other = db.client.config.shards.find_one({"_id": {"$ne": primary}})["_id"]
+    admin("moveChunk", ns, find={"z": 5}, to=other)
+    db.parts.insert_many(
+        [{"_id": 1, "z": 1, "kg": 3, "v": "x"}, {"_id": 2, "z": 9, "kg": [4, 7], "v": 2**63 - 1}]
+    )
+    return db.parts
+
+
+@pytest.fixture
+def spread(db: Any) -> Any:
+    db.client.admin.command("shardCollection", db.spread.full_name, key={"_id": "hashed"})
+    db.spread.insert_many({"_id": n, "a": -n} for n in range(20))
+    return db.spread

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from support.errors import code_of
+
 
 def test_an_index_without_the_collections_collation_has_none_anywhere(db: Any) -> None:
     db.create_collection("c", collation={"locale": "en", "strength": 2})
@@ -20,3 +22,11 @@ def test_an_index_without_the_collections_collation_has_none_anywhere(db: Any) -
     assert len({shard for shard, _ in shown}) == 3
     expected = {"_id_": "en", "_id_hashed": None, "own": None, "taken": "en"}
     assert {(name, locale) for (_, name), locale in shown.items()} == set(expected.items())
+
+
+def test_a_view_rejects_another_collation_even_if_nothing_is_joined(db: Any, spread: Any) -> None:
+    db.create_collection("view", viewOn="spread", pipeline=[])
+    join = {"$lookup": {"from": "view", "localField": "a", "foreignField": "a", "as": "j"}}
+    stages = [{"$match": {"a": 1}}, join]
+    assert code_of(spread.aggregate, stages, collation={"locale": "en"}) == 167
+    assert list(spread.aggregate(stages, collation={"locale": "simple"})) == []

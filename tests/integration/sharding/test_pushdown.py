@@ -157,3 +157,20 @@ def test_a_split_facet_holds_only_the_needed_fields(cluster):
     (result,) = large.aggregate([*copies, {"$facet": {"rows": [*page, {"$skip": 138}]}}])
     assert [row["_id"] for row in result["rows"]] == [138, 139]
     cluster.drop_database("large_facets")
+
+
+@pytest.mark.slow
+def test_shards_run_the_stages_of_sub_pipelines_and_of_first(db):
+    db.client.admin.command("shardCollection", db.posts.full_name, key={"_id": "hashed"})
+    db.posts.create_index([("cat", 1), ("at", -1)])
+    db.posts.insert_many(({"_id": n, "cat": n % 2, "at": n} for n in range(400)), ordered=False)
+    db.cats.insert_many([{"_id": 0}, {"_id": 1}])
+    latest = [{"$sort": {"at": -1}}, {"$limit": 1}, {"$project": {"_id": 1}}]
+    join = {"from": "posts", "localField": "_id", "foreignField": "cat", "as": "p"}
+    results = db.cats.aggregate([{"$lookup": {**join, "pipeline": latest}}])
+    assert [row["p"] for row in results] == [[{"_id": 398}], [{"_id": 399}]]
+    stages = [{"$sort": {"cat": 1, "at": -1}}, {"$group": {"_id": "$cat", "at": {"$first": "$at"}}}]
+    assert list(db.posts.aggregate(stages)) == [{"_id": 0, "at": 398}, {"_id": 1, "at": 399}]
+    explained = db.command("explain", {"aggregate": "posts", "pipeline": stages, "cursor": {}})
+    assert "$group" in explained["splitPipeline"]["shardsPart"][1]
+    assert "DISTINCT_SCAN" in str(explained["shards"])

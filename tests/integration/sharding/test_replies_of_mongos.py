@@ -42,3 +42,23 @@ def test_count_reports_each_shard(db, hashed):
 def test_filemd5_needs_a_shard_key_that_keeps_a_file_in_order(db):
     db.client.admin.command("shardCollection", db.fs.chunks.full_name, key={"n": 1})
     assert code_of(db.command, "filemd5", 1, root="fs") == 20
+
+
+def test_sizes_before_the_first_checkpoint(db, parts):
+    stats = db.command("collStats", parts.name)
+    assert db.command("collStats", parts.name, scale=1024)["avgObjSize"] == stats["size"] / 2
+    assert all(shard["storageSize"] > 0 for shard in stats["shards"].values())
+    (row,) = db.client.list_databases(filter={"name": db.name})
+    assert len([size for size in row["shards"].values() if size > 0]) >= 2
+
+
+def test_different_errors_of_two_shards_are_both_reported(db, parts):
+    def increment(field):
+        statement = {"q": {}, "u": {"$inc": {field: 1}}, "multi": True}
+        return db.command("update", parts.name, updates=[statement])
+
+    (error,) = increment("v")["writeErrors"]
+    assert error["code"] == 65
+    assert sorted(cause["code"] for cause in error["errInfo"]["causedBy"]) == [2, 14]
+    reply = increment("kg")
+    assert (reply["nModified"], reply["writeErrors"][0]["code"]) == (1, 14)
