@@ -11,7 +11,6 @@ WORKERS ?= 4
 SEED ?= 0
 PYTEST_FLAGS = -q --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
 PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
-SHORT_TESTS = --external omit -m "not soak and not workload"
 
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
@@ -23,7 +22,7 @@ help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
 	@echo "make demo         tour a sharded cluster: elections, a new shard and a restart"
 	@echo "make quick        run ruff and the fast unit tests"
-	@echo "make test         run the tests, with a sample of the long repetitions"
+	@echo "make test         run the tests, without the workloads"
 	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
 	@echo "make test-slice   run the workloads and a quarter of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
@@ -92,8 +91,10 @@ quick: install
 	$(BIN)/ruff format --check .
 	$(PYTEST) --quick tests/unit $(ARGS)
 
+# Each worker imports every test file, so a short run gains nothing from a fourth.
+test: WORKERS = 3
 test: install
-	$(PYTEST) $(SHORT_TESTS) --directory-times $(ARGS)
+	$(PYTEST) --short --directory-times $(ARGS)
 
 test-external: install
 	$(PYTEST) --external only $(ARGS)
@@ -122,7 +123,7 @@ test-windows: install
 # Tracing slows the servers, so a test with a time limit can fail. The report is written anyway.
 coverage: install
 	rm -rf .cache/coverage
-	$(BIN)/coverage run -m pytest $(PYTEST_FLAGS) $(SHORT_TESTS) --timeout 600 $(ARGS); \
+	$(BIN)/coverage run -m pytest $(PYTEST_FLAGS) --short --timeout 600 $(ARGS); \
 	status=$$?; $(BIN)/coverage combine --quiet && $(BIN)/coverage html --quiet \
 	  && $(BIN)/coverage report && exit $$status
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import random
+import re
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from unittest import mock
@@ -13,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
-from support.budget import Budget
+from support.budget import TEST_TOTAL_SECONDS_MAX, Budget
 from support.reports import FewerReports
 from support.scratch import MemoryScratch
 from support.server_bugs import LOGS
@@ -43,6 +44,8 @@ GROUP_ORDER = ("sim", "unit/query", "unit/aggregation", "e2e", "integration", "u
 Short files run last: a long one would keep its worker busy after the others finish.
 """
 
+_MODULE_MARKS = re.compile(r"^pytestmark = (?:\[[^\]]*|.*)", re.MULTILINE)
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("psdb-suite", "PSDB's own test suite")
@@ -50,6 +53,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--quick",
         action="store_true",
         help="omit slow and Hypothesis tests, and report overruns of the CPU budget",
+    )
+    group.addoption(
+        "--short",
+        action="store_true",
+        help="omit workloads and external tests, and report overruns of the CPU budget",
     )
     group.addoption(
         "--long-slice",
@@ -74,6 +82,34 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Summary(show_times=config.option.directory_times))
     if config.option.quick:
         config.pluginmanager.register(Budget())
+    elif config.option.short:
+        config.option.external = "omit"
+        config.pluginmanager.register(Budget(TEST_TOTAL_SECONDS_MAX, "workload", 5.0))
+
+
+def omitted_marks(config: pytest.Config) -> set[str]:
+    if config.option.quick:
+        return {"external", "slow", "workload"}
+    return {"external", "workload"} if config.option.short else set()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import a file whose tests are all omitted. Every worker would pay for that."""
+    if (omitted := omitted_marks(config)) and collection_path.match("test_*.py"):
+        marks = "".join(_MODULE_MARKS.findall(collection_path.read_text(encoding="utf-8")))
+        return not omitted.isdisjoint(re.findall(r"mark\.(\w+)", marks)) or None
+    return None
+
+
+def mark_sweeps(items: list[pytest.Item]) -> None:
+    """Mark the cases of each `sweep` as workloads, except the named ones or else the first."""
+    seen = set()
+    for item in items:
+        if sweep := item.get_closest_marker("sweep"):
+            test = item.nodeid.partition("[")[0]
+            if item.callspec.id not in sweep.args if sweep.args else test in seen:
+                item.add_marker("workload")
+            seen.add(test)
 
 
 def is_selected(item: pytest.Item) -> bool:
@@ -87,13 +123,16 @@ def is_selected(item: pytest.Item) -> bool:
     is_external = uses_browser or item.get_closest_marker("external") is not None
     if options.external == ("omit" if is_external else "only"):
         return False
-    if options.quick and (item.get_closest_marker("slow") or is_hypothesis_test(item.obj)):
+    if not omitted_marks(item.config).isdisjoint(mark.name for mark in item.iter_markers()):
+        return False
+    if options.quick and is_hypothesis_test(item.obj):
         return False
     return WHOLE or not is_long
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest-random-order shuffles the result
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    mark_sweeps(items)
     selected: list[pytest.Item] = []
     deselected: list[pytest.Item] = []
     for item in items:

@@ -19,6 +19,13 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11"]
+        stages: [lint test lowest docs, external parity, workloads]
+        include:
+          - {python: "3.13", stages: test}  # the version in the image
     steps:
       - uses: actions/checkout@v6
         with:
@@ -26,7 +33,7 @@ jobs:
           fetch-depth: 0  # the rolling upgrade test starts from the latest release's commit
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: requirements.lock
       - uses: actions/setup-node@v6
@@ -41,8 +48,9 @@ jobs:
         run: |
           git clone --quiet --filter=blob:none https://github.com/mongodb/specifications "$RUNNER_TEMP/specifications"
           git -C "$RUNNER_TEMP/specifications" checkout --quiet 92b3c0b9
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.stages }}
         env:
+          PYTHON: python${{ matrix.python }}
           PSDB_SPEC_TESTS: ${{ runner.temp }}/specifications/source
           # Changes always get the same slice of the long tests. Nightly runs vary it.
           SEED: ${{ github.event_name == 'schedule' && github.run_number || 0 }}

@@ -1,4 +1,4 @@
-"""The time budget of `make quick`, as a pytest plugin.
+"""The time budgets of `make quick` and `make test`, as a pytest plugin.
 
 Wall time depends on the machine and its load, so the budget counts CPU time, scaled by how long
 this process currently takes for a fixed loop. A slow or busy machine therefore gets a
@@ -12,10 +12,14 @@ from collections.abc import Generator
 
 import pytest
 
+from support.processes import descendants_cpu_seconds
+
 TEST_SECONDS_MAX = 2.0
 """Tests over 0.25 s should be marked `slow`. The margin absorbs garbage collection pauses."""
 TOTAL_SECONDS_MAX = 90.0
 """Two workers take 45 s for this, which leaves 15 s of the minute for startup and collection."""
+TEST_TOTAL_SECONDS_MAX = 320.0
+"""The budget of `make test`, with its servers: three minutes of two cores, less the collection."""
 _REFERENCE_LOOP_SECONDS = 0.007
 _CALIBRATION_INTERVAL_SECONDS = 0.5
 _PROPERTY = "reference_cpu_seconds"
@@ -29,9 +33,16 @@ def slowdown() -> float:
 
 
 class Budget:
-    """Measures each test where it runs, and reports overruns without failing the run."""
+    """Measures each test where it runs, and reports overruns without failing the run.
 
-    def __init__(self) -> None:
+    A test that takes more than `each` seconds should have `marker`. Servers count for the total.
+    """
+
+    def __init__(
+        self, total: float = TOTAL_SECONDS_MAX, marker: str = "slow", each: float | None = None
+    ) -> None:
+        self._limits = total, marker, each
+        self._servers = 0.0
         self._slowdown = 1.0
         self._next_calibration = 0.0
         self._seconds: dict[str, float] = {}
@@ -52,20 +63,38 @@ class Budget:
         if report.when == "call":
             self._seconds[report.nodeid] = dict(report.user_properties).get(_PROPERTY, 0.0)
 
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if not session.config.pluginmanager.has_plugin("dsession"):  # its children are the workers
+            self._servers = descendants_cpu_seconds() / self._slowdown
+            getattr(session.config, "workeroutput", {})[_PROPERTY] = self._servers
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node: object) -> None:
+        self._servers += getattr(node, "workeroutput", {}).get(_PROPERTY, 0.0)
+
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        total = sum(self._seconds.values())
-        terminalreporter.write_line(f"CPU budget: {total:.0f} of {TOTAL_SECONDS_MAX:.0f} s used")
-        for violation in violations(self._seconds):
+        used, (total, marker, each) = sum(self._seconds.values()) + self._servers, self._limits
+        terminalreporter.write_line(
+            f"CPU budget: {used:.0f} of {total:.0f} s used, {self._servers:.0f} s by servers"
+        )
+        for violation in violations(self._seconds, total - self._servers, marker, each):
             terminalreporter.write_line(f"OVER BUDGET {violation}", yellow=True)
 
 
-def violations(seconds: dict[str, float]) -> list[str]:
+def violations(
+    seconds: dict[str, float],
+    total: float = TOTAL_SECONDS_MAX,
+    marker: str = "slow",
+    each: float | None = None,
+) -> list[str]:
     """Describe each way in which the tests, given with their CPU times, exceed the budget."""
     found = [
-        f"{test} took {used:.1f} s: make it faster or mark it with pytest.mark.slow"
+        f"{test} took {used:.1f} s: make it faster or mark it with pytest.mark.{marker}"
         for test, used in seconds.items()
-        if used > TEST_SECONDS_MAX
+        if used > (each or TEST_SECONDS_MAX)
     ]
-    if sum(seconds.values()) > TOTAL_SECONDS_MAX:
-        found.append("in total: mark the slowest tests (see --durations) with pytest.mark.slow")
+    if sum(seconds.values()) > total:
+        found.append(
+            f"in total: mark the slowest tests (see --durations) with pytest.mark.{marker}"
+        )
     return found

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 
@@ -31,3 +32,12 @@ def runs(pid: int) -> bool:
 
 def command_line(pid: int) -> str:
     return " ".join(inspect(pid).cmdline())
+
+
+def descendants_cpu_seconds() -> float:
+    """Return the CPU time of the processes that this one has started, running or not."""
+    total = os.times().children_user + os.times().children_system
+    for child in psutil.Process().children(recursive=True) if HAS_PROCESS_TABLE else ():
+        with contextlib.suppress(psutil.Error):
+            total += sum(child.cpu_times()[:4])
+    return total
