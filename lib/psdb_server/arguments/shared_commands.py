@@ -374,6 +374,20 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
         (Field("indexNames", "array", required=True), Field("commitQuorum", "any", required=True)),
         target="string",
     ),
+    "splitVector": SharedCommand(
+        "Propose split points for a collection.",
+        (
+            Field("keyPattern", "object", required=True),
+            Field("min", "object"),
+            Field("max", "object"),
+            Field("maxChunkSize", "number"),
+            Field("maxChunkSizeBytes", "int"),
+            Field("maxSplitPoints", "int"),
+            Field("maxChunkObjects", "int"),
+            Field("force", "bool"),
+        ),
+        target="string",
+    ),
     "update": SharedCommand(
         "Update documents.",
         (

@@ -134,6 +134,7 @@ COMMANDS: Final = (
         write_concern=True,
     ),
     Route("setIndexCommitQuorum", sharded=catalog.on_all),
+    Route("splitVector", custom=catalog.split_vector, database_level=True),
     Route(
         "update",
         sharded=writes.write_sharded,

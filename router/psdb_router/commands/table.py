@@ -10,7 +10,7 @@ from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.command_table import CommandTable, modules
 
 _PACKAGE: Final = "psdb_router.commands"
-_SHARD_ONLY: Final = ("cleanupOrphaned", "replSet", "shardingState", "splitVector")
+_SHARD_ONLY: Final = ("cleanupOrphaned", "replSet", "shardingState")
 """As in MongoDB, commands with these prefixes do not exist on a router."""
 
 

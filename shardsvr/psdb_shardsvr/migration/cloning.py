@@ -141,6 +141,24 @@ async def split_points(
     return points
 
 
+async def spaced_keys(
+    collection: Collection,
+    pattern: KeyPattern,
+    low: bytes,
+    high: bytes,
+    gap: int,
+    pause: Callable[[int], Any],
+) -> AsyncIterator[Document]:
+    """Yield distinct keys of a range, other than its first, with `gap` documents between them."""
+    count, last = 0, b""
+    async for rows in _keys_in(collection, pattern, low, high, pause):
+        for key, bound, _ in rows:
+            count, last = count + 1, last or key
+            if count > gap and key != last:
+                yield bound
+                count, last = 0, key
+
+
 async def _keys_in(
     collection: Collection,
     pattern: KeyPattern,

@@ -447,7 +447,7 @@ def test_options_of_the_manual(db: Any) -> None:
         assert caught.value.code == code
     refused(client, 14, "updateZoneKeyRange", ns, min={"k": 0}, max={"k": 1}, zone=1)
     refused(client, 9, "addShard", "set/")
-    for name in ("cleanupOrphaned", "replSetGetConfig", "shardingState", "splitVector"):
+    for name in ("cleanupOrphaned", "replSetGetConfig", "shardingState"):
         refused(client, 59, name, ns)
     with pytest.raises(OperationFailure, match="not supported through mongos") as caught:
         client.admin.command("replSetGetStatus")

@@ -340,6 +340,36 @@ async def data_size(request: Request[Router]) -> Any:
     }
 
 
+async def split_vector(request: Request[Router]) -> Any:
+    """Forward `splitVector` to the one shard that owns its range."""
+    router, body = request.node, request.body
+    if type(request.target) is not str:
+        return NotImplemented
+    db, name = split_namespace(request.target)
+    if db != request.db:
+        raise MongoError(
+            Code.ILLEGAL_OPERATION, "Performing splitVector across dbs isn't supported via mongos"
+        )
+    placement = await router.routing.find(db, name)
+    if not isinstance(placement, ChunkMap):
+        return await router.forwarder.forward(request, placement.channel)
+    pattern, shards, bounds = (
+        placement.pattern,
+        placement.owners,
+        (body.get("min"), body.get("max")),
+    )
+    if all(type(bound) is dict and list(bound) == list(pattern.names) for bound in bounds):
+        shards = placement.shards_of(
+            [(pattern.bound_key(body["min"]), pattern.bound_key(body["max"]))]
+        )
+    if len(shards) != 1:
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            f"The range for the namespace {request.target} is required to be owned by one shard",
+        )
+    return await router.forwarder.forward(request, await router.routing.shard(shards[0]))
+
+
 # -- explain ---------------------------------------------------------------------------------------
 
 

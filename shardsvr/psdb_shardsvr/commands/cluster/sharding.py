@@ -11,7 +11,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import NO_EPOCH
-from psdb_query.numeric import clamp_to_long, to_double
+from psdb_query.numeric import to_double
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
@@ -296,34 +296,33 @@ async def median(request: Request[Member]) -> Reply:
 
 
 async def split_vector(request: Request[Member]) -> Reply:
-    """Propose split points for a collection."""
-    args = request.args
+    """Propose split points that leave chunks half full, by the average size of a document."""
+    args, pause = request.args, request.op.yield_point
     db, name = split_namespace(str(request.target))
+    if bool(args.get("min")) != bool(args.get("max")):
+        raise MongoError(Code.UNKNOWN_ERROR, "either provide both min and max or leave both empty")
+    limit = to_double(args.get("maxChunkSize", 0)) * 2**20 or args.get("maxChunkSizeBytes", 0)
+    if not args.get("force") and not 2**20 <= limit <= 2**30:
+        raise MongoError(
+            Code.INVALID_OPTIONS, "maxChunkSize must lie within the range [1MB, 1024MB]"
+        )
     collection = request.node.collections.latest(request.op, db, name)
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, "ns not found")
     pattern = KeyPattern(args["keyPattern"])
-    low, high = args.get("min") or pattern.lowest, args.get("max") or pattern.highest
-    megabytes = to_double(args.get("maxChunkSize", 0))
-    limit = args.get("maxChunkSizeBytes", 0) or clamp_to_long(megabytes * 2**20)
+    if not any(pattern.is_supported_by(index.spec) for index in collection.indexes.values()):
+        raise MongoError(Code.INDEX_NOT_FOUND, "couldn't find index over splitting key")
+    low = pattern.bound_key(args.get("min") or pattern.lowest)
+    high = pattern.bound_key(args.get("max") or pattern.highest)
     if args.get("force"):
-        limit = max(1, collection.data_size_bytes // 2)
-    elif not limit:
-        raise MongoError(
-            Code.INVALID_OPTIONS,
-            "need to specify the desired max chunk size (maxChunkSize or maxChunkSizeBytes)",
-        )
-    points = await cloning.split_points(
-        collection,
-        pattern,
-        pattern.bound_key(low),
-        pattern.bound_key(high),
-        bytes_max=limit,
-        documents_max=args.get("maxChunkObjects", 250_000),
-        points_max=1 if args.get("force") else args.get("maxSplitPoints"),
-        pause=request.op.yield_point,
-    )
-    return {"splitKeys": points}
+        gap = (await cloning.size_of(collection, pattern, low, high, pause))[1] // 2
+    elif collection.data_size_bytes < limit:
+        return {"splitKeys": []}
+    else:
+        gap = int(limit) // (2 * (collection.data_size_bytes // collection.count))
+        gap = min(gap, args.get("maxChunkObjects") or 250_000)
+    points = cloning.spaced_keys(collection, pattern, low, high, gap, pause)
+    return {"splitKeys": [point async for point in points][: args.get("maxSplitPoints") or None]}
 
 
 async def cleanup_orphaned(request: Request[Member]) -> Reply:
@@ -611,20 +610,5 @@ COMMANDS = (
         admin_only=True,
         help="Report the shard's identity and collection versions.",
     ),
-    Command(
-        "splitVector",
-        split_vector,
-        (
-            Field("keyPattern", "object", required=True),
-            Field("min", "object"),
-            Field("max", "object"),
-            Field("maxChunkSize", "number"),
-            Field("maxChunkSizeBytes", "int"),
-            Field("maxSplitPoints", "int"),
-            Field("maxChunkObjects", "int"),
-            Field("force", "bool"),
-        ),
-        target="string",
-        help="Propose split points for a collection.",
-    ),
+    Command("splitVector", split_vector),
 )

@@ -85,9 +85,9 @@ def _min_max_candidate(query: Query, index: Index, predicates: Predicates) -> Ca
         raise MongoError(
             51174, PLANNER_ERROR_PREFIX + "The index chosen is not compatible with min/max"
         )
-    if index.kind != "btree":
+    if index.kind not in ("btree", "hashed"):
         raise MongoError(
-            Code.BAD_VALUE, "min() and max() need a hint of an ascending or descending index"
+            Code.BAD_VALUE, "min() and max() need an ascending, descending or hashed index"
         )
     first, last = (
         {name: ends[is_descending(direction)] for name, direction in index.key_pattern.items()}
