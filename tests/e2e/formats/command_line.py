@@ -151,7 +151,7 @@ def main() -> None:
         "parameters": {
             name: row.default if type(row.default) is str else json.dumps(row.default)
             for name, row in PARAMETERS.items()
-            if row.at_startup
+            if row.at_startup and name != "disabledOptimizations"  # which is not public
         },
     }
     sys.stdout.write(json.dumps(found))
