@@ -1,4 +1,4 @@
-"""The writes of one document that MongoDB 7.0 refuses, because they lack the shard key."""
+"""How MongoDB 7.0 targets, or refuses, a write of one document that lacks the shard key."""
 
 from __future__ import annotations
 
@@ -16,22 +16,24 @@ from psdb_router.catalog.targeting import upsert_key
 _ID: Final = KeyPattern({"_id": 1})
 
 
-def check_single_write(
+def shards_of_single_write(
     name: str, statement: Document, chunk_map: ChunkMap, shards: list[str], ctx: CompileContext
-) -> None:
-    """Check a statement of the command `name`, whose filter may match on `shards`."""
+) -> list[str]:
+    """Return the targets of a statement of the command `name`, whose filter spans `shards`."""
     spec, update = statement.get("q", statement.get("query", {})), statement.get("u")
-    is_replacement = type(update) is dict and not next(iter(update), "").startswith("$")
     if type(spec) is not dict:
-        return
+        return shards
     code = Code.SHARD_KEY_NOT_FOUND
     if statement.get("upsert") and (name == "update" or shards[1:]):
-        if upsert_key(chunk_map.pattern, spec, ctx) is not None:
-            return
-    elif not shards[1:] or is_replacement:
-        return
+        is_named = all(type(spec.get(field, {})) is not dict for field in chunk_map.pattern.names)
+        if is_named or upsert_key(chunk_map.pattern, spec, ctx) is not None:
+            return shards
+    elif not shards[1:]:
+        return shards
+    elif type(update) is dict and not next(iter(update), "").startswith("$"):
+        return [chunk_map.shard_of(chunk_map.insert_key({"_id": spec.get("_id"), **update}))]
     elif name != "findAndModify" and upsert_key(_ID, spec, ctx) is not None:
-        return
+        return shards
     elif name == "update":
         code = Code.INVALID_OPTIONS
     raise unavailable(code, f"This {name} without the shard key", Version.V8_0, ctx.version)

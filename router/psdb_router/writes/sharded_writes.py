@@ -34,7 +34,7 @@ from psdb_base.sharding.shard_keys import cross_shard_upsert_error
 from psdb_base.sharding.shard_versions import RoutingMetadata, original_uuid
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
-from psdb_router.catalog.older_targeting import check_single_write
+from psdb_router.catalog.older_targeting import shards_of_single_write
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
@@ -242,7 +242,7 @@ class WriteBatch:
         shards = placement.shards_of(ranges) or placement.owners[:1]
         if contexts.version < Version.V8_0 and not write.multi:
             context = contexts.for_command(options)[0]
-            check_single_write(write.kind, write.document, placement, shards, context)
+            shards = shards_of_single_write(write.kind, write.document, placement, shards, context)
         return placement.owners if write.document.get("upsert") and shards[1:] else shards
 
     def _follow_resharding(self, placement: ChunkMap | Target, write: Write) -> None:

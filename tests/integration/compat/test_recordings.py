@@ -10,6 +10,7 @@ from psdb.compat.replay import replay
 from psdb.compat.report import describe
 from psdb.compat.runner import Runner
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
+from psdb_base.mongodb_versions import CHOICES, LATEST
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -27,11 +28,11 @@ def cluster():
         yield deployment
 
 
-def check(deployment, area):
+def check(deployment, area, version=LATEST):
     runner = Runner(deployment.client())
-    score = replay(runner, area)
+    score = replay(runner, area, version)
     runner.drop_database()
-    known = known_differences(runner.topology)
+    known = known_differences(runner.topology) | known_differences(str(version))
     unexpected = [failure for failure in score.failures if failure[0].name not in known]
     assert not unexpected, "\n".join(line for each in unexpected[:5] for line in describe(*each))
     assert score.passed
@@ -55,3 +56,11 @@ def test_a_standalone_server():
             check(deployment, area)
         score = replay(Runner(deployment.client()), "transactions")
     assert (score.total, score.skipped > 0) == (0, True)
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("version", ["7.0", "8.0"])
+def test_an_older_version(version):
+    with ReplicaSet(1, durability="none", mongodb_version=version) as deployment:
+        for area in recordings.areas():
+            check(deployment, area, CHOICES[version])

@@ -1,5 +1,6 @@
 """Replies about a sharded collection. The values are those of mongos 8.3."""
 
+import pymongo
 import pytest
 
 from support.errors import code_of
@@ -62,3 +63,17 @@ def test_different_errors_of_two_shards_are_both_reported(db, parts):
     assert sorted(cause["code"] for cause in error["errInfo"]["causedBy"]) == [2, 14]
     reply = increment("kg")
     assert (reply["nModified"], reply["writeErrors"][0]["code"]) == (1, 14)
+
+
+def test_a_resumed_change_stream_begins_with_an_empty_batch(db, server):
+    with pymongo.MongoClient(server.uri) as one_shard:
+        for each in (db, one_shard[db.name]):
+            with each.c.watch() as stream:
+                each.c.insert_many([{"_id": 1}, {"_id": 2}])
+                token = next(stream)["_id"]
+            pipeline = [{"$changeStream": {"resumeAfter": token}}]
+            reply = each.command("aggregate", "c", pipeline=pipeline, cursor={})
+            assert reply["cursor"]["firstBatch"] == []
+            with each.c.watch(resume_after=token) as stream:
+                assert next(stream)["documentKey"] == {"_id": 2}
+        one_shard.drop_database(db.name)

@@ -18,6 +18,7 @@ from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error, truncate_batch
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
+from psdb_router.transactions.sessions import with_body
 from psdb_server.arguments.numbers import at_least
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.error_labels import with_stream_label
@@ -45,6 +46,10 @@ async def open_stream(request: Request[Router]) -> Any:
     if move := find_move(router.routing, request.db, router.routing.latest_moves):
         raise moved_error(move[1])
     _check_history(router, body)
+    if _requested_start(body) and "cursor" in body and batch_size_of(body["cursor"]):
+        # As on mongos, past events arrive with the first getMore.
+        body = request.body = {**body, "cursor": {"batchSize": 0}}
+        request.message = with_body(request.message, body)
     if len(shards) == 1:
         latest_moves = router.routing.latest_moves
         reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)

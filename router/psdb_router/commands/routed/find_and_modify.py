@@ -9,7 +9,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import Version
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.older_targeting import check_single_write
+from psdb_router.catalog.older_targeting import shards_of_single_write
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
@@ -69,7 +69,7 @@ async def _run(request: Request[Router], chunk_map: ChunkMap) -> Any:
     shards = shards_for(router.contexts, chunk_map, spec, body)
     if router.contexts.version < Version.V8_0:
         context = router.contexts.for_command(body)[0]
-        check_single_write("findAndModify", body, chunk_map, shards, context)
+        shards = shards_of_single_write("findAndModify", body, chunk_map, shards, context)
     upsert = bool(body.get("upsert")) and "update" in body and not body.get("remove")
     if len(shards) == 1:
         reply = await router.forwarder.forward_to(request, shards[0], chunk_map)
