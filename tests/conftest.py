@@ -115,12 +115,12 @@ def mark_sweeps(items: list[pytest.Item]) -> None:
 def is_selected(item: pytest.Item) -> bool:
     options = item.config.option
     is_long = item.get_closest_marker("long") is not None
+    uses_browser = "browser" in getattr(item, "fixturenames", ())
+    is_external = uses_browser or item.get_closest_marker("external") is not None
     if options.long_slice is not None:
         if is_long:
             return is_in_slice(item.nodeid, options.long_slice)
-        return item.get_closest_marker("workload") is not None
-    uses_browser = "browser" in getattr(item, "fixturenames", ())
-    is_external = uses_browser or item.get_closest_marker("external") is not None
+        return item.get_closest_marker("workload") is not None and not is_external
     if options.external == ("omit" if is_external else "only"):
         return False
     if not omitted_marks(item.config).isdisjoint(mark.name for mark in item.iter_markers()):

@@ -101,12 +101,14 @@ async def take_jobs(db, upsert):
     assert sorted(reply["value"]["p"] for reply in replies) == list(range(20))
 
 
+@pytest.mark.sweep("True")
 @pytest.mark.parametrize("upsert", [False, True])
 @racing()
 async def test_workers_take_each_job_once(db, upsert):
     await take_jobs(db, upsert)
 
 
+@pytest.mark.workload
 @racing(sharded=True)
 async def test_workers_without_the_shard_key_take_each_job_once(db):
     await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
@@ -134,6 +136,7 @@ async def test_validate_reports_duplicate_keys(db):
     assert not (await db.run({"validate": "c"}))["valid"]
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("limit", [1, 2, 3])
 @racing(thresholds=EARLY_YIELDS | {"psdb_base.scheduling.pausing.LARGE_BYTES": 10_000})
 async def test_a_delete_that_times_out_leaves_an_index_build_intact(db, limit):
@@ -185,6 +188,7 @@ async def test_a_top_k_sort_is_full_while_its_first_documents_are_deleted(db, li
     assert len((await finding)["cursor"]["firstBatch"]) == limit
 
 
+@pytest.mark.workload
 @racing(sharded=True, thresholds={})
 async def test_a_sort_on_two_shards_returns_the_versions_that_it_sorted(db):
     await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
@@ -197,6 +201,7 @@ async def test_a_sort_on_two_shards_returns_the_versions_that_it_sorted(db):
     assert [doc["k"] for doc in found] == list(range(400))
 
 
+@pytest.mark.workload
 @racing(sharded=True)
 async def test_contended_single_writes_without_the_shard_key_all_succeed(db):
     await db.run({"shardCollection": "d.c", "key": {"_id": "hashed"}}, "admin")
@@ -232,6 +237,7 @@ async def test_a_near_cursor_stays_in_order_when_a_document_moves(db):
     assert len(found) == 6
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("delay", range(0, 24, 3))
 @racing(sharded=True)
 async def test_a_sorted_write_without_the_shard_key_never_takes_a_later_document(db, delay):
@@ -273,6 +279,7 @@ async def test_a_write_fails_if_its_collection_goes_away(db, write, change):
     assert [error["code"] for error in (await writing)["writeErrors"]] == [175]
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "change",
     [
@@ -320,6 +327,7 @@ async def test_a_stream_from_a_writes_operation_time_has_that_write(db):
     assert [event["documentKey"] for event in reply["cursor"]["firstBatch"]] == [{"_id": 0}]
 
 
+@pytest.mark.workload
 @racing(sharded=True)
 async def test_a_snapshot_includes_the_commit_that_its_router_has_acknowledged(db):
     await db.insert([{"_id": 0}])

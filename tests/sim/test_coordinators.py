@@ -181,6 +181,7 @@ async def prepare(cluster: SimCluster) -> None:
     )
 
 
+@pytest.mark.sweep("unblock-psdb_configsvr.ddl.refine_key-command1")
 @pytest.mark.parametrize(
     ("module", "command"),
     [
@@ -372,6 +373,7 @@ def test_a_shard_completes_work_started_by_an_earlier_release(
 # -- diagnostics ---------------------------------------------------------------------------------
 
 
+@pytest.mark.workload
 def test_current_op_shows_changes_in_progress() -> None:
     async def script(cluster: SimCluster) -> None:
         await prepare(cluster)

@@ -28,6 +28,7 @@ def _copy(source: SimNode, target: SimNode) -> None:
     target.machine.disk = source.machine.disk.copy()
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("original_is_up", [True, False])
 @pytest.mark.parametrize("of_primary", [True, False])
 def test_a_member_is_brought_up_to_date_by_a_copy_of_another(
@@ -63,6 +64,7 @@ def test_a_member_is_brought_up_to_date_by_a_copy_of_another(
     SimReplicas(3).run(script)
 
 
+@pytest.mark.sweep("False")
 @pytest.mark.parametrize("original_is_up", [True, False])
 def test_a_new_member_begins_with_a_copy(*, original_is_up: bool) -> None:
     async def script(replicas: SimReplicas) -> None:
@@ -101,6 +103,7 @@ def test_a_copy_of_a_single_member_set_is_not_a_second_primary() -> None:
     SimReplicas(1).run(script)
 
 
+@pytest.mark.workload
 def test_a_data_directory_restored_in_place_works_as_before() -> None:
     """The directory is at its original address, so no other member has its id."""
 

@@ -114,6 +114,7 @@ def test_a_returning_majority_cannot_overwrite_the_new_history():
     SimReplicas(3).run(script)
 
 
+@pytest.mark.workload
 def test_the_most_recent_survivor_is_the_seed_even_if_it_cannot_be_primary():
     async def script(replicas):
         primary, (behind, ahead, *rest) = replicas.primary(), replicas.others()
@@ -150,6 +151,7 @@ def test_all_members_move_to_new_addresses():
     SimReplicas(3).run(script)
 
 
+@pytest.mark.workload
 def test_forcing_a_copy_leaves_the_original_set_alone():
     async def script(replicas):
         primary = replicas.primary()
@@ -185,6 +187,7 @@ def test_a_refused_configuration_changes_nothing():
     SimReplicas(3).run(script)
 
 
+@pytest.mark.workload
 def test_a_standalone_that_only_reads_rejoins_and_loses_its_uncommitted_entries():
     async def script(replicas):
         primary, others = replicas.primary(), replicas.others()
@@ -207,6 +210,7 @@ def test_a_standalone_that_only_reads_rejoins_and_loses_its_uncommitted_entries(
     SimReplicas(3).run(script)
 
 
+@pytest.mark.sweep("resynchronization")
 @pytest.mark.parametrize("way_back", ["resynchronization", "seed"])
 def test_a_standalone_that_wrote_rejoins_only_explicitly(way_back):
     async def script(replicas):
@@ -235,6 +239,7 @@ def test_a_standalone_that_wrote_rejoins_only_explicitly(way_back):
     SimReplicas(3).run(script)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", seeds("PSDB_FORCED_SEEDS", 3, 24))
 def test_forced_reconfigurations_under_faults(seed):
     """Members fail and return around forces. The last force decides the history of all."""

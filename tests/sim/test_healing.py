@@ -103,6 +103,7 @@ def own_row(node):
     return next(row for row in status.status(set_of(node))["members"] if row.get("self"))
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("count", sample([3, 2]))
 def test_a_primary_that_reads_damage_steps_down_and_heals(count):
     async def script(replicas):
@@ -145,6 +146,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.sweep("entry-paged")
 @pytest.mark.parametrize("options", sample([PAGED, StoreOptions()]), ids=["paged", "small"])
 @pytest.mark.parametrize("mistake", sample(MISTAKES, 2))
 def test_a_member_that_starts_with_damage_waits_for_a_copy(mistake, options):
@@ -172,6 +174,7 @@ def test_a_member_that_starts_with_damage_waits_for_a_copy(mistake, options):
     replicas_with(3, options).run(script)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("mistake", ["line", "entry"])
 def test_a_write_that_only_the_damaged_member_and_the_lost_primary_have_survives(mistake):
     async def script(replicas):
@@ -198,6 +201,7 @@ def test_a_write_that_only_the_damaged_member_and_the_lost_primary_have_survives
     replicas_with(3, StoreOptions()).run(script)
 
 
+@pytest.mark.workload
 def test_an_initial_sync_from_a_damaged_primary_ends_with_a_sound_copy():
     async def script(replicas):
         await saved(replicas)
@@ -228,6 +232,7 @@ def test_a_member_takes_no_copy_from_another_damaged_one():
     replicas_with(2).run(script)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("is_primary", sample([True, False]))
 def test_a_member_with_a_full_disk_leaves_and_rejoins(is_primary):
     async def script(replicas):

@@ -14,6 +14,8 @@ from sim.cluster import SimCluster
 from sim.script import play
 from support.slices import sample
 
+pytestmark = pytest.mark.workload
+
 LSID = {"id": Binary(bytes(16), 4)}
 MINUTE = 60.0
 

@@ -134,6 +134,7 @@ def test_a_read_view_waits_for_earlier_prepared_transactions() -> None:
     run(script)
 
 
+@pytest.mark.workload
 def test_a_write_that_became_a_transaction_is_sent_to_the_next_primary() -> None:
     async def script(trial: Scripted) -> None:
         _, near, _ = await begin(trial)
@@ -189,6 +190,7 @@ def test_a_possibly_deposed_primary_does_not_report_absence() -> None:
     run(script)
 
 
+@pytest.mark.workload
 def test_an_unawaited_entry_does_not_prove_leadership(monkeypatch: pytest.MonkeyPatch) -> None:
     settle = replicated_writes.settle
 
@@ -303,6 +305,7 @@ def test_a_migration_does_not_copy_a_partial_transaction() -> None:
     run(script)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("command", ["moveChunk", "movePrimary"])
 def test_a_migration_sends_no_uncommitted_write(command: str) -> None:
     async def script(trial: Scripted) -> None:

@@ -6,6 +6,7 @@ import asyncio
 from typing import Any
 
 import orjson
+import pytest
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.documents.values import Document
@@ -14,6 +15,8 @@ from psdb_shardsvr.member import Member
 from sim.cluster import SHARD_ADDRESS, SimCluster, SimNode
 from sim.script import play
 from sim.world import SimMachine
+
+pytestmark = pytest.mark.workload
 
 
 def said(node: SimNode) -> dict[str, list[tuple[Any, ...]]]:

@@ -62,6 +62,7 @@ async def concern_error(replicas, primary, w):
 # -- arbiters --------------------------------------------------------------------------------------
 
 
+@pytest.mark.workload
 @play({}, {}, ARBITER)
 async def test_an_arbiter_hands_over_the_writes_of_a_lost_primary(replicas, one, two, arbiter):
     await fill(replicas, one, range(100))
@@ -78,6 +79,7 @@ async def test_an_arbiter_hands_over_the_writes_of_a_lost_primary(replicas, one,
     assert not [path for path in arbiter.machine.disk.files() if path.startswith("/data/data")]
 
 
+@pytest.mark.workload
 @play({}, {}, ARBITER)
 async def test_a_numeric_write_concern_does_not_count_an_arbiter(replicas, one, two, arbiter):
     assert [await concern_error(replicas, one, w) for w in (2, 3)] == [None, 100]
@@ -85,6 +87,7 @@ async def test_a_numeric_write_concern_does_not_count_an_arbiter(replicas, one, 
     assert [await concern_error(replicas, one, w) for w in (1, "majority", 2)] == [None, None, 64]
 
 
+@pytest.mark.workload
 @play({}, {}, ARBITER)
 async def test_a_full_arbiter_stops_acknowledging_until_the_member_returns(
     replicas, one, two, arbiter
@@ -121,6 +124,7 @@ async def test_removing_the_lost_member_frees_a_full_arbiter(replicas, one, two,
     assert await concern_error(replicas, one, "majority") is None
 
 
+@pytest.mark.workload
 @play({}, {})
 async def test_an_arbiter_joins_a_trimmed_log_without_data(replicas, one, two):
     await fill(replicas, one, range(200))
@@ -178,6 +182,7 @@ async def test_a_forced_configuration_keeps_the_entries_of_an_arbiter(replicas, 
 # -- delayed members -------------------------------------------------------------------------------
 
 
+@pytest.mark.workload
 @play({}, DELAYED, options=replace(SMALL, queue_bytes=1000, recent_bytes=0))
 async def test_a_delayed_member_acknowledges_at_once_and_applies_later(replicas, one, delayed):
     began = replicas.loop.time()
@@ -196,6 +201,7 @@ async def test_a_delayed_member_acknowledges_at_once_and_applies_later(replicas,
     await replicas.until(lambda: "later" in ids(delayed))
 
 
+@pytest.mark.workload
 @play({}, {}, DELAYED)
 async def test_a_delayed_member_hands_over_without_applying(replicas, one, two, delayed):
     two.cut_power()
@@ -206,6 +212,7 @@ async def test_a_delayed_member_hands_over_without_applying(replicas, one, two, 
     assert (ids(two), ids(delayed)) == (set(range(20)), set())
 
 
+@pytest.mark.workload
 @play({}, {}, DELAYED)
 async def test_a_drop_can_be_undone_from_a_delayed_member(replicas, one, two, delayed):
     await fill(replicas, one, range(5))
@@ -224,6 +231,7 @@ async def test_a_drop_can_be_undone_from_a_delayed_member(replicas, one, two, de
     assert ids(delayed) == set()
 
 
+@pytest.mark.workload
 @play({}, {}, options=StoreOptions())
 async def test_a_new_delayed_member_starts_with_the_current_data(replicas, one, two):
     await fill(replicas, one, range(300))
@@ -241,6 +249,7 @@ async def test_a_new_delayed_member_starts_with_the_current_data(replicas, one, 
     assert (ids(delayed), states.REMOVED in seen) == (set(range(300)), False)
 
 
+@pytest.mark.workload
 @play({}, DELAYED, options=replace(SMALL, queue_bytes=1000))
 async def test_a_delayed_member_that_is_forced_to_lead_applies_its_log(replicas, one, delayed):
     await fill(replicas, one, range(100))

@@ -8,6 +8,8 @@ import pytest
 
 from sim.replicas import SimReplicas, set_of
 
+pytestmark = pytest.mark.workload
+
 BACK_SECONDS_MAX = 5.0
 """The time to reconnect and to hold an election, whose timeout is 1 to 1.5 s."""
 

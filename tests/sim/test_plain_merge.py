@@ -6,6 +6,7 @@ from psdb_base.encoding import bson_codec
 from sim.operations.scripted import DB, B, scripted
 
 
+@pytest.mark.sweep("projection2")
 @pytest.mark.parametrize("projection", [{}, {"at": 1, "text": 1}, {"k": 0}])
 @scripted
 async def test_a_plain_merge_decodes_only_sort_keys(cluster, monkeypatch, projection):

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+import pytest
 from msgspec.structs import replace
 
 from psdb_server.node import Node
 from psdb_world.ports import World
 from sim.cluster import SimCluster
 from sim.script import play
+
+pytestmark = pytest.mark.workload
 
 CONNECTIONS_MAX = 10
 CLIENTS = 3 * CONNECTIONS_MAX

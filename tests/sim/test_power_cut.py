@@ -29,6 +29,8 @@ from sim.scenario import Scenario, run_seed
 from sim.workload import Violation
 from support.slices import sample, seeds
 
+pytestmark = pytest.mark.workload
+
 FIRST = int(os.environ.get("PSDB_SIM_FIRST", "0"))
 SEEDS = seeds("PSDB_SIM_SEEDS", 1, 4, FIRST)
 SEEDS_UNTIL_FOUND = 40
@@ -36,7 +38,6 @@ ROOT = Path(__file__).resolve().parents[2]
 first_run = cache(run_seed)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_acknowledged_writes_survive_power_cuts(seed: int) -> None:
     try:
@@ -50,8 +51,6 @@ def test_acknowledged_writes_survive_power_cuts(seed: int) -> None:
 # -- the same seed is the same run --------------------------------------------------------------
 
 
-@pytest.mark.workload
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", sample([2, 9]))
 def test_a_seed_repeats_every_step(seed: int) -> None:
     first = first_run(seed)
@@ -63,7 +62,6 @@ def test_seeds_differ() -> None:
     assert first_run(15).trace != first_run(2).trace
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_seed_is_the_same_run_in_every_process() -> None:
     code = "from sim.scenario import run_seed; print(run_seed(15).trace)"
@@ -82,7 +80,6 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
     assert traces == [f"{first_run(15).trace}\n"] * 2
 
 
-@pytest.mark.workload
 def test_the_first_diverging_step_is_reported() -> None:
     first = first_run(15)
     other = Scenario(15, expected=first.checksums)
@@ -143,21 +140,18 @@ def broken_seed(spoil: Callable[[SimNode], None] | None) -> str:
     return ""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("spoil", [no_fdatasync, no_journal_sync, no_folder_sync])
 @pytest.mark.long
 def test_a_disk_that_does_not_sync_is_detected(spoil: Callable[[SimNode], None]) -> None:
     assert broken_seed(spoil)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_reply_before_the_commit_is_detected() -> None:
     with reply_before_commit():
         assert broken_seed(None)
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_server_that_forgets_statements_is_detected() -> None:
     with forget_statements():

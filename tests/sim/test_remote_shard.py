@@ -16,6 +16,7 @@ from sim.cluster import SimCluster
 from sim.script import play
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("flags", [MORE_TO_COME, MORE_TO_COME | CHECKSUM_PRESENT])
 def test_an_unacknowledged_write_reaches_the_shard(flags: int) -> None:
     async def script(cluster: SimCluster) -> None:
@@ -32,6 +33,7 @@ def test_an_unacknowledged_write_reaches_the_shard(flags: int) -> None:
     play(script)
 
 
+@pytest.mark.workload
 def test_many_clients_share_the_routers_connections() -> None:
     async def script(cluster: SimCluster) -> None:
         clients = [cluster.client(f"client{number}", seed=number) for number in range(20)]
@@ -85,6 +87,7 @@ def test_a_partition_fails_pending_requests_and_then_heals() -> None:
     play(script)
 
 
+@pytest.mark.workload
 def test_a_slow_server_is_waited_for() -> None:
     async def script(cluster: SimCluster) -> None:
         client = cluster.client()

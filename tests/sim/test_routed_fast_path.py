@@ -49,6 +49,7 @@ def cluster():
         yield Cluster(deployment)
 
 
+@pytest.mark.sweep("command3-3-0")
 @pytest.mark.parametrize(
     ("command", "requests", "inserted"),
     [
@@ -73,6 +74,7 @@ def test_a_retried_write_takes_effect_once(cluster, command, requests, inserted)
     assert documents[1]["n"] == (0 if inserted else REPEATS + 1)
 
 
+@pytest.mark.workload
 def test_a_repeated_update_may_change_the_shard_key(cluster):
     def update(old, change):
         command = {"update": "c", "updates": [{"q": {"k": old, "_id": 1}, "u": change}]}
@@ -86,6 +88,7 @@ def test_a_repeated_update_may_change_the_shard_key(cluster):
     assert len(cluster.documents()) == 2
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "command",
     [

@@ -12,6 +12,7 @@ SYNCS_OF_AN_ELECTION = 6
 """Syncs per election: two per candidate and voter (file and directory), one entry, one spare."""
 
 
+@pytest.mark.sweep("1-0.7")
 @pytest.mark.parametrize("sync_seconds", [0.7, 1.2, 2.0])
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_set_with_slow_disks_elects_a_primary(count: int, sync_seconds: float) -> None:

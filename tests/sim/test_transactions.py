@@ -13,11 +13,11 @@ from sim.transaction_workload import TransactionScenario
 from sim.workload import Violation
 from support.slices import seeds
 
+pytestmark = pytest.mark.workload
+
 SEEDS = seeds("PSDB_TRANSACTION_SEEDS", 1, 3)
 
 
-@pytest.mark.workload
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_transfers_are_atomic(seed: int) -> None:

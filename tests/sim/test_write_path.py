@@ -79,6 +79,7 @@ def _new_rule(monkeypatch):
     monkeypatch.setattr(target.Target, "check", names["check"])
 
 
+@pytest.mark.sweep("validated")
 @pytest.mark.slow
 @pytest.mark.usefixtures("_new_rule")
 @pytest.mark.parametrize(

@@ -138,6 +138,7 @@ def up(dbpath: Path, *flags: str) -> Iterator[str]:
             process.terminate()
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "flags",
     [

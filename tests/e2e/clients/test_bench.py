@@ -8,6 +8,8 @@ from types import ModuleType
 
 import pytest
 
+pytestmark = pytest.mark.workload
+
 ROOT = Path(__file__).resolve().parents[3]
 
 
@@ -43,8 +45,6 @@ def test_a_regression_is_reported_and_noise_is_not(
     assert verdicts[1.25].count("slower") == 40
 
 
-@pytest.mark.workload
-@pytest.mark.slow
 def test_two_work_trees_are_measured(
     against: ModuleType, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -27,6 +27,7 @@ from support.waiting import wait_until
 ROOT = Path(__file__).resolve().parents[3]
 
 
+@pytest.mark.workload
 def test_errors_print_one_line(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("x")
@@ -93,6 +94,7 @@ def test_a_router_has_no_storage_flags() -> None:
         parse(["router", "--configdb", "h:1", "--cacheSizeMB", "5"])
 
 
+@pytest.mark.workload
 def test_a_small_cache_serves_all_documents(tmp_path: Path) -> None:
     count = 12_000
     with Server.up(tmp_path / "d", "--cacheSizeMB", "1") as server:
@@ -129,7 +131,7 @@ def test_a_small_cache_serves_all_documents(tmp_path: Path) -> None:
         client.close()
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_sigusr1_begins_a_new_log_file(tmp_path: Path) -> None:
     log = tmp_path / "server.log"
     process = subprocess.Popen(
@@ -162,6 +164,7 @@ def test_sigusr1_begins_a_new_log_file(tmp_path: Path) -> None:
         assert process.wait(20) == 0
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("nohup", [False, True])
 def test_sighup_stops_the_server_unless_ignored(tmp_path: Path, nohup: bool) -> None:
     server = Server.up(tmp_path / "d", "--quiet")
@@ -179,6 +182,7 @@ def test_sighup_stops_the_server_unless_ignored(tmp_path: Path, nohup: bool) -> 
     assert "Connection accepted" not in server.log_text()
 
 
+@pytest.mark.workload
 def test_a_full_log_pipe_does_not_block_the_server(tmp_path: Path) -> None:
     """Some test harnesses stop reading after the "PSDB is ready" line."""
     process = subprocess.Popen(

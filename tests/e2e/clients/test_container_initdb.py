@@ -128,6 +128,7 @@ def test_an_initialized_volume_becomes_an_arbiter_and_starts_again(tmp_path, key
             wait_until(lambda: primary.shop.c.update_one({}, {"$set": {"n": 1}}).matched_count)
 
 
+@pytest.mark.workload
 def test_data_written_after_initialization_is_never_discarded(tmp_path: Path, key: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MONGO_INITDB_ROOT_USERNAME", ROOT["username"])

@@ -7,10 +7,13 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import pytest
 from pymongo import MongoClient
 
 from support.servers import Server
 from support.waiting import wait_until
+
+pytestmark = pytest.mark.workload
 
 LIMIT = 256
 

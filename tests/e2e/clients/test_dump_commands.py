@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
 
 from support.servers import Server
+
+pytestmark = pytest.mark.workload
 
 
 def test_a_database_is_dumped_and_restored_by_commands(server: Server) -> None:

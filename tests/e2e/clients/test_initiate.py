@@ -34,6 +34,7 @@ def test_it_forms_a_cluster_and_can_be_repeated(
     assert [(row["_id"], row["host"]) for row in shards] == [("a", address)]
 
 
+@pytest.mark.workload
 def test_a_timeout_reports_the_last_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -10,6 +10,8 @@ from pymongo.errors import DuplicateKeyError, OperationFailure
 
 from e2e.cluster.up import Cluster, signal_process
 
+pytestmark = pytest.mark.workload
+
 COUNT = 24_000
 
 
@@ -23,7 +25,6 @@ def answers(events):
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_a_sharded_collection_that_exceeds_the_cache(tmp_path):
     cluster = Cluster(tmp_path / "d", "--shards", "2", "--cacheSizeMB", "1")

@@ -53,6 +53,7 @@ def two_free_ports() -> int:
             return port
 
 
+@pytest.mark.workload
 def test_each_member_of_a_set_has_a_port(tmp_path: Path) -> None:
     port = two_free_ports()
     flags = ("--replset", "rs0", "--replicas", "2", "--metricsPort", str(port))

@@ -126,6 +126,7 @@ def test_every_command(server: Server) -> None:
         assert part in done.stdout
 
 
+@pytest.mark.workload
 def test_errors_do_not_end_the_shell(server: Server) -> None:
     done = typed(server, "read 1", "nonsense", "use a", "read 1", "insert 5", "query {", "use b.c")
     assert done.returncode == 1
@@ -136,6 +137,7 @@ def test_errors_do_not_end_the_shell(server: Server) -> None:
     assert "unknown command nonsense" in failure[1]
 
 
+@pytest.mark.workload
 def test_use_switches_to_an_existing_database(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.bakery.loaves.insert_one({"_id": 1})

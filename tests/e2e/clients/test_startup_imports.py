@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.workload
+
 SITE = """
 import os, sys
 def record(event, arguments):

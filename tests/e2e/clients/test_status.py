@@ -24,6 +24,7 @@ def psdb_status(*arguments: str) -> subprocess.CompletedProcess[str]:
     return run_psdb("status", *arguments)
 
 
+@pytest.mark.workload
 def test_the_default_cluster(server: Server) -> None:
     address = f"127.0.0.1:{server.port}"
     done = psdb_status(address, "--json")
@@ -42,6 +43,7 @@ def test_the_default_cluster(server: Server) -> None:
     assert "shard0" in shown
 
 
+@pytest.mark.workload
 def test_a_connection_string_is_accepted(server: Server) -> None:
     """The first server that responds is used."""
     uri = f"mongodb://127.0.0.1:1,127.0.0.1:{server.port}/shop?replicaSet=rs0"
@@ -74,6 +76,7 @@ def test_invalid_addresses(text: str) -> None:
     assert "bad address" in done.stderr
 
 
+@pytest.mark.workload
 def test_an_unreachable_server() -> None:
     done = psdb_status("127.0.0.1:1")
     assert done.returncode == 1

@@ -133,6 +133,7 @@ def edit(data: bytes, kind: str, row: int, column: str, value: Any) -> bytes:
     return out.getvalue()
 
 
+@pytest.mark.sweep("xlsx")
 @pytest.mark.parametrize("kind", FORMATS)
 @PROPERTY
 @given(COLLECTIONS, st.sampled_from(["merge", "upsert"]), st.booleans())
@@ -144,6 +145,7 @@ def test_an_unedited_export_changes_nothing(things, kind, documents, mode, escap
     assert (result.written, result.warnings) == (result.unchanged, [])
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("kind", FORMATS)
 @PROPERTY
 @given(COLLECTIONS, st.data())
@@ -165,6 +167,7 @@ def test_one_edited_cell_changes_one_field(things, kind, documents, data) -> Non
         assert is_cell_of(cell, value) or order.equal(value, new)
 
 
+@pytest.mark.sweep("--upsertFields item-csv")
 @pytest.mark.parametrize("kind", FORMATS)
 @pytest.mark.parametrize("flags", ["--mode merge", "--mode upsert", "--upsertFields item"])
 def test_the_commands_keep_every_document(server, things, tmp_path, kind, flags) -> None:

@@ -5,12 +5,15 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from uuid import uuid4
 
+import pytest
 from bson import Binary, Int64
 from pymongo import MongoClient
 
 from psdb.testing import ShardedCluster
 from support.servers import RawClient
 from support.waiting import wait_until
+
+pytestmark = pytest.mark.workload
 
 
 def test_two_attempts_to_move_a_document_update_it_once():

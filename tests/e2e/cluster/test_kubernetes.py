@@ -12,6 +12,8 @@ from pymongo import MongoClient
 from e2e.cluster.namespaces import ROOT, Network, why_not
 from psdb.cli import options
 
+pytestmark = pytest.mark.workload
+
 MANIFEST = ROOT / "examples/kubernetes/psdb.yaml"
 NOT_HERE = why_not()
 
@@ -85,7 +87,6 @@ def network(tmp_path: Any) -> Iterator[Network]:
         yield made
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.long
 def test_a_router_is_ready_only_with_a_working_cluster(network: Network) -> None:

@@ -11,6 +11,8 @@ from pymongo.errors import NotPrimaryError, OperationFailure, WTimeoutError
 from e2e.cluster.up import Cluster
 from support.waiting import wait_until
 
+pytestmark = pytest.mark.workload
+
 
 def digests(cluster: Cluster, database: str) -> list[dict[str, Any]]:
     found = []
@@ -25,7 +27,6 @@ def _are_equal(found: list[dict[str, Any]]) -> bool:
     return all(one == found[0] for one in found)
 
 
-@pytest.mark.slow
 def test_members_have_equal_digests(replica_set: Cluster) -> None:
     with replica_set.client(w=3) as client:
         db = client.digests
@@ -47,7 +48,6 @@ def test_members_have_equal_digests(replica_set: Cluster) -> None:
         client.drop_database("digests")
 
 
-@pytest.mark.slow
 def test_default_write_concern_and_profiling_on_members(replica_set: Cluster) -> None:
     addresses = replica_set.addresses("rs0")
     primary = replica_set.primary(addresses)

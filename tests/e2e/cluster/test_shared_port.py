@@ -92,6 +92,7 @@ def test_a_lost_connection_releases_its_resources(cluster):
         assert client.lost.c.count_documents({}) == 5
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     ("flags", "said"),
     [
@@ -127,6 +128,7 @@ def template_uses(client):
     return client.admin.command("serverStatus")["load"]["optimizations"]["requestTemplates"]
 
 
+@pytest.mark.workload
 def test_undecoded_forwarding_gives_the_same_results(cluster):
     with MongoClient(*cluster.routers[0]) as client:
         before = template_uses(client)
@@ -134,6 +136,7 @@ def test_undecoded_forwarding_gives_the_same_results(cluster):
         assert template_uses(client) > before + 25
 
 
+@pytest.mark.workload
 def test_the_fast_path_follows_migrations_by_another_router(cluster):
     with MongoClient(*cluster.routers[0]) as client, MongoClient(*cluster.routers[1]) as other:
         other.admin.command("enableSharding", "moved", primaryShard="shard0")

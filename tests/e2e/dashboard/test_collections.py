@@ -114,6 +114,7 @@ def test_a_slow_scan_leads_to_its_index(page: Page, db: Database[Any], server: S
     assert page.texts(".suggestion") == []
 
 
+@pytest.mark.workload
 def test_slow_writes_show_their_filter_only(dashboard: Dashboard, db: Database[Any]) -> None:
     db.writes.insert_many({"n": 1} for _ in range(300))
     db.writes.update_many({"n": 1, "$where": SLOW}, {"$set": {"secret": "hush"}})

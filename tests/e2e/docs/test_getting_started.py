@@ -85,7 +85,7 @@ def test_the_files(world: Server) -> None:
 ADMINISTRATION = ["Adding a shard", "Zones", "Jumbo chunks", "Removing a shard"]
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.parametrize("more", [[], pytest.param(ADMINISTRATION, marks=pytest.mark.workload)])
 def test_the_cluster_of_processes(tmp_path: Path, more: list[str]) -> None:
     headings = ["Starting each server yourself", *more]

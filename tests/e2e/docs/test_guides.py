@@ -31,7 +31,7 @@ def shell(script: str, directory: Path, port: int = 0) -> str:
     return done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_the_pytest_examples_pass(tmp_path: Path) -> None:
     sections = {
         "README.md": "In tests",
@@ -94,7 +94,7 @@ def test_the_embedded_examples_run(tmp_path: Path, heading: str) -> None:
     shell("python -W error example.py", tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_import_export_backup_and_restore(tmp_path: Path) -> None:
     (tmp_path / "sales.csv").write_text("item,price\nlamp,20\ndesk,90\n", encoding="utf-8")
     with Server.up(tmp_path / "psdb-data") as server:
@@ -109,6 +109,7 @@ def test_import_export_backup_and_restore(tmp_path: Path) -> None:
         assert client.shop.sales.distinct("item") == ["desk", "lamp"]
 
 
+@pytest.mark.workload
 @pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
 def test_documents_are_rescued_from_a_damaged_file(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data") as server, MongoClient(server.uri) as client:

@@ -56,6 +56,7 @@ def start_holder(*path: Path) -> tuple[subprocess.Popen[str], Path]:
     return holder, Path(holder.stdout.readline().strip())
 
 
+@pytest.mark.workload
 def test_the_client_has_transactions_and_change_streams(client: EmbeddedClient) -> None:
     assert isinstance(client, MongoClient)
     items = client.streams.create_collection("items")
@@ -278,6 +279,7 @@ logging.warning("logged")
 """
 
 
+@pytest.mark.workload
 def test_the_server_outlives_exit_handlers_but_not_the_process(tmp_path: Path) -> None:
     command = [sys.executable, "-c", EXIT_HANDLERS, tmp_path]
     result = subprocess.run(command, capture_output=True, text=True, timeout=60)

@@ -14,6 +14,8 @@ from pymongo.errors import PyMongoError
 from support.servers import Server
 from support.slices import size
 
+pytestmark = pytest.mark.workload
+
 ROUNDS = int(os.environ.get("PSDB_KILL_ROUNDS", size(2, 4)))
 WRITERS = 4
 
@@ -48,7 +50,6 @@ class Writer(threading.Thread):
             client.close()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_acknowledged_inserts_survive_kill_9(tmp_path: Path) -> None:
     seed = int(os.environ.get("PSDB_SEED", random.SystemRandom().randrange(2**32)))

@@ -6,11 +6,14 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
 from pymongo import MongoClient
 
 from psdb_server.diagnostics.prometheus import exposition
 from support.servers import Server
 from support.waiting import wait_until
+
+pytestmark = pytest.mark.workload
 
 SLOW_QUERY = """
 import runpy, time

@@ -25,6 +25,7 @@ def released(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) ->
     return found
 
 
+@pytest.mark.workload
 def test_subcommands_and_their_arguments(released: dict[str, Any]) -> None:
     refused = []
     for command, described in released["commands"].items():

@@ -235,6 +235,7 @@ def router(world: World) -> Router:
     )
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize("name", ["killed", "one-process"])
 def test_a_cluster_of_one_process(release: str, name: str) -> None:
@@ -254,6 +255,7 @@ def test_a_cluster_of_one_process(release: str, name: str) -> None:
     run(site.loop, script())
 
 
+@pytest.mark.sweep("ff2e256")
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_replica_set(release: str) -> None:
     stored = Stored(release, "replica-set")
@@ -285,6 +287,7 @@ def test_a_replica_set(release: str) -> None:
     run(site.loop, script())
 
 
+@pytest.mark.sweep("ff2e256")
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_sharded_cluster(release: str) -> None:
     stored = Stored(release, "sharded")
@@ -340,6 +343,7 @@ async def check_and_use(
     return found
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_backup(release: str, tmp_path: Path) -> None:
     stored = Stored(release, "backup")
@@ -353,6 +357,7 @@ def test_a_backup(release: str, tmp_path: Path) -> None:
         assert asyncio.run(check_and_use(stored, address, first=False)) == before
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
     """`psdb up` finds the members of `cluster.json` again, each at its port."""

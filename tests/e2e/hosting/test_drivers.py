@@ -76,6 +76,7 @@ def test_the_commands_that_old_drivers_send_as_op_query(server):
         assert op_query(server, "admin", {name: 1})["code"] == 352
 
 
+@pytest.mark.sweep("shardsvr-SCRAM-SHA-256")
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-1", "SCRAM-SHA-256"])
 def test_a_user_with_one_mechanism_logs_in_without_naming_it(server, mechanism):
     with MongoClient(server.uri, username="root", password="secret") as client:

@@ -57,6 +57,7 @@ def enter(monkeypatch):
     )
 
 
+@pytest.mark.workload
 def test_the_entry_point_takes_over_a_whole_volume(volume):
     script = (
         "import os, sys; from psdb.container import entrypoint, user;"

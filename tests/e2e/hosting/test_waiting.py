@@ -30,6 +30,7 @@ def work(log, has_progress):
 with_and_without_progress = pytest.mark.parametrize("has_progress", [True, False])
 
 
+@pytest.mark.workload
 @with_and_without_progress
 def test_fork(tmp_path, has_progress):
     program = f"""{WORK}
@@ -46,6 +47,7 @@ with daemon.managed(parse(["up", "--fork", "--logpath", sys.argv[1]])) as report
     assert ("makes no progress" in done.stderr) != has_progress
 
 
+@pytest.mark.sweep("False")
 @with_and_without_progress
 def test_the_initialization_of_a_volume(tmp_path, monkeypatch, capsys, has_progress):
     program = f"""{WORK}
@@ -77,6 +79,7 @@ class SlowLauncher:
         return self.child
 
 
+@pytest.mark.workload
 @with_and_without_progress
 @pytest.mark.parametrize("phase", ["startup", "shutdown"])
 def test_the_test_server(tmp_path, monkeypatch, has_progress, phase):

@@ -14,6 +14,8 @@ from psdb.testing import ShardedCluster, control
 from support.downloads import require
 from support.servers import Server
 
+pytestmark = pytest.mark.workload
+
 COUNT = 3000
 VECTOR = {"type": "vector", "path": "v", "numDimensions": 2, "similarity": "cosine"}
 INDEXES = [

@@ -151,7 +151,7 @@ def test_other_flags_are_rejected_by_name(flags: str, capsys: pytest.CaptureFixt
     assert flags.split(maxsplit=1)[0] in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_missing_dbpath_and_one_of_mongodb_are_refused(mongod: Path, tmp_path: Path) -> None:
     done = run(mongod, "--port=0", "--dbpath", tmp_path / "missing")
     assert (done.returncode, "NonExistentPath" in done.stderr) == (100, True)
@@ -162,7 +162,7 @@ def test_a_missing_dbpath_and_one_of_mongodb_are_refused(mongod: Path, tmp_path:
     assert {path.name for path in tmp_path.iterdir()} == {mongod.parent.name, "storage.bson"}
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_standalone_server_logs_what_launchers_wait_for(mongod: Path, tmp_path: Path) -> None:
     flags = ["--port", "0", "--dbpath", str(tmp_path), "--storageEngine", "wiredTiger", "--noauth"]
     with started(mongod, *flags, "--nounixsocket") as (client, lines):
@@ -261,6 +261,7 @@ def test_long_options_with_one_dash() -> None:
     assert (options.port, options.verbose, options.auth, options.parameters) == (5, 2, True, {})
 
 
+@pytest.mark.sweep("reopen")
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["rename", "reopen"])
 def test_log_rotation_after_the_log_was_moved(mongod: Path, tmp_path: Path, mode: str) -> None:
@@ -281,7 +282,7 @@ def test_log_rotation_after_the_log_was_moved(mongod: Path, tmp_path: Path, mode
     assert len(list(tmp_path.glob("mongod.log.*"))) == (mode == "rename")
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_syslog(tmp_path: Path) -> None:
     program = (
         "import sys, syslog; from psdb.mongod.program import main;"
@@ -293,13 +294,13 @@ def test_syslog(tmp_path: Path) -> None:
         assert client.admin.command("logRotate")["ok"] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_the_image_reports_the_version() -> None:
     done = run(sys.executable, "-m", "psdb.container", "mongod", "--version")
     assert done.stdout.startswith(f"db version v{MONGODB_VERSION}\n")
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.parametrize("module", ["psdb.mongod", "psdb.container"])
 def test_repair(tmp_path: Path, module: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")

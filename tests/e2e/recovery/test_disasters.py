@@ -37,6 +37,7 @@ def assert_refused(directory, message):
     assert snapshot(directory) == before
 
 
+@pytest.mark.workload
 def test_an_incomplete_directory_is_refused_and_repaired(tmp_path):
     data = tmp_path / "db"
     insert(data, range(10))
@@ -60,12 +61,14 @@ def test_an_incomplete_directory_is_refused_and_repaired(tmp_path):
     assert count(data) == 100
 
 
+@pytest.mark.sweep("restore.incomplete")
 @pytest.mark.parametrize("name", ["WiredTiger", "restore.incomplete"])
 def test_foreign_and_unfinished_directories_are_refused(tmp_path, name):
     (tmp_path / name).write_bytes(b"")
     assert_refused(tmp_path, "MongoDB's data files|did not finish")
 
 
+@pytest.mark.workload
 def test_a_server_leaves_the_directory_that_replaced_its_own(tmp_path):
     data = tmp_path / "db"
     with psdb.open(data) as old:
@@ -79,6 +82,7 @@ def test_a_server_leaves_the_directory_that_replaced_its_own(tmp_path):
     assert count(data) == 100
 
 
+@pytest.mark.workload
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_root_leaves_the_files_to_their_owner(tmp_path):
     insert(tmp_path, [1])

@@ -35,6 +35,7 @@ def test_every_block_has_a_test():
     assert GUIDE.count("```") == 2 * 8  # one is in `test_cluster_recovery`
 
 
+@pytest.mark.workload
 def test_repair_a_directory(tmp_path):
     insert(tmp_path, range(100))
     (file,) = tmp_path.glob("shard0/data/shop/o/*")
@@ -46,6 +47,7 @@ def test_repair_a_directory(tmp_path):
     assert count(tmp_path) == 100
 
 
+@pytest.mark.workload
 def test_a_full_disk_and_an_accident(tmp_path):
     paths = {name: tmp_path / name for name in ("DIR", "BACKUP", "NEW")}
     insert(paths["DIR"], range(10))

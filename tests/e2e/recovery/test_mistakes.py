@@ -136,6 +136,7 @@ def assert_usable(client):
             assert client[db][name].count_documents({"_id": {"$lt": 0}}) == 10
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", seeds("PSDB_MISTAKE_SEEDS", 1, 6))
 @pytest.mark.parametrize("topology", TOPOLOGIES)
 def test_mistakes_give_all_the_data_or_an_error(prepared, tmp_path, topology, seed):

@@ -110,6 +110,7 @@ def test_time_zones_and_invalid_arguments(standalone: Standalone) -> None:
     assert is_real(clock.now())
 
 
+@pytest.mark.workload
 def test_servers_ignore_a_frozen_test_process(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as frozen:  # as freezegun does
         for name in ("time", "monotonic"):

@@ -12,6 +12,8 @@ from psdb.testing import Standalone
 from support.downloads import python_packages
 from support.slices import long
 
+pytestmark = pytest.mark.workload
+
 TESTS = """
 import pytest
 
@@ -111,7 +113,6 @@ def test_own_deployment():
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", [long("standalone"), long("cluster")])
 def test_scans_fail_the_test_and_are_shown(tmp_path: Path, kind: str) -> None:
     output = run(tmp_path, "--psdb-forbid-scans", f"--psdb-deployment={kind}", tests=SCANS)
@@ -144,7 +145,6 @@ def test_command(mongo_db, attempt):
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("flags", [long(()), long(("-n2", "--psdb-share"))])
 def test_each_test_begins_with_its_own_real_clock(tmp_path: Path, flags: tuple[str, ...]) -> None:
     assert "8 passed" in run(tmp_path, "--psdb-deployment=standalone", *flags, tests=CLOCKS)
@@ -171,7 +171,6 @@ def test_it(psdb_replica_set):
 """
 
 
-@pytest.mark.slow
 @pytest.mark.long
 def test_a_client_that_is_left_open_does_not_delay_the_exit(tmp_path: Path) -> None:
     output = run(tmp_path, "-o", "psdb_members=1", tests=LEFT_OPEN)

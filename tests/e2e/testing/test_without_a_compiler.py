@@ -3,9 +3,12 @@
 import os
 from functools import reduce
 
+import pytest
 from pymongo import MongoClient
 
 from support.servers import Server
+
+pytestmark = pytest.mark.workload
 
 
 def test_a_server_without_the_c_codec(tmp_path, monkeypatch):

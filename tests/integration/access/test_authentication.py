@@ -66,6 +66,7 @@ def test_shutdown_needs_its_privilege(guarded, root):
         assert code_of(operator.admin.command, "shutdown") == 13
 
 
+@pytest.mark.workload
 def test_the_backup_role_can_take_a_backup(guarded, root, tmp_path):
     root.admin.command("createUser", "saver", pwd="p", roles=["backup"])
     root.admin.command("createUser", "reader", pwd="p", roles=["readAnyDatabase", "hostManager"])
@@ -78,6 +79,7 @@ def test_the_backup_role_can_take_a_backup(guarded, root, tmp_path):
     assert run_psdb("backup", "--uri", uri.format("reader"), str(tmp_path / "b")).returncode != 0
 
 
+@pytest.mark.workload
 def test_localhost_exception(tmp_path):
     with Cluster(tmp_path / "data", "--auth", "--replset", "rs0") as cluster:
         local = cluster.client()
@@ -93,6 +95,7 @@ def test_localhost_exception(tmp_path):
         assert code_of(local.admin.command, "createUser", "second", pwd="p", roles=root) == 13
 
 
+@pytest.mark.workload
 def test_the_oplog_hides_the_password_of_an_external_shard(tmp_path):
     dbpath = tmp_path / "config"
     arguments = ["configsvr", "--replSet", "config", "--dbpath", str(dbpath)]

@@ -56,6 +56,7 @@ def unauthenticated(guarded: Server) -> RawClient:
     return RawClient(("127.0.0.1", guarded.port))
 
 
+@pytest.mark.sweep("shardsvr")
 def test_commands_allowed_before_authentication(unauthenticated: RawClient) -> None:
     unauthenticated.command(
         {"usersInfo": 1, "$db": "admin"}

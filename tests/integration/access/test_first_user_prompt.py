@@ -6,10 +6,13 @@ import os
 import subprocess
 import sys
 
+import pytest
 from pymongo import MongoClient
 from pymongo.server_api import ServerApi
 
 from support.replication_kit import free_ports
+
+pytestmark = pytest.mark.workload
 
 AT_TERMINAL = "import os, sys; os.login_tty(0); from psdb.cli import main; sys.exit(main())"
 

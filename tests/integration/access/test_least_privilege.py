@@ -32,6 +32,7 @@ def company(guarded):
         yield hr
 
 
+@pytest.mark.sweep("up-intern-salaries0", "up-manager-salaries1")
 @pytest.mark.parametrize(("name", "salaries"), [("intern", []), ("manager", [10])])
 def test_a_view_sees_the_roles_of_its_user(guarded, company, name, salaries):
     with logged_in(guarded, name) as user:
@@ -78,6 +79,7 @@ def test_a_view_cannot_be_redefined_in_part(root, company):
     assert code_of(root.hr.command, "collMod", "bare", viewOn="teams") == 72
 
 
+@pytest.mark.sweep("two shards")
 def test_a_rename_cannot_make_a_collection_readable(guarded, root, company):
     create_user(root, "renamer", {"hr.open": "find"})
     root.admin.command("grantRolesToUser", "renamer", roles=[{"role": "dbAdmin", "db": "hr"}])
@@ -88,6 +90,7 @@ def test_a_rename_cannot_make_a_collection_readable(guarded, root, company):
         renamer.hr.closed.rename("old", dropTarget=True)
 
 
+@pytest.mark.workload
 def test_a_router_accepts_no_field_that_could_replace_its_target(guarded, root, company):
     spread(root, "shop.orders")
     root.admin.command("createUser", "clerk", pwd="p", roles=[{"role": "dbOwner", "db": "shop"}])
@@ -99,6 +102,7 @@ def test_a_router_accepts_no_field_that_could_replace_its_target(guarded, root, 
     assert company.pay.count_documents({}) == 8
 
 
+@pytest.mark.workload
 def test_listings_show_what_mongodb_shows(guarded, root, company):
     root.admin.command("createUser", "anywhere", pwd="p", roles=["readAnyDatabase"])
     root.admin.command("createUser", "reader", pwd="p", roles=[{"role": "read", "db": "hr"}])
@@ -138,6 +142,7 @@ def test_restore_applies_an_insert_but_not_to_any_collection(guarded, root, comp
     assert company.teams.find_one_and_delete({"_id": 7}) == {"_id": 7}
 
 
+@pytest.mark.sweep("replica set")
 def test_the_status_of_a_drain_needs_its_own_action(guarded, root):
     if not is_router(root):
         pytest.skip("only a router has the command")

@@ -49,6 +49,7 @@ def test_roles_and_commands(guarded, root):
     assert compared > 270
 
 
+@pytest.mark.workload
 def test_no_role_can_pose_as_a_router(root):
     # MongoDB authorizes first and then rejects the field with BadValue (2).
     reply = root.x.command("aggregate", "c", pipeline=[], cursor={}, fromRouter=True, check=False)

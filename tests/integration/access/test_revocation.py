@@ -44,6 +44,7 @@ def recreate(root):
     root.admin.command("createUser", "u", pwd="p", roles=["root"])
 
 
+@pytest.mark.sweep("replica set-indexes", "two shards-find")
 @pytest.mark.parametrize(
     "command",
     [
@@ -67,6 +68,7 @@ def test_get_more_needs_the_privileges_of_its_cursor(root, user, command):
         assert user.x.command(get_more, session=session)["ok"]
 
 
+@pytest.mark.sweep("up")
 def test_get_more_needs_the_privileges_of_every_stage(guarded, root, things):
     create_user(root, "joiner", {"x.things": "find", "x.others": "find"})
     with logged_in(guarded, "joiner") as joiner:
@@ -79,6 +81,7 @@ def test_get_more_needs_the_privileges_of_every_stage(guarded, root, things):
         assert len(list(plain)) >= 19
 
 
+@pytest.mark.sweep("replica set")
 def test_a_waiting_change_stream_gets_no_event_after_the_revocation(root, user):
     def is_waiting():
         options = {"allUsers": True, "localOps": is_router(root)}
@@ -93,6 +96,7 @@ def test_a_waiting_change_stream_gets_no_event_after_the_revocation(root, user):
         assert waiting.result() == 13
 
 
+@pytest.mark.sweep("replica set")
 def test_a_recreated_user_is_a_different_user(guarded, root, user):
     with user.start_session() as session:
         cursor = user.x.command("find", "others", batchSize=1, session=session)["cursor"]
@@ -133,6 +137,7 @@ def test_a_retried_commit_learns_its_outcome(root, user):
     assert root.x.others.find_one("retried")
 
 
+@pytest.mark.workload
 def test_other_routers_follow_within_the_cache_interval(tmp_path):
     interval = ("--setParameter", "userCacheInvalidationIntervalSecs=1")
     flags = ("--auth", "--shards", "1", "--routers", "2", *interval)
@@ -160,6 +165,7 @@ def test_other_routers_follow_within_the_cache_interval(tmp_path):
             wait_until(is_denied, seconds=20)
 
 
+@pytest.mark.sweep("replica set")
 def test_a_repeated_read_is_authorized_each_time(root, user):
     for _ in range(20):
         assert user.x.things.find_one({"_id": {"$gte": 19, "$lt": 20}}) == {"_id": 19}

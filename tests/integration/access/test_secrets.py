@@ -18,6 +18,7 @@ from support.servers import RawClient, Server
 SECRET = "hush-hush-31"
 
 
+@pytest.mark.workload
 def test_a_password_is_never_stored_or_logged(
     guarded: Server, root: MongoClient[dict[str, Any]]
 ) -> None:

@@ -65,6 +65,7 @@ def answers(*args: Any, **more: Any) -> bool:
             return False
 
 
+@pytest.mark.sweep("allowTLS-True-True")
 @pytest.mark.parametrize(
     ("mode", "plain", "encrypted"),
     [
@@ -131,6 +132,7 @@ def test_invalid_x509_authentication_is_rejected(
         assert anonymous.admin.command("connectionStatus")["authInfo"]["authenticatedUsers"] == []
 
 
+@pytest.mark.workload
 def test_a_subject_with_unusual_attributes(secure: Server, authority: Authority) -> None:
     name = "UID=7+CN=m,serialNumber=42,title=Dr,GN=Ada,SN=King,street=Main,postalCode=12345"
     authority.issue_for("unusual", name)
@@ -149,6 +151,7 @@ def test_no_user_can_have_the_organization_of_the_servers(
         assert code_of(root["$external"].command, "createUser", name, roles=[]) == 2
 
 
+@pytest.mark.workload
 def test_an_untrusted_certificate_is_rejected(
     secure: Server, authority: Authority, tmp_path: Path
 ) -> None:
@@ -162,6 +165,7 @@ def test_an_untrusted_certificate_is_rejected(
     assert answers(secure, authority)
 
 
+@pytest.mark.workload
 def test_large_messages_and_unacknowledged_writes(secure: Server, authority: Authority) -> None:
     with client(secure, authority, username="root", password="p") as root:
         text = "x" * 5_000_000

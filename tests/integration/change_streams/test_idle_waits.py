@@ -5,7 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
 from pymongo.database import Database
+
+pytestmark = pytest.mark.workload
 
 WAIT_MS = 1500
 

@@ -123,6 +123,7 @@ def test_events_reproduce_the_collection_while_chunks_move(
     assert state == {document["_id"]: document for document in db.things.find()}
 
 
+@pytest.mark.workload
 def test_an_idle_shard_does_not_delay_events(client: MongoClient[dict[str, Any]]) -> None:
     db = client["quiet"]
     spread(db)
@@ -231,6 +232,7 @@ def test_a_stream_survives_the_addition_of_a_shard(tmp_path: Path) -> None:
                 assert [stream.next()["documentKey"]["_id"] for _ in range(2)] == [2, 3]
 
 
+@pytest.mark.workload
 def test_a_start_before_the_last_event_of_a_removed_shard(tmp_path: Path) -> None:
     with Cluster(tmp_path / "data", "--shards", "3") as cluster, MongoClient(cluster.uri) as client:
         admin, things = client.admin, client.left.things
@@ -280,6 +282,7 @@ def test_a_large_event_is_split_by_the_router_and_resumed_within(client):
     client.drop_database("large")
 
 
+@pytest.mark.workload
 def test_a_new_stream_starts_after_writes_of_other_routers():
     with (
         ShardedCluster(routers=2) as cluster,

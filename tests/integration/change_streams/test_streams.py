@@ -198,6 +198,7 @@ def test_stages_after_the_change_stream_stage(db: Db) -> None:
     assert caught.value.has_error_label("NonResumableChangeStreamError")
 
 
+@pytest.mark.workload
 def test_transaction_events_share_one_cluster_time(
     client: MongoClient[dict[str, Any]], db: Db
 ) -> None:
@@ -383,6 +384,7 @@ def test_an_update_event_reflects_the_request(
     assert before == ({"expireAfterSeconds": 9} if "index" in description else None)
 
 
+@pytest.mark.workload
 def test_a_large_event_is_split_and_resumed_within(db: Db) -> None:
     db.create_collection("things", changeStreamPreAndPostImages={"enabled": True})
     db.things.insert_one({"_id": 1, "a": "x" * 9_000_000})

@@ -78,6 +78,7 @@ def test_a_duplicate_key_is_reported_before_parallel_arrays(db, padding):
     assert code_of(lambda: db.c.replace_one({"_id": 1}, {"u": 0, **arrays})) == 11000
 
 
+@pytest.mark.workload
 def test_a_batch_counts_the_keys_of_each_statement(member_db):
     def scanned():
         return member_db.command("serverStatus")["metrics"]["queryExecutor"]["scanned"]
@@ -183,6 +184,7 @@ def test_rare_stop_words(db, language, word):
     assert db.c.count_documents({"$text": {"$search": word}}) == 0
 
 
+@pytest.mark.workload
 def test_the_switches_reach_the_shard_of_a_single_process_cluster(fresh_server):
     with MongoClient(fresh_server.uri) as client:
 

@@ -6,6 +6,8 @@ import random
 
 import pytest
 
+pytestmark = pytest.mark.workload
+
 SCALARS = [0, 1, -1, 2.5, "", "a", None, True]
 
 

@@ -16,6 +16,7 @@ LEAST = {"$group": {"_id": None, "s": {"$min": TEXT}}}
 TOTAL = [{"_id": None, "n": 400 * 500_000 + 1090}]
 
 
+@pytest.mark.sweep("group", "unwind")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("pipeline", "expected"),
@@ -44,7 +45,7 @@ def test_a_pipeline_holds_few_large_results(pipeline, expected):
     on_deployment(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_join_by_index_holds_few_large_documents():
     join = {"from": "f", "localField": "_id", "foreignField": "_id", "as": "j"}
     pipeline = [{"$lookup": join}, {"$set": {"s": {"$first": "$j.s"}}}, COUNT]
@@ -71,7 +72,7 @@ def test_a_long_array_keeps_its_indexes_across_slices(db):
     assert db.c.aggregate([unwind, equal, {"$count": "n"}]).next() == {"n": 30_000}
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_graph_search_yields():
     search = {"from": "f", "startWith": 0, "connectFromField": "n", "connectToField": "k"}
     pipeline = [{"$graphLookup": {**search, "as": "j"}}, {"$project": {"n": {"$size": "$j"}}}]

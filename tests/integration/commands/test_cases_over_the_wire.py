@@ -21,6 +21,8 @@ from support.case_tables import modules, rows
 from support.filter_kit import with_ids
 from unit.query import expression_cases
 
+pytestmark = pytest.mark.workload
+
 Db = Database[dict[str, Any]]
 OPTIONS: CodecOptions[dict[str, Any]] = CodecOptions(
     datetime_conversion=DatetimeConversion.DATETIME_MS

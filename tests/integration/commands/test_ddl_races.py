@@ -95,6 +95,7 @@ def at_once(db: Any, steps: list[Step]) -> Counter[int]:
         return Counter(pool.map(take, range(THREADS)))
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("place", ["db", "member_db"])
 def test_failed_builds_keep_an_acknowledged_index(
     place: str, request: pytest.FixtureRequest

@@ -95,6 +95,7 @@ def test_a_group_skips_through_the_index(blog, before, accumulator, first):
     assert docs <= 4 * CATEGORIES
 
 
+@pytest.mark.sweep("0")
 @pytest.mark.parametrize("seed", range(3))
 def test_a_group_scan_equals_a_collection_scan(member_db, seed):
     rng, c = random.Random(seed), member_db.c

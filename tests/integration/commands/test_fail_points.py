@@ -51,6 +51,7 @@ def raw_of(client: Client) -> RawClient:
     return RawClient(client.address)
 
 
+@pytest.mark.workload
 def test_without_test_commands_there_is_no_such_command(server: Server) -> None:
     with MongoClient(server.uri) as client:
         with pytest.raises(OperationFailure, match="no such command: 'configureFailPoint'") as info:
@@ -221,6 +222,7 @@ def test_drivers_retry_write_concern_errors(body: dict[str, Any], again: bool) -
     assert is_retried_by_drivers(body) == again
 
 
+@pytest.mark.sweep("router")
 def test_closing_the_connection(client: Client) -> None:
     fail(client, {"times": 1}, failCommands=["insert"], closeConnection=True)
     with pytest.raises(AutoReconnect):
@@ -340,6 +342,7 @@ def test_a_retryable_write_that_loses_its_reply(client: Client) -> None:
     assert client.test.c.count_documents({}) == 2
 
 
+@pytest.mark.workload
 def test_fail_points_are_cleared_by_a_restart(tmp_path: Path) -> None:
     flags = ("--setParameter", "enableTestCommands=1")
     server = Server.up(tmp_path / "data", *flags)
@@ -349,6 +352,7 @@ def test_fail_points_are_cleared_by_a_restart(tmp_path: Path) -> None:
         client.test.c.find_one()
 
 
+@pytest.mark.workload
 def test_a_streaming_hello_fails_as_well(client: Client) -> None:
     failures = threading.Event()
 

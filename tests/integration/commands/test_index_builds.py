@@ -5,6 +5,10 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import pytest
+
+pytestmark = pytest.mark.workload
+
 
 def test_concurrent_requests_build_one_index(db: Any) -> None:
     db.c.insert_many({"n": i} for i in range(3000))

@@ -95,6 +95,7 @@ def assert_same(things, make_command, rounds):
     assert fast_requests(things) > before + rounds
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     "options",
     [
@@ -127,6 +128,7 @@ def test_aggregate(things, stages):
     assert_same(things, command, rounds=10)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     ("value", "is_fast"),
     [
@@ -185,6 +187,7 @@ def test_unusual_conditions_beside_an_id(things, condition):
     assert run({"_id": 1} | condition, {}) == run({"_id": 1} | condition, GENERAL)
 
 
+@pytest.mark.workload
 def test_a_lookup_follows_changes_to_the_indexes(things):
     def check(expected):
         for _ in range(20):
@@ -206,6 +209,7 @@ def test_a_lookup_follows_changes_to_the_indexes(things):
     check(["x", "y"])
 
 
+@pytest.mark.workload
 def test_a_hidden_index_has_no_lookup(things):
     def accesses():
         (stats,) = things.aggregate([{"$indexStats": {}}, {"$match": {"name": "tags_1"}}])
@@ -224,6 +228,7 @@ def test_the_largest_skip(things):
         assert not list(things.find({"a": 1}, skip=2**63 - 1))
 
 
+@pytest.mark.workload
 def test_a_sorted_find_and_modify_takes_documents_in_order(things):
     things.update_many({"n": {"$lt": 40}}, {"$set": {"b": "new"}})
     before = fast_requests(things)

@@ -101,6 +101,7 @@ class Running:
         return self.reply
 
 
+@pytest.mark.sweep("createIndexes", "findAndModify")
 @pytest.mark.parametrize("name", list(WORK))
 def test_long_work_is_interrupted(server: Server, things: Collection[Doc], name: str) -> None:
     raw = RawClient(("127.0.0.1", server.port))

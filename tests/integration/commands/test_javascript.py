@@ -31,6 +31,7 @@ def function(body: str, *args: Any) -> dict[str, Any]:
     return {"$function": {"body": body, "args": list(args), "lang": "js"}}
 
 
+@pytest.mark.workload
 def test_find_with_where(things: Any) -> None:
     assert len(list(things.find({"$where": "this.a == 3"}))) == 60
     query = {"$where": "function() { return obj.a == 3; }", "_id": {"$gte": 100}}
@@ -88,6 +89,7 @@ def test_pipelines(things: Any) -> None:
         list(things.aggregate([{"$match": {"$where": "true"}}]))
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("source", ["while (true) {}", "sleep(60000); return true"])
 def test_max_time_ends_a_script(things: Any, source: str) -> None:
     started = time.monotonic()
@@ -135,6 +137,7 @@ UPDATES: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("name", UPDATES)
 def test_a_script_in_an_update_may_take_its_time(db: Db, things: Any, name: str) -> None:
     db.command(UPDATES[name])
@@ -150,6 +153,7 @@ EXPLAINED: dict[str, tuple[dict[str, Any], str]] = {
 }
 
 
+@pytest.mark.sweep("update")
 @pytest.mark.parametrize("name", EXPLAINED)
 def test_a_script_that_is_explained_may_take_its_time(db: Db, things: Any, name: str) -> None:
     command, field = EXPLAINED[name]
@@ -159,6 +163,7 @@ def test_a_script_that_is_explained_may_take_its_time(db: Db, things: Any, name:
     assert things.count_documents({"z": 1}) == 0
 
 
+@pytest.mark.workload
 def test_an_update_that_calls_a_script_can_be_stopped(db: Db, things: Any) -> None:
     endless = [{"$set": {"z": function("function() { while (true) {} }")}}]
     command = {"update": "things", "updates": [{"q": {}, "u": endless, "multi": True}]}
@@ -166,6 +171,7 @@ def test_an_update_that_calls_a_script_can_be_stopped(db: Db, things: Any) -> No
     assert things.count_documents({"z": {"$exists": True}}) == 0
 
 
+@pytest.mark.workload
 def test_each_increment_by_a_script_counts(things: Any) -> None:
     # Each script takes a while, so the document may have changed when it returns.
     add = [{"$set": {"n": function("function(n) { sleep(20); return (n || 0) + 1; }", "$n")}}]
@@ -180,6 +186,7 @@ def test_each_increment_by_a_script_counts(things: Any) -> None:
     assert things.find_one({"_id": 1})["n"] == 9
 
 
+@pytest.mark.workload
 def test_a_record_that_changes_while_a_script_examines_it(
     client: MongoClient[dict[str, Any]], things: Any
 ) -> None:
@@ -253,6 +260,7 @@ def test_map_reduce_with_a_collation(db: Db) -> None:
     assert [row["value"] for row in reply["results"]] == [2.0, 1.0]
 
 
+@pytest.mark.workload
 def test_map_reduce_into_collections(things: Any) -> None:
     db = things.database
     db.totals.insert_one({"_id": "old", "value": 1})
@@ -285,6 +293,7 @@ def test_map_reduce_errors(things: Any, options: dict[str, Any], code: int) -> N
     assert caught.value.code == code
 
 
+@pytest.mark.workload
 def test_noscripting(tmp_path: Path) -> None:
     with Server.up(tmp_path / "data", "--noscripting") as server, MongoClient(server.uri) as client:
         db = client.test
@@ -302,6 +311,7 @@ def test_noscripting(tmp_path: Path) -> None:
         assert options["security"] == {"javascriptEnabled": False}
 
 
+@pytest.mark.workload
 def test_a_limit_bounds_the_documents_examined(member_db: Db) -> None:
     member_db.things.insert_many({"_id": i} for i in range(600))
     counting = "seen = typeof seen === 'number' ? seen + 1 : 1; if (seen > 7) throw 'more'; true"

@@ -289,6 +289,7 @@ def disable(client, names):
     client.admin.command("setParameter", 1, disabledOptimizations=sorted(names))
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", sample(range(SEEDS)))
 def test_a_history_has_the_same_answers_without_optimizations(server, seed):
     with MongoClient(server.uri, maxPoolSize=1) as client:

@@ -251,6 +251,7 @@ def test_refused(own: Client) -> None:
     assert caught.value.code == 13
 
 
+@pytest.mark.workload
 def test_they_outlive_a_restart_and_reach_a_shard_that_joins(tmp_path: Path) -> None:
     server = Server.up(tmp_path / "data")
     with server, MongoClient(server.uri) as client:

@@ -32,6 +32,7 @@ def test_compact_frees_the_file(member_client: Any, member_db: Any) -> None:
     assert caught.value.code == 26
 
 
+@pytest.mark.workload
 def test_compacted_data_survive_a_restart(tmp_path: Path) -> None:
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "data")], tmp_path / "data")
     with server, MongoClient(server.uri) as client:
@@ -73,6 +74,7 @@ def test_convert_to_capped(db: Any) -> None:
         assert caught.value.code == code
 
 
+@pytest.mark.workload
 def test_writes_wait_for_a_conversion_and_are_not_lost(db: Any) -> None:
     db.c.insert_many({"_id": n} for n in range(3000))
     stop, written = threading.Event(), []
@@ -146,6 +148,7 @@ def test_bson_conformance(member_server: Server, member_db: Any) -> None:
     )
 
 
+@pytest.mark.sweep("command2-59")
 @pytest.mark.parametrize(
     ("command", "code"),
     [
@@ -163,6 +166,7 @@ def test_a_router_rejects_member_only_commands(
     assert caught.value.code == code
 
 
+@pytest.mark.workload
 def test_sharded_collections_are_not_made_capped(client: Any, db: Any) -> None:
     client.admin.command("shardCollection", db.c.full_name, key={"_id": 1})
     with pytest.raises(OperationFailure) as caught:

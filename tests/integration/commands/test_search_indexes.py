@@ -162,6 +162,7 @@ def test_indexes_follow_a_rename_and_end_with_a_drop(db: Any, c: Any) -> None:
     assert (list(db.renamed.list_search_indexes()), ids(db.renamed, nearest(EAST))) == ([], [])
 
 
+@pytest.mark.workload
 def test_a_cursor_skips_deleted_documents_and_ends_with_its_collection(c: Any) -> None:
     c.insert_many({"_id": n, "v": [-1, 1 / n, 0, 0]} for n in range(4, 1000))
     cursors = [c.aggregate([nearest(EAST, 1000)], batchSize=2) for _ in range(2)]

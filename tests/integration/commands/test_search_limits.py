@@ -14,6 +14,8 @@ from support.search_kit import Doc, matching
 from support.servers import Server
 from support.stall_kit import Deployment, on_deployment
 
+pytestmark = pytest.mark.workload
+
 
 def analyzed_by(*analyzers: Doc) -> Doc:
     named = [
@@ -33,7 +35,6 @@ def mapping_filter(name: str) -> Doc:
     return {"charFilters": [{"type": "mapping", "mappings": {f"{name}{i}": "" for i in range(50)}}]}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("analyzer", [regex_filters, mapping_filter])
 @pytest.mark.parametrize("is_update", [False, True], ids=["create", "update"])
 def test_a_large_definition_is_compiled_in_slices(analyzer: Any, is_update: bool) -> None:
@@ -54,7 +55,6 @@ def test_a_large_definition_is_compiled_in_slices(analyzer: Any, is_update: bool
     on_deployment(scenario)
 
 
-@pytest.mark.slow
 def test_a_document_with_many_nested_vectors_is_indexed_in_slices() -> None:
     fields = [
         {"type": "vector", "path": "a.v", "numDimensions": 4, "similarity": "cosine"},
@@ -77,7 +77,6 @@ def test_a_document_with_many_nested_vectors_is_indexed_in_slices() -> None:
 SHINGLES = {"type": "shingle", "minShingleSize": 2, "maxShingleSize": 16}
 
 
-@pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("analyzer", "words"),

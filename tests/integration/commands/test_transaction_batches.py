@@ -63,6 +63,7 @@ def history(db, seed, *, in_transaction):
     return seen, [(one["operationType"], one.get("updateDescription")) for one in events]
 
 
+@pytest.mark.sweep("0")
 @pytest.mark.parametrize("seed", sample(range(12), 3))
 def test_a_transaction_has_the_effects_of_its_statements(db, seed):
     assert history(db, seed, in_transaction=True) == history(db, seed, in_transaction=False)
@@ -83,6 +84,7 @@ def test_a_duplicate_within_a_batch_is_reported_at_its_position(db, duplicate):
     assert db.c.count_documents({}) == 1
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("count", [10, 100])
 def test_batches_respect_the_write_intents_of_another_transaction(db, count):
     db.c.create_index("u", unique=True)

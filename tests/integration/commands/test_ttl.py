@@ -13,7 +13,7 @@ from pymongo import MongoClient
 from support.servers import Server
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_expired_documents_are_deleted(tmp_path: Path) -> None:
     flags = ("--setParameter", "ttlMonitorSleepSecs=1")
     with Server.up(tmp_path / "data", *flags) as server, MongoClient(server.uri) as client:

@@ -89,6 +89,7 @@ def test_many_results_of_an_index_scan(numbers, last):
     assert "$count" in last or report["vectorizedStages"][0]["vectorizedDocs"] == expected
 
 
+@pytest.mark.workload
 def test_a_transaction_sees_its_own_writes_and_no_later_ones(db):
     numbers = db.c
     numbers.insert_many([{"_id": n, "a": n % 7} for n in range(COUNT)])

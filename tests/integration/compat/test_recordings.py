@@ -38,6 +38,7 @@ def check(deployment, area, version=LATEST):
     assert score.passed
 
 
+@pytest.mark.sweep("catalog", "change-streams", "constraints", "explain", "pipelines", "status")
 @pytest.mark.parametrize("area", recordings.areas())
 def test_a_replica_set(replica_set, area):
     check(replica_set, area)

@@ -196,7 +196,7 @@ def test_with_authentication_only_the_localhost_exception_reaches_an_arbiter(tmp
         assert (refused.returncode, "belongs to an arbiter" in refused.stderr) == (1, True)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_the_name_in_the_tls_handshake_selects_the_horizon(tmp_path):
     authority = Authority.new(tmp_path)
     flags = ["--tlsMode", "requireTLS", "--tlsCAFile", authority.file]
@@ -218,7 +218,7 @@ def test_the_name_in_the_tls_handshake_selects_the_horizon(tmp_path):
             ]
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_resized_oplog_is_reported_and_keeps_its_size(tmp_path):
     with ExitStack() as stack:
         (server,) = start_members(stack, tmp_path, 1)

@@ -111,6 +111,7 @@ def test_a_transaction_is_one_entry(source: Client) -> None:
     assert [one["op"] for one in entry["o"]["applyOps"]] == ["i", "u"]
 
 
+@pytest.mark.workload
 def test_the_log_is_read_as_far_back_as_it_reaches(source: Client) -> None:
     things = source.far.things
     things.insert_one({"_id": "first"})
@@ -133,6 +134,7 @@ def test_a_cursor_reads_past_the_end_of_a_slice(source: Client, direction: int) 
         assert [entry["o"]["_id"] for entry in cursor] == list(range(600))[::direction]
 
 
+@pytest.mark.workload
 def test_tailing_returns_each_entry_once(source: Client) -> None:
     things = source.tailed.things
     tail = (

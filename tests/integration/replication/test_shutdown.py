@@ -14,6 +14,8 @@ from pymongo.errors import AutoReconnect, OperationFailure, PyMongoError
 from support.replication_kit import Replicas
 from support.waiting import wait_until
 
+pytestmark = pytest.mark.workload
+
 WRITERS = 4
 ELECTION_SECONDS = 20
 

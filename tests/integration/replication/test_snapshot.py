@@ -24,6 +24,8 @@ from psdb_wire.server import Server
 from psdb_world.real import real_world
 from support.replication_kit import free_ports
 
+pytestmark = pytest.mark.workload
+
 OPTIONS = StoreOptions(
     segment_bytes=16 * 1024,
     oplog_bytes=0,
@@ -94,7 +96,6 @@ async def _write_batches(node: Node, first: int, last: int) -> None:
         )
 
 
-@pytest.mark.workload
 def test_a_member_without_its_log_catches_up_by_files_under_writes(tmp_path: Path) -> None:
     async def main() -> None:
         ports = free_ports(3)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from support.errors import code_of
 
 
+@pytest.mark.workload
 def test_an_index_without_the_collections_collation_has_none_anywhere(db: Any) -> None:
     db.create_collection("c", collation={"locale": "en", "strength": 2})
     db.c.create_index("own", name="own", collation={"locale": "simple"})

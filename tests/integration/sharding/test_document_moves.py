@@ -17,6 +17,8 @@ from pymongo.errors import DuplicateKeyError, OperationFailure
 
 from integration.sharding.conftest import Sharded
 
+pytestmark = pytest.mark.workload
+
 SET = {"$set": {"n": 7}}
 
 

@@ -9,6 +9,8 @@ import pytest
 
 from support.full_text_kit import Doc, static, text
 
+pytestmark = pytest.mark.workload
+
 # The most common tag overall is not the most common one on any shard.
 DOCUMENTS = [
     {
@@ -72,7 +74,6 @@ def check_facets(collection: Any) -> None:
     assert search(collection, spec, {"$limit": 1}, {"$replaceWith": "$$SEARCH_META"}) == [expected]
 
 
-@pytest.mark.slow
 def test_every_option_is_merged_across_shards(spread: Any, db: Any) -> None:
     check_pages(spread, text("car"))
     rows = check_pages(spread, {**text("car"), "sort": {"k": -1, "n": 1}})

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 from pymongo import GEOSPHERE, TEXT
 
+pytestmark = pytest.mark.workload
+
 SCORE = {"s": {"$meta": "textScore"}}
 RED = {"$text": {"$search": "red"}}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Any
 
+import pytest
 from bson import MaxKey, MinKey, ObjectId, Timestamp
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -12,6 +13,8 @@ from hypothesis import strategies as st
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_shardsvr.sharding.ownership import Ownership
+
+pytestmark = pytest.mark.workload
 
 SHARDS = ("s0", "s1", "s2")
 ROW = {

@@ -13,6 +13,8 @@ from support.errors import interruption_code
 from support.servers import RawClient
 from support.waiting import wait_until
 
+pytestmark = pytest.mark.workload
+
 LONG = {
     "$reduce": {
         "input": {"$range": [0, 600]},
@@ -67,7 +69,6 @@ def started(client: RawClient, document: dict[str, Any]) -> tuple[threading.Thre
     return thread, replies
 
 
-@pytest.mark.workload
 @pytest.mark.parametrize("name", list(WORK))
 def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: str) -> None:
     address = ("127.0.0.1", sharded.ports[0])
@@ -88,7 +89,6 @@ def test_long_work_over_shards_is_interrupted(sharded: Any, split: Any, name: st
     wait_until(lambda: not rows(split, "gone"), interval=0.005, strict=True)
 
 
-@pytest.mark.workload
 def test_long_work_after_a_merge_is_charged_to_the_router(split: Any) -> None:
     """The steps must be charged to the router's operation, not to a finished shard operation."""
     pipeline = CURSORS["group"]["pipeline"]

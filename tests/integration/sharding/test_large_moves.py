@@ -6,6 +6,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
 from pymongo import MongoClient
@@ -14,6 +15,8 @@ from psdb_base.encoding import bson_codec
 from psdb_base.identifiers.session_id import SessionId
 from psdb_shardsvr.migration.donor import MigrationSource
 from psdb_store.records.sessions import pack_statements
+
+pytestmark = pytest.mark.workload
 
 
 def test_changes_go_in_messages_of_bounded_size() -> None:

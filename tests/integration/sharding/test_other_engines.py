@@ -138,6 +138,7 @@ def test_a_move_waits_for_a_slow_write(mixed):
     assert list(mixed.one.slow.c.find()) == [{"_id": 1}]
 
 
+@pytest.mark.workload
 def test_a_move_outlives_the_config_server(mixed):
     if mixed.kind != "set":
         pytest.skip("it is the same for all")
@@ -304,6 +305,7 @@ def check_stream_ends_at_move(db, move):
     assert code_of(db.c.watch, resume_after=events[0]["_id"]) in (280, 286)
 
 
+@pytest.mark.workload
 def test_a_change_stream_returns_all_events_before_a_move(mixed):
     needs_replica_set(mixed)
     db = mixed.other.watched
@@ -321,6 +323,7 @@ def engine():
         yield f"{name}/{replica_set.members[0]}"
 
 
+@pytest.mark.workload
 def test_a_merged_change_stream_returns_all_events_before_a_move(engine):
     with ShardedCluster(shards=2) as cluster:
         client = cluster.client()

@@ -56,6 +56,7 @@ def work(blog):
         shard.close()
 
 
+@pytest.mark.sweep("True")
 @pytest.mark.parametrize("is_sorted_before", [False, True])
 def test_the_shards_send_only_a_page_and_a_count_to_a_facet(blog, work, is_sorted_before):
     sort, page = [{"$sort": {"at": -1}}], [{"$skip": 2}, {"$limit": 3}]
@@ -82,6 +83,7 @@ def drawn_branch(rng):
     return [*match, *start]
 
 
+@pytest.mark.sweep("0", "19")
 @pytest.mark.parametrize("seed", range(30))
 def test_a_split_facet_equals_one_on_a_single_shard(blog, seed):
     rng = random.Random(seed)

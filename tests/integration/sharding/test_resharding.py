@@ -117,6 +117,7 @@ def test_two_documents_with_one_id_are_kept(db, run):
     assert db.c.count_documents({}) == 2
 
 
+@pytest.mark.workload
 def test_large_documents_move(db, run):
     db.c.insert_many([{"_id": n, "x": "x" * size} for n, size in enumerate([9, 2**24 - 30, 9])])
     run("moveCollection", toShard="shard1")

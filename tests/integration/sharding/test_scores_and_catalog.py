@@ -14,6 +14,7 @@ SEARCHES = {
 SCORED = {name: [*stages, {"$score": {"score": "$a"}}] for name, stages in SEARCHES.items()}
 
 
+@pytest.mark.sweep("stage0")
 @pytest.mark.parametrize(
     "stage",
     [
@@ -68,6 +69,7 @@ def test_a_join_searches_a_sharded_collection_by_distance(db):
     assert [[place["_id"] for place in row["near"]] for row in rows] == [[3, 4], [12, 11]]
 
 
+@pytest.mark.sweep("pipeline3-ranks3")
 @pytest.mark.parametrize(
     ("pipeline", "ranks"),
     [

@@ -24,6 +24,8 @@ from support.other_engines import other_engine
 from support.replication_kit import free_ports
 from support.waiting import wait_until
 
+pytestmark = pytest.mark.workload
+
 DOCUMENTS = 3000
 WAIT_SECONDS = 60
 Client = MongoClient[dict[str, Any]]

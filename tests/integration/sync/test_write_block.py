@@ -8,6 +8,7 @@ from pymongo import MongoClient
 from support.errors import code_of
 
 
+@pytest.mark.workload
 def test_psdb_blocks_every_user(make_pair):
     pair = make_pair("psdb-psdb")
     pair.source.command("createUser", "boss", pwd="pw", roles=[{"role": "root", "db": "admin"}])

@@ -85,7 +85,7 @@ def test_a_join_ignores_the_foreign_collections_collation(cluster: Cluster) -> N
     assert [doc["m"] for doc in found] == [[], []]
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_join_without_an_index_reads_the_foreign_collection_once(
     cluster: Cluster, spread: str
 ) -> None:
@@ -244,7 +244,7 @@ def little_memory(cluster: Cluster) -> Iterator[None]:
     router.parameters.set(BIG, before)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.usefixtures("little_memory")
 @pytest.mark.parametrize("stage", [
     {"$group": {"_id": "$v", "n": {"$sum": 1}}},
@@ -261,6 +261,7 @@ def test_the_routers_part_spills(cluster: Cluster, spread: str, stage: Doc) -> N
 # Writing
 
 
+@pytest.mark.workload
 def test_out_preserves_the_targets_definition(cluster: Cluster, spread: str) -> None:
     cluster.command({"create": "kept", "validator": {"v": {"$gte": 0}}, "collation": CI})
     cluster.command({"createIndexes": "kept", "indexes": [{"key": {"v": 1}, "name": "v_1"}]})
@@ -377,7 +378,7 @@ def sink(cluster: Cluster) -> str:
     return name
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.usefixtures("sink")
 @pytest.mark.parametrize("pipeline", LONG)
 def test_a_pipeline_that_writes_on_the_router_can_be_killed(

@@ -99,7 +99,7 @@ def test_largest_and_smallest_cities_by_state(zips: list[Doc]) -> None:
     assert {doc["state"]: doc["smallestCity"] for doc in found} == least
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_cities_with_most_codes(zips: list[Doc]) -> None:
     pipeline = [
         {"$match": {"state": {"$in": ["NY", "CA", "TX"]}}},
@@ -115,7 +115,7 @@ def test_cities_with_most_codes(zips: list[Doc]) -> None:
     assert [(-doc["count"], doc["_id"]) for doc in both(zips, pipeline)] == expected
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_latitudes_in_buckets(zips: list[Doc]) -> None:
     lat = {"$arrayElemAt": ["$loc", 1]}
     pipeline = [{"$bucket": {"groupBy": lat, "boundaries": [0, 30, 40, 50], "default": "other"}}]
@@ -127,7 +127,7 @@ def test_latitudes_in_buckets(zips: list[Doc]) -> None:
     assert {doc["_id"]: doc["count"] for doc in both(zips, pipeline)} == counts
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_running_totals_and_ranks(zips: list[Doc]) -> None:
     pipeline = [
         {"$match": {"state": "VT"}},

@@ -128,6 +128,7 @@ def test_dollars_in_text_need_no_exact_form(text: str) -> None:
 # Properties
 
 
+@pytest.mark.workload
 @given(plain_documents())
 def test_plain_documents_have_readable_lines(doc: dict[str, Any]) -> None:
     raw = bson_codec.encode(doc)
@@ -138,6 +139,7 @@ def test_plain_documents_have_readable_lines(doc: dict[str, Any]) -> None:
     assert bson_codec.encode(extjson.from_json(orjson.loads(line))) == raw
 
 
+@pytest.mark.workload
 @given(bson_documents())
 def test_every_document_survives_its_line(doc: dict[str, Any]) -> None:
     raw = bson_codec.encode(doc)
@@ -148,6 +150,7 @@ def test_every_document_survives_its_line(doc: dict[str, Any]) -> None:
     assert bson_codec.encode(extjson.from_json(parsed)) == raw
 
 
+@pytest.mark.workload
 @given(st.binary(min_size=8, max_size=8).map(lambda raw: struct.unpack("<d", raw)[0]))
 def test_doubles_survive_bit_for_bit(value: float) -> None:
     raw = bson_codec.encode({"d": value})

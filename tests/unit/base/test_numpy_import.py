@@ -10,6 +10,8 @@ import pytest
 from support.downloads import require
 from support.processes import needs_process_table
 
+pytestmark = pytest.mark.workload
+
 PROGRAM = """
 import os, psutil
 from psdb_base.numpy_import import np
@@ -18,7 +20,6 @@ print(psutil.Process().num_threads(), os.environ["OPENBLAS_NUM_THREADS"])
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="other platforms may not use OpenBLAS")
 @needs_process_table
 def test_numpy_uses_one_thread_whatever_the_environment_says():

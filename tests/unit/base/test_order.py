@@ -172,6 +172,7 @@ def _values() -> st.SearchStrategy[Any]:
     return bson_values() | st.just(MISSING)
 
 
+@pytest.mark.workload
 @given(_values(), _values())
 def test_key_order_is_compare(a: Any, b: Any) -> None:
     left, right = order.key(a), order.key(b)
@@ -225,6 +226,7 @@ def test_neighbours_of_a_number(values: list[Any]) -> None:
             assert (order.key(a) == order.key(b)) == (a == b)
 
 
+@pytest.mark.workload
 @given(_values(), _values(), _values())
 def test_compare_is_transitive(a: Any, b: Any, c: Any) -> None:
     first, second, third = sorted([a, b, c], key=cmp_to_key(order.compare))
@@ -236,6 +238,7 @@ def test_compare_is_transitive(a: Any, b: Any, c: Any) -> None:
 Parts = st.lists(st.tuples(_values(), st.booleans()), min_size=1, max_size=3)
 
 
+@pytest.mark.workload
 @given(Parts, st.lists(_values(), min_size=3, max_size=3))
 def test_keys_concatenate(parts: list[tuple[Any, bool]], others: list[Any]) -> None:
     def key(values: list[Any]) -> bytes:
@@ -254,12 +257,14 @@ def test_keys_concatenate(parts: list[tuple[Any, bool]], others: list[Any]) -> N
     assert (key(left) > key(right)) - (key(left) < key(right)) == expected
 
 
+@pytest.mark.workload
 @given(_values())
 def test_keys_lie_in_their_bracket(value: Any) -> None:
     low, high = order.bracket(order.type_rank(value))
     assert low <= order.key(value) < high
 
 
+@pytest.mark.workload
 @given(bson_values(), bson_values())
 def test_collation_orders_strings_at_every_depth(a: Any, b: Any) -> None:
     collation = CaseBlind()
@@ -276,6 +281,7 @@ def test_collation_sees_values_and_not_names() -> None:
     assert not order.equal("A", "a")
 
 
+@pytest.mark.workload
 @given(bson_values(), bson_values())
 def test_identical_is_same_bytes(a: Any, b: Any) -> None:
     same = bson_codec.encode({"": a}) == bson_codec.encode({"": b})

@@ -44,6 +44,7 @@ def _update(rng):
     return {n: {path: rng.choice(OPERANDS[n])} for n, path in zip(names, paths, strict=True)}
 
 
+@pytest.mark.sweep("1-2")
 @pytest.mark.parametrize(("size", "changes"), [(1, 32), (150, 32), (1, 2)])
 def test_a_patch_equals_the_encoded_result(size, changes):
     rng, excerpts = random.Random(size + changes), 0

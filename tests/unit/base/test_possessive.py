@@ -45,7 +45,7 @@ def test_the_check_finds_a_plain_possessive_group():
     assert is_safe(re.compile("[ab]*+(?:ab)*"))
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_all_patterns_use_the_workaround():
     patterns = {"short_elements": short_elements()}
     for name, path in modules().items():

@@ -69,7 +69,7 @@ def test_heartbeats_continue_while_the_loop_is_slow(peer: socket.socket) -> None
     sender.close()
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_unreachable_peers_do_not_block_heartbeats_to_others(
     peer: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -101,7 +101,7 @@ def test_unreachable_peers_do_not_block_heartbeats_to_others(
     assert ("attempt", "attempt") not in pairwise(done)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_heartbeats_stop_after_a_long_stall(
     peer: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -115,7 +115,7 @@ def test_heartbeats_stop_after_a_long_stall(
     sender.close()
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_connection_begins_with_the_greeting(peer: socket.socket) -> None:
     heard = []
 

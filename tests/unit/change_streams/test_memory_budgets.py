@@ -121,6 +121,7 @@ def test_the_first_event_parses_only_part_of_a_backlog(recent_bytes: int) -> Non
     check(scenario, recent_bytes=recent_bytes)
 
 
+@pytest.mark.sweep("text")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "value"),

@@ -29,6 +29,7 @@ def _sum(initial, *operands):
     return {"$reduce": {"input": "$a", "initialValue": initial, "in": {"$add": list(operands)}}}
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     "spec",
     [

@@ -77,7 +77,7 @@ def check(state, after=0, limit=None, depth=3):
         assert found == shown(batch_of(documents), depth)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.parametrize("options", [{}, {"eager_documents": 0, "unpaged_ratio": 0}])
 def test_columns_follow_writes_their_undoing_and_snapshots(options):
     async def scenario(world):
@@ -139,6 +139,7 @@ def rewrite(engine, c, documents):
         unit.commit()
 
 
+@pytest.mark.sweep("21")
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(len(TYPED) + 4))
 def test_columns_of_evicted_records_equal_those_of_their_documents(seed):
@@ -189,6 +190,7 @@ def test_a_write_makes_a_scan_read_only_the_changed_records(extracted):
     run(scenario, SimDisk(1))
 
 
+@pytest.mark.workload
 def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
     async def scenario(world):
         engine = await open_engine(world)
@@ -212,6 +214,7 @@ def test_a_full_cache_keeps_the_columns_in_use_and_evicts_the_others(extracted):
     run(scenario, SimDisk(1))
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("bytes_max", [40_000, 10**9])
 def test_a_scan_accounts_for_its_columns_without_measuring_each_time(monkeypatch, bytes_max):
     async def scenario(world):

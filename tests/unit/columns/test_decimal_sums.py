@@ -42,6 +42,7 @@ def group_both_ways(documents):
     return asyncio.run(both())
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("others", [[], [1, 2.5, None, "a"], list(map(Decimal128, UNUSUAL))])
 def test_sums_have_the_digits_of_row_execution(others):
     rng = random.Random(1)
@@ -60,6 +61,7 @@ def test_amounts_are_not_added_one_by_one(monkeypatch):
     assert len(added) == 2 * 60  # those of row execution, for both accumulators
 
 
+@pytest.mark.workload
 def test_conversions_agree_with_bson():
     rng = random.Random(2)
     for _ in range(3000):

@@ -74,6 +74,7 @@ async def _compare(documents, stage, context=DEFAULT_CONTEXT):
     return len(columns.stages) == len(pipeline.stages) and columns.stages[-1].vectorized_rows > 0
 
 
+@pytest.mark.workload
 def test_generated_windows_agree():
     async def scenario():
         rng = random.Random(1)
@@ -109,6 +110,7 @@ def test_the_deviations_of_arrays_agree():
     assert asyncio.run(_compare(documents, stage))
 
 
+@pytest.mark.sweep("$maxN")
 @pytest.mark.parametrize("name", ["$firstN", "$lastN", "$minN", "$maxN"])
 def test_the_selections_from_arrays_agree(name):
     rng = random.Random(3)

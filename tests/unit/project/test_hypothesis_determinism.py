@@ -7,6 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+pytestmark = pytest.mark.workload
+
 
 def drawn():
     found = []
@@ -20,7 +22,6 @@ def drawn():
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not settings().derandomize, reason="a soak draws other examples each time")
 def test_an_import_changes_no_example(tmp_path, monkeypatch):
     before = drawn()

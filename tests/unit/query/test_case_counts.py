@@ -6,16 +6,16 @@ import pytest
 
 from support.case_tables import is_case, modules, rows
 
+pytestmark = pytest.mark.workload
+
 
 def count(directory: str) -> int:
     return sum(is_case(row) for module in modules(directory) for _name, row in rows(module))
 
 
-@pytest.mark.slow
 def test_cases_of_the_query_language() -> None:
     assert count("query") >= 2500
 
 
-@pytest.mark.slow
 def test_cases_of_aggregation() -> None:
     assert count("aggregation") >= 800

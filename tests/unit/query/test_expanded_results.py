@@ -42,6 +42,7 @@ def results(count):
     }
 
 
+@pytest.mark.sweep("replacement")
 @pytest.mark.parametrize("kind", results(0))
 def test_only_a_huge_result_is_refused(kind):
     assert repr(results(10)[kind]()).count(TEXT) >= 10

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from bson.datetime_ms import DatetimeMS
 from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
@@ -349,6 +350,7 @@ PLAIN = st.from_regex(
 )
 
 
+@pytest.mark.workload
 @given(PLAIN, st.sampled_from(["UTC", NEW_YORK, "+05:30"]))
 def test_plain_dates_are_read_as_the_scanner_would(text: str, zone: str) -> None:
     quick, code = result_or_code(read(text, zone=zone))

@@ -256,7 +256,7 @@ PAIRS = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_every_pair_of_values_compares_by_the_order_of_types() -> None:
     tests = {
         "$eq": lambda sign: sign == 0,

@@ -21,6 +21,8 @@ from support.expression_kit import FOLDING, NOT_FOLDING, exactly
 from support.slices import examples
 from support.strategies import bson_values
 
+pytestmark = pytest.mark.workload
+
 MINE = frozenset(
     (
         "aggregates", "arithmetic", "bitwise", "boolean", "comparison", "conditional", "regex_ops",

@@ -67,6 +67,7 @@ LIMITED: list[tuple[Any, int]] = [
 ]
 
 
+@pytest.mark.sweep("spec1-146")
 @pytest.mark.slow
 @pytest.mark.parametrize(("spec", "code"), LIMITED)
 @pytest.mark.timeout(20)
@@ -104,7 +105,7 @@ def test_an_update_that_doubles_is_refused() -> None:
     assert error.value.code == Code.EXCEEDED_MEMORY_LIMIT
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_steps_are_counted_and_can_end_an_evaluation() -> None:
     inner = {"$map": {"input": {"$range": [0, 1000]}, "as": "b", "in": {"$add": ["$$b", "$x"]}}}
     spec = {"$size": {"$map": {"input": {"$range": [0, 1000]}, "in": {"$size": inner}}}}
@@ -134,6 +135,7 @@ MASS: list[Any] = [
 ]
 
 
+@pytest.mark.sweep("$sortArray")
 @pytest.mark.slow
 @pytest.mark.parametrize("spec", MASS, ids=lambda spec: next(iter(spec)))
 def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
@@ -143,7 +145,7 @@ def test_work_on_a_very_long_array_is_counted(spec: Any) -> None:
         expr.evaluate({}, {})
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_very_long_arrays_are_sorted_as_others_are() -> None:
     array = [(number * 7919) % 1000 for number in range(steps.LONG_ARRAY + 10)]
     for descending in (False, True):

@@ -232,6 +232,7 @@ def test_prefix(case: tuple[str, str, str, bool]) -> None:
     assert (compiled.prefix, compiled.prefix_is_all) == (prefix, whole)
 
 
+@pytest.mark.workload
 @given(st.text("ab.*$^\\+?Q", max_size=8), st.text("ab.*\\\n", max_size=8))
 def test_a_prefix_says_what_every_match_begins_with(tail: str, text: str) -> None:
     try:

@@ -261,7 +261,7 @@ def random_sort(rng: random.Random) -> Doc:
 # -- properties ----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
     rng, index = random.Random(seed), Index(definition=DEFINITION)
@@ -353,6 +353,7 @@ def test_a_sloppy_phrase_matches_if_any_arrangement_is_close_enough() -> None:
         assert index.found(spec) == sorted(expected)
 
 
+@pytest.mark.workload
 def test_rewriting_documents_does_not_grow_the_index() -> None:
     index = Index()
     sizes = []

@@ -161,6 +161,7 @@ def test_polygon_relations_agree_with_all_pairs(seed: int) -> None:
             assert left.intersects(Geometry(points=(p,))) == (position(a, p) >= 0)
 
 
+@pytest.mark.sweep("2")
 @pytest.mark.parametrize("seed", range(40))
 def test_deferred_validation_matches_only_valid_polygons(seed: int) -> None:
     rng = random.Random(seed)
@@ -221,6 +222,7 @@ def invalid_ring(count: int) -> None:
         shape("Polygon", [ring])
 
 
+@pytest.mark.sweep("many_holes")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "work",
@@ -241,6 +243,7 @@ def test_ten_times_the_vertices_take_at_most_fifteen_times_the_work(
     assert calls_of(lambda: work(2600)) <= 15 * calls_of(lambda: work(260))
 
 
+@pytest.mark.workload
 def test_a_densely_sampled_curve_costs_no_more_per_vertex() -> None:
     def work(step: float) -> int:
         curve = [[5 * math.cos(n * step), 40 + 5 * math.sin(n * step)] for n in range(300)]

@@ -154,6 +154,7 @@ def test_statements_end_in_a_result_or_an_error() -> None:
         run(number)
 
 
+@pytest.mark.workload
 def test_every_operator_is_generated() -> None:
     used: set[tuple[str, str]] = set()
     for number in range(len(NAMES)):

@@ -261,6 +261,7 @@ def many_files() -> Iterator[None]:
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
+@pytest.mark.workload
 @pytest.mark.usefixtures("many_files")
 def test_a_script_runs_beside_a_thousand_connections() -> None:
     host = RealScripts()
@@ -294,6 +295,7 @@ def test_calls(engine: Scripts, page: str, source: str, argument: Any, result: A
     assert same(call(engine, source, argument), result), page
 
 
+@pytest.mark.sweep
 @pytest.mark.slow
 @pytest.mark.parametrize(("page", "source", "code", "message"), FAILURES)
 def test_failures(
@@ -368,6 +370,7 @@ def test_gathered_calls_report_the_first_failure(engine: Scripts) -> None:
         engine.each(lambda number: fail([fail([number])]), [0, 2])
 
 
+@pytest.mark.workload
 def test_slow_calls_continue_in_further_requests(engine: Scripts) -> None:
     source = "function(n) { sleep(60); return n; }"
     assert engine.call_many(source, [[n] for n in range(4)]) == [0, 1, 2, 3]

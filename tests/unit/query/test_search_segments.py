@@ -71,6 +71,7 @@ def distance(a: str, b: str) -> int:
     return between(len(a), len(b))
 
 
+@pytest.mark.workload
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_dictionary_walks_find_what_a_scan_finds(seed: int) -> None:
@@ -100,6 +101,7 @@ def test_dictionary_walks_find_what_a_scan_finds(seed: int) -> None:
         assert found == having(lambda term, low=low, high=high: low < term <= high)
 
 
+@pytest.mark.sweep("0-nGram")
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("tokenization", ["edgeGram", "nGram"])
 @pytest.mark.parametrize("seed", SEEDS)
@@ -129,6 +131,7 @@ def test_autocomplete_scores_as_if_every_fragment_were_stored(seed: int, tokeniz
         assert index.scores(spec) == reference.scores(spec), spec
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", SEEDS)
 def test_sloppy_phrases_score_alike_on_arrays_and_one_by_one(seed: int, monkeypatch: Any) -> None:
     rng = random.Random(seed)
@@ -188,6 +191,7 @@ def test_a_deletion_during_a_merge_is_kept() -> None:
     assert [index.found(text(one)) for one in ("ant", "cat")] == [[2, 3, 11, 12, 13], [1]]
 
 
+@pytest.mark.workload
 def test_the_segments_stay_few() -> None:
     index = Index()
     for key in range(200):
@@ -231,6 +235,7 @@ def test_an_autocomplete_index_takes_a_small_multiple_of_its_text() -> None:
     assert index.contents.size_bytes < 6 * sum(map(len, texts))
 
 
+@pytest.mark.sweep("token range")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "spec",

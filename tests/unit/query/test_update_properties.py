@@ -22,6 +22,8 @@ from support.slices import examples
 from support.strategies import bson_values
 from support.update_kit import ENV, NEW_ID
 
+pytestmark = pytest.mark.workload
+
 EXAMPLES = settings(
     max_examples=int(os.environ.get("PSDB_UPDATE_EXAMPLES", examples(250))), deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
@@ -122,7 +124,6 @@ def test_an_update_gives_a_document_or_an_error(
         assert type(found.get("_id")) in (int, ObjectId) or upsert
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["$set", "$unset", "$min", "$max", "$addToSet", "$pullAll"])
 def test_doing_it_twice_is_doing_it_once(name: str) -> None:
     paths = st.sampled_from(["a", "b", "c", "a.b", "a.0", "b.x", "a.b.c", "a.$[]"])

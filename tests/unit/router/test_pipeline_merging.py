@@ -73,6 +73,7 @@ def test_shards_send_only_the_fields_that_the_router_reads(pipeline, projection,
     assert split.merges_columns == merges_columns
 
 
+@pytest.mark.workload
 def test_sorted_streams_merge_stably(monkeypatch):
     monkeypatch.setattr(pipeline_split, "_MERGED_BATCH", 4)
     rng, sorter = random.Random(1), compile_sort({"k": 1}, DEFAULT_CONTEXT)

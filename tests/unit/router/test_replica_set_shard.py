@@ -239,7 +239,7 @@ def test_the_routers_own_commands_follow_the_primary() -> None:
     play(script)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_failover_is_waited_for() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
@@ -254,7 +254,7 @@ def test_a_failover_is_waited_for() -> None:
     play(script)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_server_selection_times_out() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)
@@ -271,7 +271,7 @@ def test_server_selection_times_out() -> None:
     play(script, selection_seconds=0.2)
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_primary_that_hangs_loses_its_requests_when_it_is_replaced() -> None:
     async def script(group: Group) -> None:
         await group.forward(INSERT)

@@ -13,8 +13,9 @@ from psdb_server.dispatch.operations import Operations
 from psdb_server.optimizations import Optimizations
 from psdb_world.real import RealClock
 
+pytestmark = pytest.mark.workload
 
-@pytest.mark.slow
+
 def test_an_abandoned_error_is_not_reported_as_unretrieved() -> None:
     lost: list[Any] = []
 

@@ -35,6 +35,7 @@ def _condition(rng):
     )
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("thresholds", [{}, SMALL], ids=["default", "small"])
 def test_a_scan_returns_the_keys_in_bounds_in_order(thresholds):
     rng = random.Random(1)
@@ -50,6 +51,7 @@ def test_a_scan_returns_the_keys_in_bounds_in_order(thresholds):
                 assert found == plain, (query, sort)
 
 
+@pytest.mark.workload
 def test_a_merge_returns_the_order_of_a_sort():
     rng = random.Random(2)
     for _ in range(40):
@@ -66,6 +68,7 @@ def test_a_merge_returns_the_order_of_a_sort():
         ]
 
 
+@pytest.mark.workload
 def test_a_merge_of_several_indexes_returns_the_order_of_a_sort():
     rng = random.Random(3)
     for _ in range(40):
@@ -128,6 +131,7 @@ def test_short_gaps_are_read_through_after_a_long_one(monkeypatch, direction):
     assert len(reads) < 50
 
 
+@pytest.mark.workload
 def test_a_merge_checks_its_buffers_only_after_a_removal(monkeypatch):
     kit = Kit([{"a": n % 20, "b": n} for n in range(2000)], [{"key": {"a": 1, "b": 1}}])
     reads, scan = [], Index.scan
@@ -139,6 +143,7 @@ def test_a_merge_checks_its_buffers_only_after_a_removal(monkeypatch):
     assert len(reads) < 2 * 20
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("path", ["a", "a.b", "a.0"])
 def test_an_equality_in_expr_has_the_matches_of_a_scan(path):
     rng, scalars = random.Random(path), [1, 1.0, 2, "1", True, None]

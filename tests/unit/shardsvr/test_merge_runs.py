@@ -42,6 +42,7 @@ def document(rng, on):
     return fields | {name: others[name] for name in rng.sample(list(others), rng.randrange(4))}
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("on", ["_id", "k"])
 def test_runs_agree_with_single_writes(monkeypatch, on):
     async def scenario(server):
@@ -63,6 +64,7 @@ def test_runs_agree_with_single_writes(monkeypatch, on):
     assert found == on_deployment(scenario)
 
 
+@pytest.mark.sweep("mode1")
 @pytest.mark.parametrize("mode", [{}, {"whenMatched": "replace"}, {"whenMatched": ADD}])
 def test_many_documents_share_a_log_entry(mode):
     async def scenario(server):
@@ -77,6 +79,7 @@ def test_many_documents_share_a_log_entry(mode):
     on_deployment(scenario)
 
 
+@pytest.mark.workload
 def test_concurrent_merges_lose_no_update(monkeypatch):
     monkeypatch.setattr(pausing, "PAUSE_STEPS", 100)
 

@@ -135,6 +135,7 @@ EXAMPLES = settings(
 )
 
 
+@pytest.mark.workload
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3), filters())
 def test_indexes_do_not_change_what_is_found(
@@ -201,6 +202,7 @@ SORTS: list[Document | None] = [None, {"b": 1}, {"a.y": -1}, {"a.x": 1}, {"a.x":
                                 {"b": -1, "a.y": 1}]  # fmt: skip
 
 
+@pytest.mark.sweep("3", "4", "5")
 @pytest.mark.parametrize("seed", sample(range(25), 6))
 def test_elements_of_one_array_are_kept_apart(seed: int) -> None:
     rng = random.Random(seed)
@@ -217,6 +219,7 @@ def test_elements_of_one_array_are_kept_apart(seed: int) -> None:
             assert keys == sorted(keys), (query, sort)
 
 
+@pytest.mark.workload
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3), filters())
 def test_counting_counts_what_is_found(
@@ -255,6 +258,7 @@ def test_indexes_do_not_change_the_order(
     assert len({document["_id"] for document in found}) == len(found)
 
 
+@pytest.mark.workload
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3),
        filters() | st.just({}), st.sampled_from(["a", "b", "a.x", "c"]))  # fmt: skip
@@ -276,6 +280,7 @@ def values_at(documents: list[Document], path: str) -> list[bytes]:
     return sorted(found)
 
 
+@pytest.mark.workload
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=2), filters(),
        st.booleans())  # fmt: skip

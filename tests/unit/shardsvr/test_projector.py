@@ -38,6 +38,7 @@ def _value(rng, depth):
     return _object(rng, depth)
 
 
+@pytest.mark.sweep("default")
 @pytest.mark.parametrize("thresholds", [{}, SMALL], ids=["default", "small"])
 def test_every_way_to_project_gives_the_same_bytes(thresholds):
     rng, vectorized = random.Random(1), 0

@@ -11,6 +11,8 @@ from psdb_base.scheduling import pausing
 from support.stall_kit import Deployment, Doc, on_deployment
 from support.work import LoopWork
 
+pytestmark = pytest.mark.workload
+
 
 def fields(count: int, value: Any = 1, form: str = "f{}") -> Doc:
     return {form.format(number): value for number in range(count)}

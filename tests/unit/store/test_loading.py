@@ -23,7 +23,7 @@ VALUES = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.parametrize(
     ("kind", "field"),
     [

@@ -18,6 +18,8 @@ from support.simdisk import SimDisk
 from support.store_workload import recover, workload
 from support.thresholds import draw_page_thresholds, shrunk
 
+pytestmark = pytest.mark.workload
+
 RUNS_MAX = int(os.environ.get("PSDB_FSYNC_RUNS", "3000"))
 POINTS_PER_RUN = 60
 
@@ -89,12 +91,10 @@ def failures(left_out: str) -> Iterator[int]:
             yield seed
 
 
-@pytest.mark.slow
 def test_the_sites_are_the_known_ones() -> None:
     assert all_sites() == sorted([*OFTEN, *RARE, *DERIVED])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_derived_files_need_no_sync(seed: int) -> None:
     disk = SimDisk(seed)

@@ -86,7 +86,7 @@ INDEXES: list[dict[str, Any]] = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", range(size(3, 10)))
 def test_views_see_one_snapshot_despite_writes(seed: int) -> None:
     async def main(world: World) -> None:
@@ -155,6 +155,7 @@ async def _make_collection(engine: Engine) -> Collection:
     return c
 
 
+@pytest.mark.sweep("0")
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", sample(range(5), 2))
 def test_the_committed_state_is_that_at_the_commit_point(seed: int) -> None:
@@ -331,7 +332,7 @@ def test_undo_during_an_index_build() -> None:
     run(main, SimDisk())
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", sample(range(4), 2))
 def test_history_is_read_at_any_cluster_time_of_the_window(seed: int) -> None:
     async def main(world: World) -> None:
@@ -414,6 +415,7 @@ def test_the_window_of_history_opens_and_closes_while_the_store_runs() -> None:
     run(main, SimDisk())
 
 
+@pytest.mark.workload
 def test_small_versions_count_their_overhead() -> None:
     async def main(world: World) -> None:
         engine = await open_engine(world, history_ms=10**9, history_bytes=40_000)

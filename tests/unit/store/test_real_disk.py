@@ -126,7 +126,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_an_abrupt_exit_loses_nothing(tmp_path: Path) -> None:
     dbpath = tmp_path / "db"
     acknowledged = -1

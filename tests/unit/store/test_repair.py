@@ -131,7 +131,7 @@ def test_a_damaged_line_loses_one_document_once_the_journal_is_trimmed():
     assert disk.files()[DATA.replace("/data/", "/damaged/1/data/")] == files[DATA]
 
 
-@pytest.mark.slow
+@pytest.mark.workload
 def test_a_repair_survives_a_power_failure_at_any_point():
     _, files, state = build()
     files[DATA] = files[DATA].replace(b'"n":5}', b'"n":#}')

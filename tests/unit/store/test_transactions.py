@@ -62,6 +62,7 @@ def seen(transaction: Transaction, c: Collection, *, reverse: bool, limit: int) 
     return {"natural": natural, "index": by_index}
 
 
+@pytest.mark.sweep("3")
 @pytest.mark.parametrize("seed", sample(range(20), 5))
 def test_a_transaction_sees_its_snapshot_and_its_own_writes(seed: int) -> None:
     """This holds under concurrent writes, for every access path, direction and batch size."""

@@ -68,6 +68,7 @@ def test_overlapping_rules_mask_a_value_once() -> None:
     assert rules.rewrite("shop.users", raw) == rules.rewrite("shop.orders", raw) != raw
 
 
+@pytest.mark.workload
 @given(
     st.one_of(
         st.text(),
@@ -135,6 +136,7 @@ def test_equal_numbers_of_different_types_stay_equal(number) -> None:
     assert len({order.key(mask(form)) for form in forms}) == 1
 
 
+@pytest.mark.sweep
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "values",

@@ -63,6 +63,7 @@ def test_zstd_frames_without_a_content_size():
             decompress(wrap(data, size, 3), NAMES)
 
 
+@pytest.mark.sweep("snappy")
 @pytest.mark.parametrize("name", ["snappy", "zlib", "zstd"])
 def test_a_bomb_is_refused_for_its_declared_size_or_its_real_one(name):
     bomb = deflated(name, bytes(20_000_000))
@@ -124,6 +125,7 @@ def test_cut_headers(size):
         decompress(raw, NAMES)
 
 
+@pytest.mark.workload
 @settings(max_examples=examples(300))
 @given(st.data())
 def test_any_change_gives_a_message_or_an_error(data):

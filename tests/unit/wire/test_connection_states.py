@@ -8,6 +8,7 @@ import re
 from typing import Any
 
 import bson
+import pytest
 
 from psdb_wire import states
 from psdb_wire.connection import Connection
@@ -144,6 +145,7 @@ class Life:
         self.connection.connection_lost(None)
 
 
+@pytest.mark.workload
 def test_every_transition_is_in_the_table(world: Any, attach: Any, log: ListLog) -> None:
     seen: set[str] = set()
 

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.workload
+
 ROOT = Path(__file__).resolve().parents[3]
 
 PROGRAM = """
@@ -82,12 +84,10 @@ def numbers_printed_by(program: str) -> list[int]:
     return list(map(int, done.stdout.split()))
 
 
-@pytest.mark.slow
 def test_a_long_request_leaves_no_huge_containers_to_the_next_collection() -> None:
     assert numbers_printed_by(LONG_REQUEST) == [5, 0]
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 12), reason="no collection interrupts a call into C")
 def test_no_collection_interrupts_the_decoding_of_many_containers() -> None:
     by_default, when_freezing = numbers_printed_by(CROWDED_DOCUMENT)
@@ -95,7 +95,6 @@ def test_no_collection_interrupts_the_decoding_of_many_containers() -> None:
     assert when_freezing == 1  # before the decoding
 
 
-@pytest.mark.slow
 def test_growing_data_is_frozen_and_garbage_is_not() -> None:
     """The collector never has many containers to scan, and the frozen objects are live."""
     most, garbage = numbers_printed_by(PROGRAM)

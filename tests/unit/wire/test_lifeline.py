@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.workload
+
 PROGRAM = """
 import asyncio, sys, time
 from psdb_world.supervision import lifeline
@@ -26,7 +28,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("how", "code"), [("stops", 0), ("hangs", 1), ("hangs while it stops", 1)])
 def test_a_process_ends_when_its_pipe_closes(how: str, code: int) -> None:
     process = subprocess.Popen(

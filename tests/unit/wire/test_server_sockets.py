@@ -53,8 +53,8 @@ def test_unacknowledged_writes_before_a_close_are_carried_out(world, ping, run):
     run(main())
 
 
+@pytest.mark.workload
 @LOOPS
-@pytest.mark.slow
 def test_a_client_that_does_not_read_gets_backpressure(world, ping, run):
     """Replies of 1 MB stop when the socket buffers are full, and later all arrive in order."""
 

@@ -67,6 +67,7 @@ def echo(connection, message):
     return build_op_msg(0, message.request_id, message.body)
 
 
+@pytest.mark.sweep("echo-1")
 @pytest.mark.parametrize("seed", sample(range(6), 2))
 @pytest.mark.parametrize("handler", [echo, echo_later])
 def test_mutated_messages(world, attach, log, seed, handler):

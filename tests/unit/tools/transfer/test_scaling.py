@@ -38,6 +38,7 @@ def measure(path: Path, rows: int) -> tuple[int, int]:
     return sum(entry.callcount for entry in profile.getstats()), peak
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("suffix", FORMATS)
 def test_ten_times_the_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, suffix: str) -> None:
     monkeypatch.setattr(json_reader, "_CHUNK_CHARACTERS", 8 * 1024)
