@@ -9,7 +9,7 @@ an operation on a path fails if a lock file above that path has.
 """
 
 # The ports take paths as strings, and this module is the one that calls `os` directly:
-# ruff: noqa: PTH100, PTH102, PTH106, PTH108, PTH112, PTH120, PTH208
+# ruff: noqa: PTH100, PTH102, PTH106, PTH108, PTH112, PTH120
 from __future__ import annotations
 
 import asyncio
@@ -208,7 +208,7 @@ class RealDisk:
 
     def list(self, path: str) -> list[str]:
         try:
-            return sorted(os.listdir(path))
+            return sorted(FILES.list_directory(path))
         except (FileNotFoundError, NotADirectoryError):
             return []
 

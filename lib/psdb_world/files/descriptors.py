@@ -18,10 +18,13 @@ import os
 import sys
 import threading
 import time
-from typing import Final
+from collections.abc import Callable
+from typing import Final, TypeVar
 
 from psdb_base.limits import CONNECTIONS_MAX
 from psdb_world.platforms import system
+
+T = TypeVar("T")
 
 SPARE_DESCRIPTORS: Final = 32
 CLIENTS_SHARE: Final = 0.8
@@ -71,10 +74,20 @@ class Reserve:
 
     def open(self, path: str, flags: int, mode: int = 0o600) -> int:
         """Open a file like `os.open`, releasing a spare descriptor if necessary."""
+        return self._with_descriptor(lambda: system.open_file(path, flags, mode))
+
+    def list_directory(self, path: str) -> list[str]:
+        """List a directory, which takes a descriptor too."""
+        try:
+            return self._with_descriptor(lambda: os.listdir(path))  # noqa: PTH208
+        finally:
+            self.fill()
+
+    def _with_descriptor(self, call: Callable[[], T]) -> T:
         end = time.monotonic() + _WAIT_SECONDS_MAX
         while True:
             try:
-                return system.open_file(path, flags, mode)
+                return call()
             except OSError as error:
                 if error.errno not in (errno.EMFILE, errno.ENFILE):
                     raise

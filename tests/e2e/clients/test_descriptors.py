@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import socket
+import subprocess
+import sys
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -44,3 +46,18 @@ def full(client: MongoClient[dict[str, Any]]) -> dict[str, int] | None:
     """Return the connection counters once no more connections are available."""
     connections: dict[str, int] = client.admin.command("serverStatus")["connections"]
     return None if connections["available"] else connections
+
+
+def test_a_directory_is_listed_when_all_descriptors_are_taken(tmp_path):
+    (tmp_path / "file").touch()
+    program = f"""
+import contextlib, os, resource
+from psdb_world.real import FILES
+resource.setrlimit(resource.RLIMIT_NOFILE, (100, 100))
+FILES.fill()
+with contextlib.suppress(OSError):
+    while True:
+        os.dup(1)
+assert FILES.list_directory({str(tmp_path)!r}) == ["file"]
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
