@@ -11,9 +11,10 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
+from psdb_wire.admission import SMALL_BYTES_MAX
 from psdb_wire.frames import MORE_TO_COME, FrameReader
 from psdb_wire.handshake import Handshake
-from psdb_world.network.keepalive import SILENT_SECONDS_MAX
+from psdb_world.network.keepalive import SILENT_SECONDS_MAX, without_timeout
 from psdb_world.ports import Network
 
 _FLAGS_OFFSET: Final = 16
@@ -98,7 +99,11 @@ class ClientConnection(asyncio.Protocol):
         waiting: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         self._reply = waiting
         try:
-            reply = await waiting
+            if len(message) <= SMALL_BYTES_MAX:
+                reply = await waiting
+            else:
+                with without_timeout(self._transport.get_extra_info("socket")):
+                    reply = await waiting
         except asyncio.CancelledError:
             self.abort()
             raise

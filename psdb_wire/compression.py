@@ -112,6 +112,13 @@ def negotiate(client_list: Iterable[Any], enabled: Collection[str]) -> list[str]
     return chosen
 
 
+def expanded_size(head: bytes) -> int:
+    """Return the size that any message declares in its first bytes, once it is decompressed."""
+    length, _, _, opcode = _HEADER.unpack_from(head)
+    is_compressed = opcode == OP_COMPRESSED and len(head) >= _HEAD.size
+    return int(max(length, HEADER_BYTES + _HEAD.unpack_from(head)[5]) if is_compressed else length)
+
+
 def decompress(
     raw: bytes, allowed: Collection[str], limit: int = MESSAGE_BYTES_MAX
 ) -> tuple[bytes, str]:

@@ -59,8 +59,12 @@ class Connection:
         is_balanced: Whether it arrived on a port shared by several routers, so that the client's
             next connection may reach a different one.
         on_lost: Called when the connection is closed.
+        in_transaction: Its latest command on the general path was a part of a transaction.
+        queued_seconds: How long admission control has delayed the current request.
     """
 
+    in_transaction = False
+    queued_seconds = 0.0
     certificate: Certificate | None = None
     server_name: str = ""
     is_balanced = False
@@ -104,6 +108,9 @@ class Connection:
     def context(self) -> str:
         """The name of this connection in the log's `ctx` field."""
         return f"conn{self.id}"
+
+    async def wait_to_reply(self) -> None:
+        """Wait until the server has room for a large reply."""
 
     def close(self) -> None:
         """Close the connection."""

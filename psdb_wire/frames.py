@@ -107,12 +107,14 @@ class FrameReader:
     `limit` is the maximum message size in bytes, and may be changed at any time.
     """
 
-    __slots__ = ("_chunks", "_missing", "bad_header", "error", "limit")
+    __slots__ = ("_chunks", "_missing", "bad_header", "buffered", "error", "limit")
 
     def __init__(self, limit: int = MESSAGE_BYTES_MAX) -> None:
         self.limit = limit
         self.bad_header = b""
         """The header of the rejected message, needed to address the error reply."""
+        self.buffered = 0
+        """The bytes that have arrived of the incomplete message."""
         self._chunks: list[bytes | bytearray] = []
         self._missing = 0  # bytes missing from the buffered message; 0 until its length is known
         self.error: MongoError | None = None
@@ -132,7 +134,13 @@ class FrameReader:
                 length: int = _int32_at(data)[0]
                 if length == size and size <= self.limit:
                     return [data]
-        return self._feed_slowly(data)
+        messages = self._feed_slowly(data)
+        self.buffered += len(data) - sum(map(len, messages))
+        return messages
+
+    def peek(self) -> bytes:
+        """Return what has arrived of the incomplete message."""
+        return b"".join(self._chunks)
 
     def _feed_slowly(self, data: bytes) -> list[bytes]:
         if self.error is not None:

@@ -2,7 +2,7 @@
 
 Each connection handles one message at a time. Messages that arrive meanwhile wait in a bounded
 queue, and reading pauses while it is full. If the client does not read its replies, no further
-message is started.
+message is started. Large messages also wait for the server's budget; see `psdb_wire.admission`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import suppress
 from types import CoroutineType
 from typing import Final, cast
 
@@ -17,6 +18,7 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_wire import compression
+from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl, Lane, Ticket
 from psdb_wire.connection import SENT, Connection, Handler, Result, Stream
 from psdb_wire.eager_task import EagerTask
 from psdb_wire.frames import (
@@ -54,6 +56,10 @@ from psdb_world.ports import Listener, World
 
 QUEUED_MESSAGES_MAX: Final = 16
 """A connection stops reading from its socket when more messages than this are queued."""
+_PIECE_BYTES: Final = 256 * 1024
+"""A larger reply is written in pieces, because a transport with TLS hides what it has buffered."""
+_NOTHING: Final = memoryview(b"")
+_FLAGS_AT: Final = 16
 _COMPRESSED_LOW_BYTE: Final = OP_COMPRESSED & 0xFF
 _WITHOUT_FLAGS: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
 """A placeholder for a message that took the fast path and so was never parsed."""
@@ -86,7 +92,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._traffic = server.traffic
         self._reader = FrameReader(self._limit())
         self._transport: asyncio.Transport = cast("asyncio.Transport", None)
-        self._write: Callable[[bytes], None] = _discard
+        self._write: Callable[[bytes | memoryview], None] = _discard
         self._queue: deque[bytes | MongoError] = deque()
         self._runner: EagerTask | None = None
         self._phase = IDLE
@@ -95,6 +101,11 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._write_paused = False
         self._pumping = False
         self._drained: asyncio.Future[None] | None = None
+        self._admission = server.admission
+        self._ticket: Ticket | None = None  # of the running message, or else of the next
+        self._is_exempt = False
+        self._reply_ticket: Ticket | None = None
+        self._unsent = _NOTHING
 
     # -- handler interface --------------------------------------------------------------------
 
@@ -114,9 +125,14 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Whether a message is being handled."""
         return self._answering is not None
 
+    async def wait_to_reply(self) -> None:
+        await self._admission.wait_for_replies()
+
     def close(self) -> None:
         """Close after the buffered data has been sent."""
         self._phase = self._phase.after[CLOSE]
+        if self._unsent:
+            self._write(self._unsent)
         self._write = _discard
         if not self.closed:
             self._transport.close()
@@ -171,15 +187,19 @@ class ServerConnection(Connection, asyncio.Protocol):
         except MongoError as error:
             self._queue.append(error)
         else:
-            if len(messages) == 1 and self._phase is IDLE and not self._write_paused:
-                # The queue is empty here: it is drained whenever the connection is idle and
-                # writable.
-                self._start(messages[0])
+            if (
+                len(messages) == 1
+                and self._phase is IDLE
+                and not (self._write_paused or self._queue)
+                and len(raw := messages[0]) <= self._admission.unchecked_bytes
+                and raw[12] != _COMPRESSED_LOW_BYTE
+            ):
+                self._start(raw)
             else:
                 self._queue.extend(messages)
             if reader.error is not None:
                 self._queue.append(reader.error)
-        if self._queue:
+        if self._queue or reader.buffered:
             self._pump()
 
     def eof_received(self) -> bool:
@@ -202,6 +222,9 @@ class ServerConnection(Connection, asyncio.Protocol):
         self.templates, self.latest_templates, self.matched = {}, (), None  # break the cycles
         if self._runner is not None:
             self._runner.cancel()
+        self._reader = FrameReader(self._reader.limit)
+        self._release()
+        self._release_reply()
         self._server.forget(self)
         if self.on_lost is not None:
             self.on_lost()
@@ -212,9 +235,11 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._write_paused = False
+        if self._unsent and not self._write_pieces():
+            return
         if self._drained is not None and not self._drained.done():
             self._drained.set_result(None)
-        if self._queue:
+        if self._queue or self._read_paused:
             self._pump()
 
     # -- dispatch -----------------------------------------------------------------------------
@@ -226,22 +251,23 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._pumping = True
         queue = self._queue
         while queue and self._phase.starts_messages and not self._write_paused:
-            item = queue.popleft()
-            if isinstance(item, MongoError):
+            if isinstance(item := queue[0], MongoError):
                 self._reject(item, self._reader.bad_header)
+            elif self._phase is DRAINED or self._is_admitted(item):
+                queue.popleft()
+                self._start_admitted(item)
             else:
-                self._start(item)
+                break
         self._pumping = False
         if not self._phase.accepts_data:
             queue.clear()
             return
-        if len(queue) > QUEUED_MESSAGES_MAX:
-            if not self._read_paused:
-                self._read_paused = True
+        if self._may_read() == self._read_paused:
+            self._read_paused = not self._read_paused
+            if self._read_paused:
                 self._transport.pause_reading()
-        elif self._read_paused and not queue:
-            self._read_paused = False
-            self._transport.resume_reading()
+            else:
+                self._transport.resume_reading()
 
     def _start(self, raw: bytes) -> None:
         """Handle one message, trying the fast path first."""
@@ -321,6 +347,8 @@ class ServerConnection(Connection, asyncio.Protocol):
                     return
         self._answering = None
         self._phase = self._phase.after[DONE]
+        if self._ticket is not None:
+            self._release()
         if error is not None:
             self._handle_exception(error)
         elif self._queue or self._read_paused:
@@ -338,8 +366,25 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._send(reply)
 
     def _send(self, reply: bytes) -> None:
-        self._write(reply)
-        self._traffic.bytes_out += len(reply)
+        if (size := len(reply)) <= _PIECE_BYTES:
+            self._write(reply)
+        elif self._write is not _discard:
+            self._unsent = memoryview(reply)
+            self._write_pieces()
+            if self._unsent:
+                self._reply_ticket = ticket = Ticket(Lane.REPLY, size, self._pump)
+                self._admission.grant(ticket)
+                self._admission.watch(ticket, self)
+        self._traffic.bytes_out += size
+
+    def _write_pieces(self) -> bool:
+        """Continue a large reply. Return whether the transport takes more after it."""
+        while self._unsent and not (self._write_paused or self._transport.is_closing()):
+            piece, self._unsent = self._unsent[:_PIECE_BYTES], self._unsent[_PIECE_BYTES:]
+            self._write(piece if self._unsent else bytes(piece))  # a view keeps the whole reply
+        if not self._unsent or self._transport.is_closing():
+            self._release_reply()
+        return not self._write_paused
 
     async def _stream(self, stream: Stream) -> None:
         """Send the replies of an exhaust stream, respecting backpressure."""
@@ -357,6 +402,77 @@ class ServerConnection(Connection, asyncio.Protocol):
         finally:
             if isinstance(stream, AsyncGenerator):
                 await stream.aclose()
+
+    # -- admission control --------------------------------------------------------------------
+
+    def _is_admitted(self, head: bytes) -> bool:
+        """Return whether the next message may proceed. If not, `_pump` is called when it may."""
+        if self._ticket is None and not self._is_exempt:
+            self._ticket = self._new_ticket(head)
+            self._is_exempt = self._ticket is None
+        if (ticket := self._ticket) is not None and not ticket.is_granted:
+            self._admission.request(ticket)
+        return ticket is None or ticket.is_granted
+
+    def _new_ticket(self, head: bytes) -> Ticket | None:
+        admission, size = self._admission, compression.expanded_size(head)
+        if size <= admission.unchecked_bytes or size > self._reader.limit:  # which is an error
+            return None
+        if size <= SMALL_BYTES_MAX and head[12] == _COMPRESSED_LOW_BYTE:
+            with suppress(MongoError):
+                head = compression.decompress(head, self.compressors)[0]
+        lane, seconds = admission.classify(self, head, size)
+        if lane is None:
+            return None
+        now = asyncio.get_running_loop().time()
+        cost = 0 if lane is Lane.REPLY else admission.cost_of(size)
+        return Ticket(lane, cost, self._pump, now, seconds and now + seconds)
+
+    def _start_admitted(self, raw: bytes) -> None:
+        self._is_exempt = False
+        if (ticket := self._ticket) is None:
+            self._start(raw)
+            return
+        self._admission.unwatch(ticket)
+        self.queued_seconds = asyncio.get_running_loop().time() - ticket.since
+        self._dispatch(raw)
+        if self._answering is None:
+            self._release()
+
+    def _may_read(self) -> bool:
+        """Return whether to take more from the socket, which also reveals a disconnect."""
+        queue, reader = self._queue, self._reader
+        is_ready = self._phase.starts_messages and not self._write_paused
+        if reader.buffered > SMALL_BYTES_MAX:
+            is_known = self._is_exempt or self._ticket is not None
+            if queue or not (is_ready and self._is_admitted(b"" if is_known else reader.peek())):
+                return False
+            if self._ticket is not None:
+                self._admission.watch(self._ticket, self)
+        if not queue:
+            return True
+        if self._read_paused or len(queue) > QUEUED_MESSAGES_MAX:
+            return False
+        messages = [item for item in queue if type(item) is bytes]
+        if is_ready:  # the end of the stream would discard a waiting unacknowledged write
+            return len(messages) == 1 and _surely_wants_reply(messages[0])
+        return sum(map(len, messages)) <= SMALL_BYTES_MAX
+
+    def _release(self) -> None:
+        ticket, self._ticket, self.queued_seconds = self._ticket, None, 0.0
+        if ticket is not None:
+            self._admission.release(ticket)
+
+    def _release_reply(self) -> None:
+        ticket, self._reply_ticket, self._unsent = self._reply_ticket, None, _NOTHING
+        if ticket is not None:
+            self._admission.release(ticket)
+
+    def held_bytes(self) -> int:
+        return self._reader.buffered if self._reply_ticket is None else self._reply_ticket.size
+
+    def moved_bytes(self) -> int:
+        return self.held_bytes() - len(self._unsent)
 
     # -- errors -------------------------------------------------------------------------------
 
@@ -401,7 +517,11 @@ def _wants_no_reply(message: Message) -> bool:
     return message.opcode == OP_MSG and bool(message.flags & MORE_TO_COME)
 
 
-def _discard(_: bytes) -> None:
+def _surely_wants_reply(raw: bytes) -> bool:
+    return raw[12] != _COMPRESSED_LOW_BYTE and not raw[_FLAGS_AT] & MORE_TO_COME
+
+
+def _discard(_: bytes | memoryview) -> None:
     """Replaces `transport.write` once the connection is closing."""
 
 
@@ -425,6 +545,7 @@ class Server:
         quiet: bool = False,
         enforces_auth: bool = False,
         rate_limiter: RateLimiter | None = None,
+        admission: AdmissionControl | None = None,
     ) -> None:
         self.log = world.log.bind(component="NETWORK")
         self.handler = handler
@@ -434,6 +555,7 @@ class Server:
         self.traffic = Traffic()
         self.enforces_auth = enforces_auth
         self.rate_limiter = rate_limiter
+        self.admission = admission or AdmissionControl()
         self.is_encrypted = world.tls is not None
         self._network = world.network
         self._connections: dict[int, ServerConnection] = {}

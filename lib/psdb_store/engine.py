@@ -90,6 +90,7 @@ class Engine:
         self.dbpath = dbpath
         self.clock = clock
         self.options = options
+        self._backlog_bytes = options.backlog_bytes
         self.member = recovered.member
         self.state = state = recovered.state
         self.catalog = state.catalog
@@ -452,11 +453,15 @@ class Engine:
         """
         return WriteUnit(self.writer, by, unsharded)
 
+    def is_backlogged(self) -> bool:
+        """Return whether writes must `throttle`, because too much is unsaved or uncommitted."""
+        return self.versions.tail_bytes > self._backlog_bytes or self.schedule.is_behind
+
     async def throttle(self) -> None:
-        """Apply backpressure before a large write, if too much is unsaved or uncommitted."""
+        """Wait until there is room for another write unit."""
         self.record_cache.budget.update()  # unsaved records displace cached ones
         await self.schedule.throttle()
-        while self.versions.tail_bytes > self.options.uncommitted_bytes:
+        while self.versions.tail_bytes > self._backlog_bytes:
             await self.committed(self.versions.tail[0].index)
 
     async def committed(self, index: int, *, lone: bool = False) -> None:

@@ -10,6 +10,7 @@ from msgspec import Struct, field
 from psdb_base.limits import YIELD_DOCUMENTS
 
 _SEGMENT_BYTES_MIN: Final = 1024 * 1024
+_ADMISSION_BYTES_MIN: Final = 32 * 1024 * 1024
 
 
 class StoreOptions(Struct, frozen=True):
@@ -32,7 +33,7 @@ class StoreOptions(Struct, frozen=True):
         slice_documents: Documents that a long operation handles between yields to the event loop.
             Only tests depart from the common budget.
         compact_garbage_bytes: Minimum garbage in a data file before it is compacted.
-        uncommitted_bytes: `Engine.throttle` blocks while more log than this is uncommitted.
+        uncommitted_bytes: A limit on `backlog_bytes`, whatever the size of the cache.
         queue_bytes: Unapplied entries beyond this size are kept only in the journal.
         recent_bytes: Size of the in-memory cache of the latest log lines.
         block_bytes: Block size for reading files.
@@ -73,6 +74,16 @@ class StoreOptions(Struct, frozen=True):
     history_bytes: int = 64 * 1024 * 1024
     gc_freeze: bool = False
     on_loading: Callable[[int, int], None] | None = None
+
+    @property
+    def admission_bytes(self) -> int:
+        """The budget for requests, replies and uncommitted entries; see `psdb_wire.admission`."""
+        return max(self.cache_bytes // 2, _ADMISSION_BYTES_MIN)
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The part of that budget beyond which uncommitted entries make writes wait."""
+        return min(self.admission_bytes // 4, self.uncommitted_bytes)
 
     @property
     def segment_limit_bytes(self) -> int:

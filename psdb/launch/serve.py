@@ -241,6 +241,7 @@ async def _serve(
         connections_max=descriptors.client_limit(limit, options.maxConns),
         enforces_auth=front.enforces_auth,
         rate_limiter=RateLimiter(front.connection_rate_limit, world.clock.monotonic),
+        admission=servers.nodes[-1].admission_control(),  # in `psdb up`, that of the shard
     )
     try:
         port = await _listen(server, options, front)

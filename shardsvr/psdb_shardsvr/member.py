@@ -18,6 +18,7 @@ from psdb_base.documents.values import Document
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.dispatch import lanes
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
@@ -72,6 +73,7 @@ from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import WriterFactory
 from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
+from psdb_wire.admission import AdmissionControl
 from psdb_wire.connection import Handler
 from psdb_wire.connectors import Peer
 from psdb_world.background import BackgroundTasks
@@ -526,6 +528,14 @@ class Member(Node):
     def config_host(self) -> str:
         """The connection string of the cluster's config servers, or "" outside a cluster."""
         return self.identity.config_host or ""
+
+    def admission_control(self) -> AdmissionControl:
+        storage = self.storage
+        return AdmissionControl(
+            storage.options.admission_bytes,
+            lanes.classify,
+            lambda: storage.engine.versions.tail_bytes,
+        )
 
     def replica_set_rows(self) -> Document:
         return self.peers.statistics()

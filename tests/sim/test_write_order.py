@@ -70,3 +70,20 @@ async def test_a_delete_does_not_overtake_a_logged_rename(replicas, one, two):
     await set_replication(replicas, two, is_on=True)
     assert (await deleting)["n"] == 1
     assert ids(one) == {101}
+
+
+@play({}, {}, options=StoreOptions(uncommitted_bytes=50_000))
+async def test_updates_with_a_wtimeout_do_not_pile_up(replicas, one, two):
+    await command(replicas, one, {"insert": "c", "documents": [{"text": "x" * 10_000}]}, "db")
+    await set_replication(replicas, two, is_on=False)
+    change = {"$inc": {"n": 1}}
+    bodies = [
+        {"update": "c", "updates": [{"q": {}, "u": change}]},
+        {"findAndModify": "c", "update": change},
+    ]
+    writes = asyncio.gather(*(command(replicas, one, body | HASTY, "db") for body in bodies * 10))
+    await asyncio.sleep(5)
+    assert len(one.member.engine.versions.tail) < 8
+    await set_replication(replicas, two, is_on=True)
+    await writes
+    assert (await command(replicas, one, {"distinct": "c", "key": "n"}, "db"))["values"] == [20]

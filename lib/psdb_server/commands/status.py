@@ -218,6 +218,7 @@ def _transactions(node: Node) -> Document:
 
 
 _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
+    "admission": lambda node: {} if node.server is None else node.server.admission.statistics(),
     "asserts": lambda node: node.operations.counters.asserts(),
     "backgroundTasks": lambda node: node.world.task_statistics.document(),
     "connections": _connections,

@@ -118,7 +118,11 @@ class CommandNode(NodeBase):
                 retain(request)
             if not op.forwarded:
                 CHECK.set(op.on_steps)
-            chains = self.chains if request.generic.autocommit is None else self.transaction_chains
+            connection.in_transaction = request.generic.autocommit is not None
+            chains = self.transaction_chains if connection.in_transaction else self.chains
+            if connection.queued_seconds and not connection.in_transaction:
+                op.count_wait(connection.queued_seconds)
+                connection.queued_seconds = 0.0
             checks, run = chains[request.command.name]
             for check in checks:
                 waiting = check(request)

@@ -194,6 +194,12 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         self.deadline = self.started + seconds
         self._set_watchdog(self.deadline - self._clock.monotonic(), self._on_deadline)
 
+    def count_wait(self, seconds: float) -> None:
+        """Count a wait before the start against the deadline. Raises if that has then passed."""
+        if self.deadline is not None and self.name != "getMore":
+            self.limit_seconds(self.deadline - self.started - seconds)
+            self.check()
+
     def _set_watchdog(self, seconds: float, action: Callable[[], None]) -> None:
         if self._watchdog is not None:
             self._watchdog.cancel()

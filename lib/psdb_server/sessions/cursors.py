@@ -18,7 +18,12 @@ from typing import Any, Final, Protocol
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX, FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX
+from psdb_base.limits import (
+    CURSOR_IDLE_SECONDS_MAX,
+    FIRST_BATCH_COUNT,
+    REPLY_BATCH_BYTES_MAX,
+    YIELD_BYTES,
+)
 from psdb_server.arguments import numbers
 from psdb_server.dispatch.operations import Operation
 from psdb_world.collector import release_later
@@ -203,6 +208,9 @@ class Cursor:
                     wanted -= len(more)
                 if not more or self.source.exhausted or size > REPLY_BATCH_BYTES_MAX:
                     break
+            if size > YIELD_BYTES and op.connection is not None:
+                self.pending = documents  # in case the wait is interrupted
+                await op.connection.wait_to_reply()
         taken = _fitting(documents, count)
         self.pending = documents[taken:]
         self.returned += taken

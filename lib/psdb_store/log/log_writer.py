@@ -98,6 +98,12 @@ class LogWriter:
             wall_ms = self._wall.now_ms()
         entry = self._append("write", effects, session, wall_ms, at, by)
         entry.applied = applied
+        held = 0
+        for _, _, old in applied:
+            if old is not None:
+                held += len(old.raw)
+        entry.held_bytes += held
+        self._state.versions.tail_bytes += held
         if session is not None:
             before = self._state.sessions.note(
                 session.lsid, session.txn_number, session.runs, wall_ms
@@ -232,15 +238,18 @@ class LogWriter:
         """Append an entry whose `fields` lack the effects. Until it is sealed, so does its line."""
         before = self._journal.end
         entry = TailEntry(before.index + 1, before, seal_parts(fields), wall_ms, at)
+        self._state.versions.tail_bytes += (size := sum(map(len, effects)))
+        entry.held_bytes = size
         parts = [b","] * (2 * len(effects) - 1)
         parts[::2] = effects
         self._journal.append_unsealed(
-            self.term, [fields[0], *parts, *fields[2:]], partial(self._sealed, entry)
+            self.term, [fields[0], *parts, *fields[2:]], partial(self._sealed, entry, size)
         )
         return entry
 
-    def _sealed(self, entry: TailEntry, line: bytes) -> None:
-        self._state.versions.tail_bytes += len(line) - len(entry.line)
+    def _sealed(self, entry: TailEntry, unsealed_bytes: int, line: bytes) -> None:
+        entry.held_bytes -= unsealed_bytes
+        self._state.versions.tail_bytes += len(line) - len(entry.line) - unsealed_bytes
         entry.line = line
         self._report(entry.index, len(line))
 

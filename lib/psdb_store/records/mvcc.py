@@ -82,6 +82,7 @@ class TailEntry(Struct):
             if it modifies records.
         on_undo: Called instead of `on_commit` if the entry is undone.
         changes_catalog: Whether it changes collections or indexes.
+        held_bytes: Memory that its line does not show: superseded versions and unsealed effects.
     """
 
     index: int
@@ -94,6 +95,7 @@ class TailEntry(Struct):
     on_commit: Callable[[], None] | None = None
     on_undo: Callable[[], None] | None = None
     changes_catalog: bool = False
+    held_bytes: int = 0
 
 
 class MvccStore:
@@ -101,7 +103,7 @@ class MvccStore:
 
     Attributes:
         tail: The uncommitted entries, oldest first.
-        tail_bytes: Total size of their lines.
+        tail_bytes: Total size of their lines, and their `held_bytes`.
         horizon: Versions superseded at or before this time may have been discarded.
         history_ms: How long committed history is retained for reads at a past time; 0 disables it.
         history_bytes: The size limit of that history.
@@ -166,7 +168,7 @@ class MvccStore:
             entry = tail.popleft()
             self.committed_at, self.committed_wall = entry.at, entry.wall
             self.committed_line = entry.line
-            self.tail_bytes -= len(entry.line)
+            self.tail_bytes -= len(entry.line) + entry.held_bytes
             if entry.on_commit is not None:
                 uninterrupted(entry.on_commit)
             self._supersede(entry.index, entry.applied)
@@ -286,7 +288,7 @@ class MvccStore:
         undone: list[TailEntry] = []
         while self.tail and self.tail[-1].index > index:
             entry = self.tail.pop()
-            self.tail_bytes -= len(entry.line)
+            self.tail_bytes -= len(entry.line) + entry.held_bytes
             undone.append(entry)
             undo_effects(entry.applied)
             if entry.session is not None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import sys
+from collections.abc import Iterator
 from typing import Any, Final
 
 SILENT_SECONDS_MAX: Final = 15
@@ -40,6 +41,20 @@ def configure_outgoing(connected: Any, silent_seconds: float = SILENT_SECONDS_MA
         )
     elif sys.platform == "darwin":
         connected.setsockopt(socket.IPPROTO_TCP, _DARWIN_DROP_TIME, round(silent_seconds))
+
+
+@contextlib.contextmanager
+def without_timeout(connected: Any) -> Iterator[None]:
+    """Let an overloaded server leave a large request unread. Monitoring detects a dead one."""
+    option, milliseconds = getattr(socket, "TCP_USER_TIMEOUT", 0), 0
+    if connected is not None and option:
+        with contextlib.suppress(OSError):
+            milliseconds = connected.getsockopt(socket.IPPROTO_TCP, option)
+            connected.setsockopt(socket.IPPROTO_TCP, option, 0)
+    yield  # after an error, the connection is closed
+    if milliseconds:
+        with contextlib.suppress(OSError):
+            connected.setsockopt(socket.IPPROTO_TCP, option, milliseconds)
 
 
 def _keep_alive(sock: Any, idle_seconds: int) -> None:

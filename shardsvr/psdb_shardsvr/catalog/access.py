@@ -65,8 +65,11 @@ class CollectionAccess:
         self._snapshots = snapshots
         self._log = log.bind(component="ACCESS")
 
+    def is_backlogged(self) -> bool:
+        return self._storage.engine.is_backlogged()
+
     async def throttle(self) -> None:
-        """Apply backpressure between the batches of a long write; see `Engine.throttle`."""
+        """Apply backpressure before a write unit; see `Engine.throttle`."""
         await self._storage.engine.throttle()
 
     def check_granted(self, op: Operation, db: str, name: str, access: Access) -> None:

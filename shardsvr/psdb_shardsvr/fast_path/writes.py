@@ -143,7 +143,7 @@ class _Write(CollectionCommand):
     def append(self, template: RequestTemplate, engine: Engine) -> bytes | None:
         context, c = self.context, engine.catalog.by_name[template.db][template.target]
         lsid, number, ids = template.lsid, template.txn_number, template.statement_ids
-        if engine.versions.tail_bytes > engine.options.uncommitted_bytes or engine.writer.refusal:
+        if engine.is_backlogged() or engine.writer.refusal:
             return None
         if lsid is not None and number is not None:
             if not context.transactions.begin_new_write(lsid, number, ids):

@@ -127,6 +127,8 @@ class StatementRun:
         counters = self._request.node.operations.counters
         kind = "update" if "u" in sources[0] else "delete"
         while True:
+            if self._collections.is_backlogged():
+                await self._collections.throttle()
             at, has_stopped = len(results), False
             note = None if profile is None else profile(op, sources[at])
             try:

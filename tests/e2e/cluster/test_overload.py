@@ -1,0 +1,67 @@
+"""Real servers whose clients send more than can be committed."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
+
+import pytest
+from pymongo import MongoClient, WriteConcern
+from pymongo.errors import ExecutionTimeout
+
+from e2e.cluster.up import Cluster
+from psdb_world.network.keepalive import SILENT_SECONDS_MAX
+from support.replication_kit import free_ports
+from support.servers import Server
+from support.waiting import wait_until
+
+pytestmark = pytest.mark.workload
+TEXT = "x" * 100_000
+
+
+def admission(client):
+    return client.admin.command("serverStatus")["admission"]
+
+
+def batch(count=70):
+    return [{"text": TEXT} for _ in range(count)]
+
+
+def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path):
+    (port,) = free_ports(1)
+    server = Server.up(tmp_path / "data", "--cacheSizeMB", "64", "--metricsPort", str(port))
+    with ThreadPoolExecutor(20) as pool, server, MongoClient(server.uri) as client:
+        c = client.shop.c
+        c.insert_one({"_id": 1})
+        with client.start_session() as session, session.start_transaction():
+            c.update_one({"_id": 1}, {"$set": {"n": 1}}, session=session)
+            writes = [pool.submit(c.replace_one, {"_id": 1}, {"v": TEXT * 60}) for _ in range(4)]
+            wait_until(lambda: admission(client)["queueLength"] == 2)
+            with urlopen(f"http://127.0.0.1:{port}/metrics") as page:
+                assert b"mongodb_ss_admission_queueLength" in page.read()
+            with pytest.raises(ExecutionTimeout):
+                client.shop.command("insert", "c", documents=batch(5), maxTimeMS=100)
+            c.insert_many(batch(5), session=session)
+        assert [write.result().matched_count for write in writes] == [1] * 4
+        assert c.count_documents({}) == 6
+
+
+def test_a_stalled_shard_makes_the_clients_of_a_router_wait(tmp_path):
+    flags = "--replicas", "2", "--cacheSizeMB", "64", "--setParameter", "enableTestCommands=1"
+    with ThreadPoolExecutor(20) as pool, Cluster(tmp_path / "data", *flags) as cluster:
+        router, addresses = cluster.client(retryWrites=False), cluster.addresses("shard0")
+        c = router.shop.get_collection("c", write_concern=WriteConcern(2))
+        c.insert_one({})
+        leader = cluster.primary(addresses)
+        secondary, primary = map(cluster.direct, sorted(addresses, key=leader.__eq__))
+        secondary.admin.command("configureFailPoint", "stopReplProducer", mode="alwaysOn")
+        writes = [pool.submit(c.insert_many, batch()) for _ in range(9)]
+        wait_until(lambda: admission(router)["queueLength"] and admission(primary)["queueLength"])
+        # Beyond this age, the kernel would close a connection whose peer does not read.
+        old = {"command.insert": "c", "secs_running": {"$gt": SILENT_SECONDS_MAX + 3}}
+        wait_until(lambda: primary.admin.command("currentOp", **old)["inprog"])
+        assert admission(primary)["uncommittedBytes"] < 12_000_000
+        assert c.find_one()
+        secondary.admin.command("configureFailPoint", "stopReplProducer", mode="off")
+        assert sum(len(write.result().inserted_ids) for write in writes) == 630
+        assert len(c.find().to_list()) == 631
