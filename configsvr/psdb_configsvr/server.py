@@ -19,7 +19,7 @@ from psdb_configsvr.ddl import (
 from psdb_configsvr.foreign.move import FOREIGN_MOVE
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.resharding.coordinator import RESHARD
-from psdb_configsvr.shards import leftovers
+from psdb_configsvr.shards import leftovers, security
 from psdb_world.ports import World
 
 COORDINATED: Final = (
@@ -50,3 +50,4 @@ class ConfigServer(ConfigMember):
         await settings.ensure_validator(self.cluster.store)
         self.coordinators.resume(COORDINATED, self.cluster)
         self.coordinators.spawn(leftovers.remove(self.cluster))
+        security.announce(self)

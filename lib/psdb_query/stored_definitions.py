@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_query import jsonschema
+
 
 def upgraded(spec: Any) -> Any:
     """Rewrite a stored pipeline or validator so that it keeps its meaning.
 
     `{$sigmoid: [x]}` used to mean `{$sigmoid: x}`. In MongoDB the array itself is the operand,
     which is always an error, so the rewrite cannot change a definition that works there.
+
+    The parts of `encrypt` and `encryptMetadata` that constrain no value used to go unchecked, so
+    they are left out.
     """
     if type(spec) is list:
         return [upgraded(element) for element in spec]
@@ -18,4 +23,17 @@ def upgraded(spec: Any) -> Any:
     operands = spec.get("$sigmoid")
     if len(spec) == 1 and type(operands) is list and len(operands) == 1:
         return {"$sigmoid": upgraded(operands[0])}
-    return {name: upgraded(value) for name, value in spec.items()}
+    copy = {name: upgraded(value) for name, value in spec.items()}
+    if "$jsonSchema" in copy:
+        _without_driver_options(copy)
+    return copy
+
+
+def _without_driver_options(query: dict[str, Any]) -> None:
+    for schema in jsonschema.encryption.encrypting_schemas(query):
+        schema.pop("encryptMetadata", None)
+        if type(options := schema.get("encrypt")) is dict:
+            options.pop("algorithm", None)
+            options.pop("keyId", None)
+            if type(names := options.get("bsonType")) is list:
+                options["bsonType"] = list(dict.fromkeys(map(str, names)))

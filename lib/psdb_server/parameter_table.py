@@ -118,6 +118,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "syncdelay": Parameter(60.0, "double", least=0, most=3600, idle=_DURABLE),
     "tlsMode": Parameter("disabled", "tls mode", at_startup=False),
     "tlsUseSystemCA": Parameter(False, "bool", at_runtime=False),
+    "tlsWithholdClientCertificate": Parameter(False, "bool", at_runtime=False),
     "traceExceptions": Parameter(False, "bool", at_startup=False, idle=_SAFE_LOG),
     "transactionLifetimeLimitSeconds": Parameter(60, "int", least=1),
     "transactionTooLargeForCacheThreshold": Parameter(

@@ -56,7 +56,7 @@ REFUSED: Final = {
     "it is a security setting that PSDB cannot enforce": """
         authenticationMechanisms allowRolesFromX509Certificates clientSourceAuthentication*
         enforceUserClusterSeparation enableAccessToUserRoles sasl* aws* ocsp* openssl* sslWithhold*
-        tlsCATrusts tlsCluster* tlsOCSP* tlsWithhold* tlsX509Cluster* javascriptProtection
+        tlsCATrusts tlsCluster* tlsOCSP* tlsX509Cluster* javascriptProtection
         enableExternalScripting processUmask preAuth* capMemory* startupAuthSchemaValidation
         disabledSecureAllocatorDomains proxy*""",
     "PSDB cannot enforce this limit": """

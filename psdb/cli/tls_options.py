@@ -82,6 +82,10 @@ def tls_options(options: argparse.Namespace) -> TlsOptions | None:
         )
     if not options.tlsCertificateKeyFile:
         raise ValueError("need tlsCertificateKeyFile when TLS is enabled")
+    withheld = (options.parameters or {}).get("tlsWithholdClientCertificate", "")
+    withholds = withheld.lower() in ("1", "true")
+    if withholds and membership in ("sendX509", "x509"):
+        raise ValueError("tlsWithholdClientCertificate needs a key file, not X.509 membership")
     return TlsOptions(
         mode=mode,
         certificate_key_file=options.tlsCertificateKeyFile,
@@ -96,6 +100,7 @@ def tls_options(options: argparse.Namespace) -> TlsOptions | None:
         invalid_hostnames=options.tlsAllowInvalidHostnames,
         disabled_protocols=_disabled_protocols(options.tlsDisabledProtocols),
         membership=membership,
+        withholds_certificate=withholds,
     )
 
 

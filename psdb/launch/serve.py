@@ -221,6 +221,7 @@ async def _serve(
     dbpath = getattr(options, "dbpath", None)
     log.info(23285, "PSDB starting", pid=os.getpid(), role=options.command, dbPath=dbpath)
     log.info(23403, "Build Info", buildInfo=build_info(front.parameters.version))
+    _report_invalid_certificate(world, log)
     # The loop would track each stage of each pipeline, only to close those left at exit.
     sys.set_asyncgen_hooks(firstiter=None)
     collector.keep_pauses_short()
@@ -260,6 +261,15 @@ async def _serve(
         trimming.cancel()
         with _reporting(options, log, "stopping", world.disk):
             return await _stop(servers, log.bind(ctx="main"))
+
+
+def _report_invalid_certificate(world: World, log: Logger) -> None:
+    """Log a certificate that clients will refuse. The server starts, so that it can be rotated."""
+    try:
+        if world.tls is not None:
+            world.tls.check_dates(world.clock.now_ms())
+    except TlsError as error:
+        log.bind(component="NETWORK").error(28652, "Invalid TLS certificate", error=str(error))
 
 
 def _keeping_roster(options: argparse.Namespace) -> AbstractContextManager[None]:

@@ -33,8 +33,6 @@ def set_write_block(deployment: Deployment, *, blocked: bool) -> None:
 
 def bypassing_users(deployment: Deployment) -> list[str] | None:
     """Return the users whose writes the block does not stop, or None if they cannot be listed."""
-    if "psdb" in deployment.admin("buildInfo"):
-        return []  # PSDB blocks the writes of every user
     try:
         names = [
             {"user": user["user"], "db": user["db"]}

@@ -81,9 +81,11 @@ class Router(Node):
         self.clock = clock = clock or self.clock
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = self.routing_table(config, connect, self._foreign_database, clock)
-        self.accounts = RoutedAccounts(config, world.clock, self.parameters)
         self.contexts = QueryContexts(
             world.random, self.scripts, self.moment, self.optimizations, self.parameters.version
+        )
+        self.accounts: RoutedAccounts = RoutedAccounts(
+            config, world.clock, self.parameters, self.proofs
         )
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
@@ -135,6 +137,8 @@ class Router(Node):
     async def start(self) -> None:
         await super().start()
         self.services.supervise("RouterHeartbeat", self.heartbeat.run)
+        if self.proofs.needs_stored_key:
+            self.services.keep(self.accounts.load_time_key())
 
     async def stop(self) -> None:
         await super().stop()

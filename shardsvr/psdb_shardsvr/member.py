@@ -23,6 +23,7 @@ from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
+from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.access import CollectionAccess
@@ -46,6 +47,7 @@ from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
 from psdb_shardsvr.maintenance.reaper import Reaper
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
 from psdb_shardsvr.middleware.admissions import Admissions
+from psdb_shardsvr.middleware.direct_access import DirectAccess
 from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.stacks import command_stack, transaction_stack
@@ -350,8 +352,11 @@ class Member(Node):
             self.world.clock,
             self._epoch,
         )
-        stack = command_stack(admissions, self.read_concern, self.write_layers, self.local_database)
-        in_transactions = transaction_stack(admissions, statements, self.write_layers)
+        direct = DirectAccess(self.identity, storage) if self.enforces_auth else None
+        stack = command_stack(
+            admissions, self.read_concern, self.write_layers, self.local_database, direct
+        )
+        in_transactions = transaction_stack(admissions, statements, self.write_layers, direct)
         self.compose(stack, in_transactions)
         self._stacks = stack, in_transactions
 
@@ -450,7 +455,7 @@ class Member(Node):
         self.services.supervise(
             "ShardIdentityUpdater",
             lambda: config_servers.follow(
-                self.storage, self.replication, self.identity, self.peers, self.sharding.log
+                self.replication, self.identity, self.peers, self.sharding.log
             ),
         )
 
@@ -473,6 +478,8 @@ class Member(Node):
     async def on_step_up(self) -> None:
         """Recover the primary's work before serving. A standalone does this at startup."""
         await compatibility.ensure(self.engine)
+        if self.proofs.needs_stored_key and self.replica_set and not self.identity.is_shard:
+            await time_key.ensure(self.engine, self.catalog)
         self.coordinators.end()
         self.migrations.reset()
         recovery.resume(self.migrations)
@@ -493,6 +500,7 @@ class Member(Node):
     def _attach_engine(self, engine: Engine) -> None:
         if self.replica_set is None:
             engine.on_resumed = self._resume_alone
+        self.proofs.stored_key = lambda: time_key.stored(engine)
         engine.writer.shard_key = self.sharding.shard_key
         self.change_streams.follow(engine)
         self.search_indexes.follow(engine)

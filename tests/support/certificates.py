@@ -30,7 +30,7 @@ class Authority:
     def file(self) -> str:
         return str(self.directory / "ca.pem")
 
-    def issue(self, name: str, *, unit: str) -> str:
+    def issue(self, name: str, *, unit: str, **dates) -> str:
         """Write a certificate and its private key to one PEM file, and return the path."""
         certificate = self.authority.issue_cert(
             "localhost",
@@ -38,6 +38,7 @@ class Authority:
             common_name=name,
             organization_name="psdb tests",
             organization_unit_name=unit,
+            **dates,
         )
         path = self.directory / f"{name}.pem"
         path.write_bytes(
@@ -45,6 +46,21 @@ class Authority:
         )
         path.chmod(0o600)
         return str(path)
+
+    def restrict_to_servers(self, name: str) -> None:
+        """Replace a certificate by one whose extended key usage is only `serverAuth`."""
+        path = self.directory / f"{name}.pem"
+        old = x509.load_pem_x509_certificate(pem := path.read_bytes())
+        dates = old.not_valid_before_utc, old.not_valid_after_utc
+        builder = x509.CertificateBuilder(old.issuer, old.subject, old.public_key(), 3, *dates)
+        usage = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
+        for one in old.extensions:
+            builder = builder.add_extension(
+                usage if one.oid == usage.oid else one.value, one.critical
+            )
+        key = load_pem_private_key(self.authority.private_key_pem.bytes(), None)
+        new = builder.sign(key, SHA256()).public_bytes(Encoding.PEM)
+        path.write_bytes(pem.replace(old.public_bytes(Encoding.PEM), new))
 
     def issue_for(self, name: str, subject: str) -> None:
         """Like `issue`, for a client certificate with any subject, as OpenSSL prints it."""

@@ -11,8 +11,10 @@ from psdb_configsvr.commands import key_analysis
 from psdb_configsvr.ddl.add_shard import add
 from psdb_configsvr.ddl.remove_shard import TOPOLOGY
 from psdb_configsvr.member import ConfigMember
+from psdb_configsvr.shards import security
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.commands.coordinated import detached
 
 
@@ -27,6 +29,7 @@ async def add_shard(request: Request[ConfigMember]) -> Reply:
     """Add a server or replica set as a shard, together with its existing databases."""
     config_host = request.node.host_string(request.args.get("configdb"))
     name = await add(request.node.cluster, str(request.target), request.args, config_host)
+    await security.announce_and_wait(request.node)
     return {"shardAdded": name}
 
 
@@ -39,7 +42,21 @@ async def become_shard(request: Request[ConfigMember]) -> Reply:
         await cluster.peers.hand_over(host, {"_shardsvrSetIdentity": 1, **identity})
         await register(cluster.store, host, CONFIG_SHARD)
     await cluster.store.note("addShard", "", {"name": CONFIG_SHARD, "host": host})
+    await security.announce_and_wait(request.node)
     return {}
+
+
+async def get_time_key(request: Request[ConfigMember]) -> Reply:
+    """Return the key of cluster times.
+
+    It is generated for the first router that asks, because older routers cannot verify it.
+    """
+    member = request.node
+    if time_key.stored(member.engine) is None:
+        async with member.fsync_lock.passage(request.op):
+            await time_key.ensure(member.engine, member.catalog)
+        await security.announce_and_wait(member)
+    return {"key": time_key.stored(member.engine)}
 
 
 async def get_shards(request: Request[ConfigMember]) -> Reply:
@@ -95,6 +112,14 @@ async def report_router(request: Request[ConfigMember]) -> Reply:
 
 
 COMMANDS = (
+    Command(
+        "_configsvrGetTimeKey",
+        detached(get_time_key),
+        admin_only=True,
+        writes=True,
+        passes_lock=True,
+        help="Internal: return the key that signs cluster times.",
+    ),
     Command(
         "_configsvrAddShard",
         register_shard,

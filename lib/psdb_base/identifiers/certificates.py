@@ -60,6 +60,7 @@ class Certificate(NamedTuple):
     subject: Subject
     issuer: Subject
     expires: datetime
+    begins: datetime
 
 
 def read_certificate(der: bytes) -> Certificate:
@@ -71,7 +72,7 @@ def read_certificate(der: bytes) -> Certificate:
             subject, issuer = _subject(parsed.subject), _subject(parsed.issuer)
         except (libraries.x509.InvalidVersion, KeyError, TypeError) as error:
             raise ValueError(f"invalid certificate: {error}") from error
-    return Certificate(subject, issuer, parsed.not_valid_after_utc)
+    return Certificate(subject, issuer, parsed.not_valid_after_utc, parsed.not_valid_before_utc)
 
 
 def read_name(text: str) -> Subject:

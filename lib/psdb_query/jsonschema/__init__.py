@@ -8,6 +8,6 @@ from typing import TYPE_CHECKING
 from psdb_base.gateways import submodule_loader
 
 if TYPE_CHECKING:
-    from psdb_query.jsonschema import schema  # noqa: F401
+    from psdb_query.jsonschema import encryption, schema  # noqa: F401
 else:
     __getattr__ = submodule_loader(__name__)

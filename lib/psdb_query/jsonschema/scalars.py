@@ -1,4 +1,4 @@
-"""The `$jsonSchema` keywords for types, numbers, strings, enumerations and encryption."""
+"""The `$jsonSchema` keywords for types, numbers, strings and enumerations."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any, Final
 
-from bson.binary import Binary
 from bson.decimal128 import Decimal128
 
 from psdb_base.documents.values import MISSING, Document
@@ -50,12 +49,10 @@ def only_declared_type(spec: Document) -> int | None:
     return None if names.__class__ is list and len(names) != 1 else first_declared_type(spec)
 
 
-def type_rule(spec: Document, keyword: str) -> Rule:
-    """Compile `type` or `bsonType`."""
+def named_types(spec: Document, keyword: str) -> frozenset[int]:
+    """Return the type codes that `type` or `bsonType` names."""
     value = spec[keyword]
     names = value if value.__class__ is list else [value]
-    if not names:
-        operands.invalid(keyword, "must name at least one type")
     codes: set[int] = set()
     for name in names:
         if name.__class__ is not str:
@@ -63,7 +60,13 @@ def type_rule(spec: Document, keyword: str) -> Rule:
         codes.update(_type_codes(keyword, name))
         if names.count(name) > 1:
             operands.invalid(keyword, f"has duplicate value: {name}")
-    wanted = frozenset(codes)
+    return frozenset(codes)
+
+
+def type_rule(spec: Document, keyword: str) -> Rule:
+    """Compile `type` or `bsonType`."""
+    if not (wanted := named_types(spec, keyword)):
+        operands.invalid(keyword, "must name at least one type")
 
     def explain(value: Any) -> Document:
         return {
@@ -186,43 +189,3 @@ def enum_rule(spec: Document, keyword: str) -> Rule:
         return value is not MISSING and operands.unordered_key(value) in keys
 
     return simple_rule(keyword, {keyword: values}, check, "value was not found in enum")
-
-
-_ENCRYPTED_SUBTYPE: Final = 6
-_ORIGINAL_TYPE_BYTE: Final = 17
-"""The offset of the original type in an encrypted value, after the algorithm and the key UUID."""
-
-
-def encrypt_rule(spec: Document, keyword: str) -> Rule:
-    """Compile `encrypt`, which requires an encrypted value, optionally of given original types."""
-    options = operands.document(spec, keyword)
-    for name in options:
-        if name not in ("algorithm", "bsonType", "keyId"):
-            message = f"BSON field 'encrypt.{name}' is an unknown field."
-            raise MongoError(40415, message)
-    for other in ("bsonType", "type"):
-        if other in spec:
-            operands.invalid(keyword, f"cannot be used in conjunction with '{other}'")
-    wanted: frozenset[int] | None = None
-    if "bsonType" in options:
-        names = options["bsonType"]
-        names = names if names.__class__ is list else [names]
-        wanted = frozenset(
-            code
-            for name in names
-            for code in _type_codes("bsonType", operands.string({"bsonType": name}, "bsonType"))
-        )
-
-    def check(value: Any) -> bool:
-        if value.__class__ is not Binary or value.subtype != _ENCRYPTED_SUBTYPE:
-            return False
-        if wanted is None:
-            return True
-        return len(value) > _ORIGINAL_TYPE_BYTE and value[_ORIGINAL_TYPE_BYTE] in wanted
-
-    def explain(value: Any) -> Document:
-        encrypted = value.__class__ is Binary and value.subtype == _ENCRYPTED_SUBTYPE
-        reason = "encrypted value has wrong type" if encrypted else "value was not encrypted"
-        return {"reason": reason}
-
-    return Rule(keyword, check, explain)

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pace
-from psdb_query.jsonschema import containers, operands, scalars
+from psdb_query.jsonschema import containers, encryption, operands, scalars
 from psdb_query.jsonschema.containers import Parse
 from psdb_query.jsonschema.rules import Rule, Schema, applies
 
@@ -37,10 +37,6 @@ def _unsupported(_spec: Document, keyword: str, _parse: Parse) -> None:
     raise MongoError(Code.FAILED_TO_PARSE, message)
 
 
-def _encrypt_metadata(spec: Document, keyword: str, _parse: Parse) -> None:
-    operands.document(spec, keyword)
-
-
 KEYWORDS: Final[dict[str, Compile]] = {
     "$ref": _unsupported,
     "$schema": _unsupported,
@@ -53,8 +49,8 @@ KEYWORDS: Final[dict[str, Compile]] = {
     "definitions": _unsupported,
     "dependencies": containers.dependencies_rule,
     "description": _text,
-    "encrypt": _scalar(scalars.encrypt_rule),
-    "encryptMetadata": _encrypt_metadata,
+    "encrypt": _scalar(encryption.encrypt_rule),
+    "encryptMetadata": encryption.check_metadata,
     "enum": _scalar(scalars.enum_rule),
     "exclusiveMaximum": _exclusive,
     "exclusiveMinimum": _exclusive,

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_server.auth.accounts import EXTERNAL, Account, Accounts, EffectiveRoles, Name
+from psdb_server.auth.grants import BYPASS_MAX_TIME, BYPASS_WRITE_BLOCK
 from psdb_server.auth.localhost_exception import LocalhostException
-from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER
+from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, allows
 from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import INTERNAL, PUBLIC, Check, not_authorized
 from psdb_server.dispatch.command import Command, RawReply, Request
@@ -112,6 +113,9 @@ def _check(request: Request, account: Account) -> None:
     check = Check(request, account)
     rule_of(request.command).requires(request, check)
     grants, generic = check.grants, request.generic
+    for bypass in (BYPASS_MAX_TIME, BYPASS_WRITE_BLOCK):
+        if allows(account.effective.privileges, *bypass):
+            grants.implied += (bypass,)
     if generic.raw_data:
         collections = dict.fromkeys(resource for resource, _action in grants.required)
         for resource in collections:

@@ -23,9 +23,12 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.stages.namespaces import foreign_names
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_server.auth.accounts import Name, role_documents
-from psdb_server.auth.resources import ANY_RESOURCE, Privilege, matching_patterns
+from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, Privilege, matching_patterns
 
 AUDIT_FIELD: Final = "$audit"
+BYPASS_MAX_TIME: Final = CLUSTER, "bypassDefaultMaxTimeMS"
+BYPASS_WRITE_BLOCK: Final = CLUSTER, "bypassWriteBlockingMode"
+"""These exempt a user from a setting. The grants carry them to the shards that enforce it."""
 _CACHED_MAX: Final = 16
 """The encoded field is cached only if it has at most this many privileges."""
 
@@ -74,6 +77,9 @@ class Grants(Struct):
         access = Access.READ if self.covers(db, view, Access.READ) else Access.METADATA
         for other in ((db, source), *foreign_names(pipeline, db)):
             self.imply(*other, access)
+
+    def includes(self, privilege: Privilege) -> bool:
+        return privilege in self.implied or privilege in self.required
 
     def covers(self, db: str, name: str, access: Access) -> bool:
         sufficient = _SUFFICIENT.get(access)

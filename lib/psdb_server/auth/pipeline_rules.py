@@ -87,6 +87,11 @@ def _sessions(_request: Request, check: Check, resource: Resource, spec: Any) ->
     check.grants.imply(*resource, Access.METADATA)
 
 
+def _query_stats(_request: Request, check: Check, _resource: Resource, spec: Any) -> None:
+    transforms = _option(spec, "transformIdentifiers") is not None
+    check.require(CLUSTER, "queryStatsReadTransformed" if transforms else "queryStatsRead")
+
+
 def _on_collection(action: str) -> _StageRule:
     return lambda _request, check, resource, _spec: check.require(resource, action)
 
@@ -108,7 +113,7 @@ SOURCE_STAGES: Final[dict[str, _StageRule]] = {
     "$listSessions": _sessions,
     "$planCacheStats": _on_collection("planCacheRead"),
     "$querySettings": _on_cluster("querySettings"),
-    "$queryStats": _on_cluster("queryStatsRead"),
+    "$queryStats": _query_stats,
     "$shardedDataDistribution": _on_cluster("shardedDataDistribution"),
 }
 """The stages that produce documents themselves. One that is not listed here is refused."""

@@ -4,11 +4,16 @@ The whole cluster adopts the highest time it sees, so a client must not be able 
 authentication enabled, a server signs each time it returns with a key that the cluster shares, and
 adopts a client's time only if the signature is valid. A time signed with an unknown key is ignored
 rather than rejected, because keys are rotated one server at a time.
+
+The key is that of the key file, until a server presents its certificate to its peers. Those may
+then have no key file, so it signs with a key that its replica set or its config servers store.
+Every server with TLS accepts both, which lets `clusterAuthMode` change one server at a time.
 """
 
 from __future__ import annotations
 
 import hmac
+from collections.abc import Callable
 from functools import lru_cache
 from hashlib import blake2b, sha256
 from typing import Any, Final, TypeAlias
@@ -25,16 +30,25 @@ NO_PROOF: Final = bytes(_HASH_BYTES), 0
 
 
 class TimeProofs:
-    """Signs and verifies cluster times for one node."""
+    """Signs and verifies cluster times for one node.
+
+    Attributes:
+        stored_key: Returns the stored key, if this server has it yet.
+    """
 
     def __init__(self, world: World) -> None:
         self._keys = {_key_id(key): sha256(key).digest() for key in world.time_keys}
         self._newest = next(iter(self._keys), 0)
+        self._tls = world.tls
+        self.needs_stored_key = bool(self._keys) and world.tls is not None
+        self.stored_key: Callable[[], bytes | None] = lambda: None
 
     def prove(self, time: int) -> Proof:
         """Sign a cluster time, given as an integer."""
         if not self._newest:
             return NO_PROOF
+        if self._tls is not None and self._tls.sends_x509 and (key := self.stored_key()):
+            return _hash(key, time), _key_id(key)
         return _hash(self._keys[self._newest], time), self._newest
 
     def holds(self, gossip: Document) -> bool:
@@ -47,6 +61,8 @@ class TimeProofs:
         signature: Any = gossip.get("signature")
         given = signature if type(signature) is dict else {}
         key = self._keys.get(given.get("keyId", 0)) if isinstance(given.get("keyId"), int) else None
+        if key is None and (stored := self.stored_key()) and _key_id(stored) == given.get("keyId"):
+            key = stored
         if key is None:
             return False
         proof = given.get("hash")
@@ -57,6 +73,7 @@ class TimeProofs:
         raise MongoError(Code.TIME_PROOF_MISMATCH, "Proof does not match the cluster time")
 
 
+@lru_cache(maxsize=8)
 def _key_id(key: bytes) -> int:
     """Return a key's id: a positive 63-bit integer that reveals nothing about the key."""
     return int.from_bytes(sha256(b"number" + key).digest()[:8], "big") >> 1 | 1

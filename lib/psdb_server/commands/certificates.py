@@ -76,7 +76,7 @@ async def rotate(request: Request) -> Reply:
     if tls is None:
         raise MongoError(Code.INVALID_SSL_CONFIGURATION, "no TLS is configured")
     try:
-        tls.rotate()
+        tls.rotate(request.node.world.clock.now_ms())
     except TlsError as error:
         raise MongoError(Code.INVALID_SSL_CONFIGURATION, str(error)) from None
     request.log.bind(component="NETWORK").info(

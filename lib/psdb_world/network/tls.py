@@ -46,6 +46,7 @@ class TlsOptions(Struct, frozen=True):
         invalid_hostnames: Skip host name validation on outgoing connections.
         disabled_protocols: Keys of `PROTOCOLS`.
         membership: The cluster authentication mode, one of `MEMBERSHIP`.
+        withholds_certificate: Present no certificate on outgoing connections.
     """
 
     mode: str
@@ -61,6 +62,7 @@ class TlsOptions(Struct, frozen=True):
     invalid_hostnames: bool = False
     disabled_protocols: tuple[str, ...] = ()
     membership: str = "keyFile"
+    withholds_certificate: bool = False
 
 
 class Tls:
@@ -76,10 +78,24 @@ class Tls:
         self.certificate: Certificate
         self.incoming: ssl.SSLContext
         self._outgoing: ssl.SSLContext
-        self.rotate()
+        self._load()
 
-    def rotate(self) -> None:
+    def rotate(self, now_ms: int) -> None:
         """Reload the files. Raises TlsError, and changes nothing, if one is unusable."""
+        self.check_dates(now_ms)
+        self._load()
+
+    def check_dates(self, now_ms: int) -> None:
+        """Raise TlsError if a certificate in the server's own files is not valid at this time."""
+        for path in filter(None, (self.options.certificate_key_file, self.options.cluster_file)):
+            found = _certificate(path)
+            if not found.begins.timestamp() <= now_ms / 1000 <= found.expires.timestamp():
+                raise TlsError(
+                    f"the certificate in {path} is expired or not yet valid: it is valid from "
+                    f"{found.begins} until {found.expires}"
+                )
+
+    def _load(self) -> None:
         options = self.options
         certificate = _certificate(options.certificate_key_file)
         incoming = _context(
@@ -175,7 +191,8 @@ def _context(
         context.options |= PROTOCOLS[name]
     try:
         # Without a callback, OpenSSL would prompt for a password on the terminal.
-        context.load_cert_chain(key_file, password=lambda: password or "")
+        if side == ssl.PROTOCOL_TLS_SERVER or not options.withholds_certificate:
+            context.load_cert_chain(key_file, password=lambda: password or "")
     except (OSError, ValueError) as error:
         raise TlsError(f"cannot use the certificate and key in {key_file}: {error}") from None
     for path in (authorities, options.crl_file):

@@ -14,6 +14,7 @@ from psdb_wire.connectors import addresses
 
 VERSION_COLLECTION: Final = "system.version"
 SHARD_IDENTITY: Final = "shardIdentity"
+TWO_SHARDS: Final = "hasTwoOrMoreShards"
 _KEY: Final = order.key(SHARD_IDENTITY)
 _VERSION_KEY: Final = order.key(1)
 
@@ -67,10 +68,28 @@ class ShardIdentity:
         return self._is_config_server or self.shard_name is not None
 
     @property
+    def has_had_two_shards(self) -> bool:
+        """Whether the cluster has ever had a second shard. A shard knows only with `--auth`."""
+        if not self._is_config_server:
+            return TWO_SHARDS in self._document()
+        found = [
+            self._storage.engine.collection("config", one) for one in ("shards", "removedShards")
+        ]
+        return sum(c.count for c in found if c is not None) > 1
+
+    @property
     def config_host(self) -> str | None:
         """The connection string of the cluster's config servers."""
         stored: str | None = self._document().get("configsvrConnectionString")
         return stored or self.given_config_host
+
+    def update(self, fields: Document) -> None:
+        """Change fields of the document, if there is one."""
+        engine, old = self._storage.engine, self._document()
+        if old and (collection := engine.collection("admin", VERSION_COLLECTION)) is not None:
+            with engine.unit() as unit:
+                unit.put(collection, old | fields)
+                unit.commit()
 
     def _document(self) -> Document:
         collection = self._storage.engine.collection("admin", VERSION_COLLECTION)

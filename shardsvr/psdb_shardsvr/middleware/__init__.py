@@ -24,6 +24,8 @@ write block
 
 The middleware around a write, outermost first:
 
+direct access
+    With `--auth`, refuses a user who has bypassed the routers. It also surrounds reads.
 local database
     Runs a write to `local` on a replica set member's unreplicated engine, under the fsync lock.
 settle

@@ -11,6 +11,8 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
+from psdb_server.auth.grants import BYPASS_MAX_TIME, BYPASS_WRITE_BLOCK
+from psdb_server.auth.resources import Privilege
 from psdb_server.diagnostics.counters import READS, WRITES
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
@@ -154,7 +156,11 @@ class Admissions:
         if settings.any_set:
             concern = concern or default_concern(settings, "defaultReadConcern")
             limit = settings.get(DEFAULT_MAX_TIME).get("readOperations")
-            if limit and request.body.get("maxTimeMS") is None:
+            if (
+                limit
+                and request.body.get("maxTimeMS") is None
+                and not _has(request, BYPASS_MAX_TIME)
+            ):
                 request.op.limit(clamp_to_long(limit))
         if concern:
             request.op.committed = concern.get("level") == "majority"
@@ -186,8 +192,12 @@ def allows_lookups(node: Any) -> bool:
     )
 
 
+def _has(request: Request, privilege: Privilege) -> bool:
+    return request.op.grants is not None and request.op.grants.includes(privilege)
+
+
 def check_write_block(settings: Settings, request: Request) -> None:
     """Raise UserWritesBlocked (371) for a user's write under `setUserWriteBlockMode`."""
-    if settings.any_set and settings.get(WRITE_BLOCK):
+    if settings.any_set and settings.get(WRITE_BLOCK) and not _has(request, BYPASS_WRITE_BLOCK):
         if request.db not in ("admin", "config", "local") or request.command.name in _ON_ADMIN:
             raise MongoError(Code.USER_WRITES_BLOCKED, "User writes blocked")

@@ -11,6 +11,7 @@ from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.middleware import Middleware
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.middleware.admissions import Admissions
+from psdb_shardsvr.middleware.direct_access import RESTRICTED, DirectAccess
 from psdb_shardsvr.middleware.local_database import LocalDatabase, uses_engine
 from psdb_shardsvr.middleware.no_op import (
     DeclaredAdmission,
@@ -69,8 +70,24 @@ def _local_step(local: LocalDatabase, writes: WriteLayers) -> Middleware:
     )
 
 
+def _direct_steps(direct: DirectAccess | None) -> tuple[Middleware, ...]:
+    if direct is None:
+        return ()
+    step = DeclaredMiddleware(
+        "direct access",
+        direct.restricted,
+        lambda command: command.name in RESTRICTED,
+        no_op=NoOp(per_epoch=direct.allows),
+    )
+    return (step,)
+
+
 def command_stack(
-    admissions: Admissions, reads: ReadConcernLayer, writes: WriteLayers, local: LocalDatabase
+    admissions: Admissions,
+    reads: ReadConcernLayer,
+    writes: WriteLayers,
+    local: LocalDatabase,
+    direct: DirectAccess | None,
 ) -> DeclaredStack:
     """Return the stack of commands outside transactions."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
@@ -113,6 +130,7 @@ def command_stack(
             DeclaredAdmission("write block", admissions.write_block, _writes, no_op=unset),
         ),
         (
+            *_direct_steps(direct),
             DeclaredMiddleware(
                 "read concern",
                 reads.at_level,
@@ -138,7 +156,7 @@ def command_stack(
 
 
 def transaction_stack(
-    admissions: Admissions, steps: StatementSteps, writes: WriteLayers
+    admissions: Admissions, steps: StatementSteps, writes: WriteLayers, direct: DirectAccess | None
 ) -> DeclaredStack:
     """Return the stack of commands that belong to a transaction."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
@@ -172,6 +190,7 @@ def transaction_stack(
             DeclaredAdmission("write block", admissions.write_block, _writes, no_op=unset),
         ),
         (
+            *_direct_steps(direct),
             DeclaredMiddleware("settle", writes.settled, _commits, no_op=unset),
             DeclaredMiddleware(
                 "fsync lock",

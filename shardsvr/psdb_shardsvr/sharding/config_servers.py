@@ -9,14 +9,10 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from psdb_base.documents import order
-from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.role import ReplicationRole
-from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION, ShardIdentity
-from psdb_shardsvr.core.storage import Storage
-from psdb_store.engine import Engine
+from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_wire.connectors import is_same_set
 from psdb_world.log import Logger
 
@@ -24,11 +20,7 @@ _POLL_SECONDS: Final = 1.0
 
 
 async def follow(
-    storage: Storage,
-    role: ReplicationRole,
-    identity: ShardIdentity,
-    peers: ClusterPeers,
-    log: Logger,
+    role: ReplicationRole, identity: ShardIdentity, peers: ClusterPeers, log: Logger
 ) -> None:
     """Persist each change, until canceled."""
     while True:
@@ -36,30 +28,19 @@ async def follow(
         if not role.is_primary or identity.shard_name is None or identity.config_host is None:
             continue
         try:
-            await _update(storage, identity, peers, log)
+            await _update(identity, peers, log)
         except MongoError as error:
             log.warning(7200014, "Failed to update the shard identity", error=str(error))
 
 
-async def _update(
-    storage: Storage, identity: ShardIdentity, peers: ClusterPeers, log: Logger
-) -> None:
+async def _update(identity: ShardIdentity, peers: ClusterPeers, log: Logger) -> None:
     host, recorded = peers.config.follow(), identity.config_host
     if host is not None and recorded is not None and not is_same_set(host, recorded):
-        _write(storage.engine, {"configsvrConnectionString": host})
+        identity.update({"configsvrConnectionString": host})
         log.info(22740, "Updating config server connection string", connectionString=host)
     elif identity.cluster_id is None:
         reply = await peers.config.command("config", {"find": "version"})
         for row in reply["cursor"]["firstBatch"]:
             if identity.config_host == recorded and identity.cluster_id is None:
-                _write(storage.engine, {"clusterId": row["clusterId"]})
+                identity.update({"clusterId": row["clusterId"]})
                 log.info(7200034, "Adopted the cluster id", clusterId=str(row["clusterId"]))
-
-
-def _write(engine: Engine, fields: Document) -> None:
-    collection = engine.collection("admin", VERSION_COLLECTION)
-    record = None if collection is None else collection.by_id(order.key(SHARD_IDENTITY))
-    if collection is not None and record is not None:
-        with engine.unit() as unit:
-            unit.put(collection, {**record.document(), **fields})
-            unit.commit()

@@ -10,9 +10,15 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.change_streams.events import changes_of
 from psdb_shardsvr.change_streams.feed import READ_ENTRIES
-from psdb_shardsvr.core.shard_identity import SHARD_IDENTITY, VERSION_COLLECTION, is_of_cluster
+from psdb_shardsvr.core.shard_identity import (
+    SHARD_IDENTITY,
+    TWO_SHARDS,
+    VERSION_COLLECTION,
+    is_of_cluster,
+)
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
@@ -48,6 +54,8 @@ async def set_identity(request: Request[Member]) -> Reply:
     document: Document = {"_id": SHARD_IDENTITY, "shardName": name}
     if (cluster_id := sender or identity.cluster_id) is not None:
         document["clusterId"] = cluster_id
+    if identity.has_had_two_shards:
+        document[TWO_SHARDS] = True
     if config is not None:
         document["configsvrConnectionString"] = config
     with member.engine.unit() as unit:
@@ -55,6 +63,18 @@ async def set_identity(request: Request[Member]) -> Reply:
             _delete_metadata(member.engine, unit)
         unit.put(collection, document)
         unit.commit()
+    return {}
+
+
+async def set_security(request: Request[Member]) -> Reply:
+    """Adopt what `psdb_configsvr.shards.security` announces."""
+    member = request.node
+    await member.catalog.for_write("admin", VERSION_COLLECTION)
+    if request.args["twoShards"] and not member.identity.has_had_two_shards:
+        member.identity.update({TWO_SHARDS: True})
+    if request.args["timeKey"]:  # it is fetched, because `currentOp` and the log show commands
+        reply = await member.peers.config.command("admin", {"_configsvrGetTimeKey": 1})
+        await time_key.ensure(member.engine, member.catalog, reply["key"])
     return {}
 
 
@@ -151,6 +171,14 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         help="Internal: report whether all migrations have finished.",
+    ),
+    Command(
+        "_shardsvrSetSecurity",
+        set_security,
+        (Field("twoShards", "bool", required=True), Field("timeKey", "bool", required=True)),
+        admin_only=True,
+        writes=True,
+        help="Internal: adopt the cluster's rule for direct access and its key for times.",
     ),
     Command(
         "_shardsvrSetIdentity",

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_query import jsonschema
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of
 from psdb_query.filters import compile_filter
@@ -68,6 +69,7 @@ def checked_options(request: Request[Member]) -> Document:
         raise MongoError(Code.INVALID_OPTIONS, "the 'temp' field is an invalid option")
     _check_together(args)
     check_validator(request)
+    _check_encryption(args)
     _check_engines(args)
     if "clusteredIndex" in args:
         _check_not_sized(args)
@@ -195,6 +197,17 @@ def _refuse_given(args: Document, names: tuple[str, ...], message: str) -> None:
 def _check_engines(args: Document) -> None:
     for engines in (args, args.get("indexOptionDefaults", {})):
         check_engine_options(engines.get("storageEngine", {}))
+
+
+def _check_encryption(options: Document) -> None:
+    """Refuse the settings under which plaintext that violates `encrypt` is stored or logged."""
+    is_lenient = options.get("validationAction", "error") != "error"
+    if is_lenient or options.get("validationLevel") == "moderate":
+        if any(jsonschema.encryption.encrypting_schemas(options.get("validator") or {})):
+            raise MongoError(
+                Code.QUERY_FEATURE_NOT_ALLOWED,
+                "Encryption-related validator keywords are not allowed in this context",
+            )
 
 
 def check_validator(request: Request[Member]) -> None:
@@ -358,6 +371,8 @@ def changed_options(request: Request[Member], collection: Collection) -> Documen
     for name in ("pipeline", "validationAction", "validationLevel", "validator", "viewOn"):
         if name in args:
             options[name] = args[name]
+    if not args.keys().isdisjoint(("validationAction", "validationLevel", "validator")):
+        _check_encryption(options)
     if options.get("validator") == {}:
         del options["validator"]
     if "timeseries" in args:

@@ -125,6 +125,8 @@ def _require_privileges(request: Request[Member], check: Check) -> None:
             check.require(CLUSTER, "useUUID")
         if entry["op"] == "c":
             nested = nested_request(request, *_command_of(entry))
+            if "ui" in entry and nested.command.name == "create":
+                check.require(CLUSTER, "forceUUID")
             rule_of(nested.command).requires(nested, check)
             continue
         found = None if "ui" not in entry else request.node.engine.catalog.by_uuid.get(_uuid(entry))

@@ -1,0 +1,94 @@
+"""Direct connections to the shards of a cluster with authentication."""
+
+from __future__ import annotations
+
+import pytest
+from pymongo import MongoClient
+
+from e2e.clients.test_backup import good
+from e2e.recovery.test_cluster_recovery import ByHand
+from integration.access import direct_shards
+from integration.access.conftest import logged_in
+from support.errors import code_of
+from support.waiting import wait_until
+
+pytestmark = pytest.mark.workload
+
+
+def initiate(cluster, name, **options):
+    """Initiate a set of one member, and create its user `root`."""
+    with MongoClient(cluster.servers[name].uri, directConnection=True, **options) as client:
+        members = [{"_id": 0, "host": f"127.0.0.1:{cluster.ports[name][0]}"}]
+        config = {"_id": name, "members": members, "configsvr": name == "config"}
+        client.admin.command("replSetInitiate", config)
+        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+        client.admin.command("createUser", "root", pwd="p", roles=["root"])
+
+
+def key_flags(directory):
+    (key := directory / "key").write_text("thekeyofthiscluster")
+    key.chmod(0o600)
+    return ["--keyFile", str(key)]
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    cluster = ByHand(tmp_path, flags=("--auth", *key_flags(tmp_path)))
+    with cluster.running():
+        for name in cluster.servers:
+            initiate(cluster, name)
+        yield cluster
+
+
+def test_a_shard_refuses_what_mongodb_does(cluster):
+    with logged_in(cluster.router, "root") as router:
+        found = direct_shards.refusals(router, [cluster.host("a"), cluster.host("b")])
+    recorded = direct_shards.FILE.read_text(encoding="utf-8").splitlines()[2:]
+    assert set(found) == {line for line in recorded if "analyzeShardKey" not in line}
+
+
+def test_an_application_loses_its_access_with_the_second_shard(cluster, tmp_path):
+    shard = cluster.servers["a"]
+    with (
+        logged_in(cluster.router, "root") as router,
+        logged_in(shard, "root") as root,
+        logged_in(cluster.servers["b"], "root") as other,
+        logged_in(shard, "app") as app,
+    ):
+        root.admin.command("createUser", "app", pwd="p", roles=["readWriteAnyDatabase"])
+        for client in (router, root, other):
+            client.admin.command("createUser", "tool", pwd="p", roles=["backup", "clusterMonitor"])
+        app.shop.create_collection("o")
+        router.admin.command("addShard", cluster.host("a"))
+        for _ in range(40):  # so that both take the fast path
+            app.shop.o.insert_one({})
+        for _ in range(40):
+            app.shop.o.find_one({"_id": 1})
+        router.admin.command("addShard", cluster.host("b"))
+        assert code_of(app.shop.o.insert_one, {}) == code_of(app.shop.o.find_one, {"_id": 1}) == 13
+        with app.start_session() as session:
+            session.start_transaction()
+            assert code_of(app.shop.o.delete_many, {}, session=session) == 13
+        login = "--username", "tool", "--password", "p"
+        for server in (cluster.router, shard):
+            good("backup", str(tmp_path / f"backup{server.port}"), "--uri", server.uri, *login)
+            assert "PRIMARY" in good("status", f"127.0.0.1:{server.port}", *login).upper()
+        shard.stop()
+        shard.start()
+        wait_until(lambda: code_of(app.shop.o.insert_one, {}) == 13)
+        root.admin.command("grantRolesToUser", "app", roles=["directShardOperations"])
+        assert app.shop.o.count_documents({}) == 40
+
+
+def test_only_privileged_users_bypass_cluster_settings(cluster):
+    slow = [{"$group": {"_id": {"$sum": {"$range": [0, "$n"]}}}}]
+    with logged_in(cluster.router, "root") as root, logged_in(cluster.router, "app") as app:
+        root.admin.command("addShard", cluster.host("a"))
+        root.admin.command("createUser", "app", pwd="p", roles=["readWriteAnyDatabase"])
+        root.shop.o.insert_many({"n": 20_000} for _ in range(300))
+        root.admin.command({"setUserWriteBlockMode": 1, "global": True})
+        assert code_of(app.shop.o.delete_one, {}) == 371
+        assert root.shop.o.delete_one({}).deleted_count == 1
+        root.admin.command("setClusterParameter", {"defaultMaxTimeMS": {"readOperations": 1}})
+        assert code_of(app.shop.o.aggregate, slow) == 50
+        assert len(root.shop.o.aggregate(slow).to_list()) == 1
