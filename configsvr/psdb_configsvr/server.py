@@ -9,6 +9,7 @@ from psdb_configsvr.catalog import settings, sharding_catalog
 from psdb_configsvr.commands.table import CONFIG_COMMANDS
 from psdb_configsvr.ddl import (
     alter_collection,
+    create_indexes,
     drop_collection,
     drop_database,
     move_primary,
@@ -24,6 +25,7 @@ from psdb_world.ports import World
 
 COORDINATED: Final = (
     alter_collection.ALTER,
+    create_indexes.CREATE_INDEXES,
     drop_collection.DROP,
     drop_database.DROP_DATABASE,
     FOREIGN_MOVE,

@@ -60,9 +60,6 @@ class Router(Node):
         config: The channel to the config server.
         connect: Opens a channel to a shard, given its `host` string.
         clock: The cluster clock, if it is shared with other nodes in this process.
-
-    Attributes:
-        new_indexes: For each running `createIndexes`, its namespace and the indexes that it adds.
     """
 
     role = "mongos"
@@ -97,7 +94,6 @@ class Router(Node):
             KeylessWriter(routing, self.contexts, world.random, clock),
             DocumentMover(routing, clock, world.random, self.transactions),
         )
-        self.new_indexes: list[tuple[str, list[str]]] = []
         self.sampler = QuerySampler(world, config)
         self.heartbeat = Heartbeat(
             world, routing, self.sampler, lambda: self.host, self.parameters.version

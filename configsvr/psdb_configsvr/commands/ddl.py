@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from bson.binary import Binary
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import check_pattern
 from psdb_configsvr.catalog import engines, routing
-from psdb_configsvr.ddl.alter_collection import ALTER
+from psdb_configsvr.ddl.alter_collection import ALTER, join
+from psdb_configsvr.ddl.create_indexes import CREATE_INDEXES, state_document
 from psdb_configsvr.ddl.drop_collection import DROP
 from psdb_configsvr.ddl.drop_database import DROP_DATABASE
 from psdb_configsvr.ddl.move_primary import MOVE_PRIMARY
@@ -23,7 +22,6 @@ from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import check_new_collection_name, split_namespace
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.coordinated import run_coordinator
-from psdb_world.futures import shield
 
 
 async def alter_collection(request: Request[ConfigMember]) -> Reply:
@@ -36,12 +34,16 @@ async def alter_collection(request: Request[ConfigMember]) -> Reply:
 
 
 async def join_alterations(request: Request[ConfigMember]) -> Reply:
-    """Wait for the running `collMod` or `dropIndexes` of a collection, if any."""
-    for change in list(request.node.coordinators.running):
-        if change.kind is ALTER and change.ns == request.target and change.has_begun:
-            with suppress(MongoError):
-                await shield(change.answer)
+    """Serve a router of version 0.4.0, which sends `createIndexes` to the shards itself."""
+    await join(request.node.cluster, str(request.target))
     return {}
+
+
+async def create_indexes(request: Request[ConfigMember]) -> Reply:
+    """Build indexes on a collection's shards, and return their `replies`."""
+    args = request.args
+    document = state_document(str(request.target), args["uuid"], args["key"], args["command"])
+    return await run_coordinator(request, CREATE_INDEXES, request.node.cluster, document)
 
 
 async def drop_collection(request: Request[ConfigMember]) -> Reply:
@@ -129,6 +131,19 @@ COMMANDS = (
         admin_only=True,
         writes=True,
         help="Internal: change the options or indexes of a collection on all shards.",
+    ),
+    Command(
+        "_configsvrCreateIndexes",
+        create_indexes,
+        (
+            Field("uuid", "uuid", required=True),
+            Field("key", "object", required=True),
+            Field("command", "object", required=True),
+        ),
+        target="string",
+        admin_only=True,
+        writes=True,
+        help="Internal: build indexes on all shards of a collection.",
     ),
     Command(
         "_configsvrJoinAlterations",

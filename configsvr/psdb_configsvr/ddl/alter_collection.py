@@ -3,13 +3,11 @@
 Every shard must apply these commands in the same order, and none may miss one, or the shards'
 definitions would differ. The DDL lock orders them, and the state document makes a command reach a
 shard that is down. The first shard decides: if it refuses the command, no other receives it.
-
-`createIndexes` is not run here, because a build must not hold the lock. The router that sends it
-checks the result afterward (`psdb_router.commands.routed.indexes`).
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any, Final
 
 from psdb_base.documents import order
@@ -25,9 +23,10 @@ from psdb_configsvr.shards.participants import shard_row
 from psdb_configsvr.shards.source import Source
 from psdb_query.filters.operands import is_true
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
+from psdb_world.futures import shield
 
-_TRANSIENT_CODES: Final = RETRYABLE_CODES | {
+TRANSIENT_CODES: Final = RETRYABLE_CODES | {
     Code.FAILED_TO_SATISFY_READ_PREFERENCE,
     Code.OUT_OF_DISK_SPACE,
     Code.STALE_CONFIG,
@@ -40,6 +39,8 @@ async def _validate(change: Coordinator[ClusterContext]) -> bool:
     chunk_map = _chunk_map(change)
     if chunk_map is None:
         raise MongoError(Code.STALE_CONFIG, f"{ns} has been replaced", extra={"ns": ns})
+    if change.document.get("partial"):  # it drops no index that all owners have
+        return True
     source = await Source.look_up(cluster, ns)
     specs, needed = _specs(source), _shard_key_indexes(chunk_map, source)
     target = command.get("index")
@@ -61,9 +62,9 @@ async def _validate(change: Coordinator[ClusterContext]) -> bool:
             )
         for shard, part in source.parts.items():
             if not _named(part["indexes"], wanted):  # the shard words the error
-                await _send(cluster, chunk_map, shard, command)
+                await send(cluster, chunk_map, shard, command)
             elif is_true(target.get("unique", False)):
-                await _send(cluster, chunk_map, shard, {**command, "dryRun": True})
+                await send(cluster, chunk_map, shard, {**command, "dryRun": True})
     return True
 
 
@@ -109,20 +110,18 @@ def _takes_all(removed: list[str], needed: list[str]) -> bool:
 
 
 async def _apply(change: Coordinator[ClusterContext]) -> None:
-    """Run the command on the owners, and then on the primary shard, which lists the collection."""
     cluster, command, chunk_map = change.context, _command(change), _chunk_map(change)
     if chunk_map is None:
         return
     if change.document.get("partial"):
         command["index"] = await _partial_indexes(cluster, change.ns, command["index"])
-    primary = routing.database_row(cluster.store, change.ns.partition(".")[0])["primary"]
     replies: Document = {}
     failure: MongoError | None = None
-    for shard in dict.fromkeys([*chunk_map.owners, primary]):
+    for shard in recipients(cluster, chunk_map):
         try:
-            reply = await _send(cluster, chunk_map, shard, command)
+            reply = await send(cluster, chunk_map, shard, command)
         except MongoError as error:
-            if error.code in _TRANSIENT_CODES:
+            if error.code in TRANSIENT_CODES:
                 raise
             if shard in chunk_map.owners:  # another shard adopts the result when it gets a chunk
                 failure = failure or error
@@ -146,11 +145,26 @@ async def _partial_indexes(cluster: ClusterContext, ns: str, names: list[str]) -
         name
         for name in names
         if name not in building
+        and name not in ("*", "_id_")  # a refused command may have named them
         and any(name not in specs or specs[name] != found[0].get(name) for specs in found)
     ]
 
 
-async def _send(
+async def join(cluster: ClusterContext, ns: str) -> None:
+    """Wait for the running `collMod` or `dropIndexes` of a collection, if any."""
+    for change in list(cluster.coordinators.running):
+        if change.kind is ALTER and change.ns == ns and change.has_begun:
+            with suppress(MongoError):
+                await shield(change.answer)
+
+
+def recipients(cluster: ClusterContext, chunk_map: ChunkMap) -> list[str]:
+    """Return the owners, and then the primary shard, which lists the collection."""
+    primary = routing.database_row(cluster.store, chunk_map.ns.partition(".")[0])["primary"]
+    return list(dict.fromkeys([*chunk_map.owners, primary]))
+
+
+async def send(
     cluster: ClusterContext, chunk_map: ChunkMap, shard: str, command: Document
 ) -> Document:
     """Run a command with its shard version, since a migration can outlive a config primary."""
@@ -167,7 +181,7 @@ ALTER = Kind(
     COORDINATORS,
     (Phase("apply", _apply),),
     begin=_validate,
-    locks=lambda document: (document["_id"],),
+    locks=own_lock,
     releases_locks=True,
     late="will be changed as soon as all of its shards are reachable",
 )

@@ -11,7 +11,7 @@ from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.catalog.zones import with_chunks
 from psdb_configsvr.shards.participants import command_on
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
 
 
 async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
@@ -61,7 +61,7 @@ DROP = Kind(
     COORDINATORS,
     (Phase("dropParts", _drop_parts),),
     begin=_remove_from_catalog,
-    locks=lambda document: (document["_id"],),
+    locks=own_lock,
     releases_locks=True,
     late="is dropped, but not on all shards yet",
 )

@@ -32,7 +32,7 @@ from psdb_configsvr.shards.participants import (
     unblock,
 )
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
 
 
 async def _begin(change: Coordinator[ClusterContext]) -> bool:
@@ -115,6 +115,6 @@ DROP_DATABASE = Kind(
     COORDINATORS,
     (Phase("drop", _drop, undo=unblock),),
     begin=_begin,
-    locks=lambda document: (document["_id"],),
+    locks=own_lock,
     late="is dropped, but not on all shards yet",
 )

@@ -22,7 +22,7 @@ from psdb_configsvr.shards.participants import (
     unblock,
 )
 from psdb_configsvr.shards.source import Source
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
 
 
 async def _needs_move(change: Coordinator[ClusterContext]) -> bool:
@@ -121,5 +121,5 @@ MOVE_PRIMARY = Kind(
     COORDINATORS,
     (Phase("clone", _clone, undo=_rollback, attempts=4), Phase("release", _release)),
     begin=_needs_move,
-    locks=lambda document: (document["_id"],),
+    locks=own_lock,
 )

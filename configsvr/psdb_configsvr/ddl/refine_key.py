@@ -20,7 +20,7 @@ from psdb_configsvr.shard_keys import time_series
 from psdb_configsvr.shard_keys.key_indexes import usable_index
 from psdb_configsvr.shards.participants import block, check_not_fenced, command_on, unblock
 from psdb_query.describe import text_of
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
 
 
 async def _is_new(change: Coordinator[ClusterContext]) -> bool:
@@ -87,5 +87,5 @@ REFINE = Kind(
     COORDINATORS,
     (Phase("commit", _commit, undo=unblock, attempts=4), Phase("release", unblock)),
     begin=_is_new,
-    locks=lambda document: (document["_id"],),
+    locks=own_lock,
 )

@@ -19,7 +19,7 @@ from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source
 from psdb_server.arguments.namespaces import OUT_PREFIX, split_namespace
 from psdb_server.arguments.out_target import check_unchanged
-from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, database_and_own_lock
 from psdb_store.records.collection import split_options
 
 
@@ -119,5 +119,5 @@ RENAME = Kind(
     COORDINATORS,
     (Phase("commit", _commit, undo=_open, attempts=10), Phase("release", _open)),
     begin=_is_new,
-    locks=lambda args: (args["_id"].partition(".")[0], args["_id"], args["to"]),
+    locks=lambda args: (*database_and_own_lock(args), args["to"]),
 )

@@ -29,7 +29,13 @@ from psdb_configsvr.shards.participants import (
 )
 from psdb_query.describe import text_of
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import (
+    AttemptAbortedError,
+    Coordinator,
+    Kind,
+    Phase,
+    database_and_own_lock,
+)
 
 _NO_INDEX: Final = 6373200
 
@@ -181,5 +187,5 @@ SHARD_COLLECTION = Kind(
     COORDINATORS,
     (Phase("commit", _commit, undo=unblock, attempts=4), Phase("release", _release)),
     begin=_is_new,
-    locks=lambda document: (split_namespace(document["_id"])[0], document["_id"]),
+    locks=database_and_own_lock,
 )

@@ -24,7 +24,13 @@ from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.foreign import leases
 from psdb_configsvr.foreign.copying import DatabaseCopy, RemoteDatabase
 from psdb_configsvr.shards import participants
-from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import (
+    AttemptAbortedError,
+    Coordinator,
+    Kind,
+    Phase,
+    own_lock,
+)
 from psdb_world.hybrid_clock import timestamp_to_int
 
 _CURSOR_LOST: Final = (Code.CURSOR_NOT_FOUND, Code.QUERY_PLAN_KILLED)
@@ -167,6 +173,6 @@ FOREIGN_MOVE = Kind(
         Phase("release", ForeignMove.release),
     ),
     begin=ForeignMove.is_possible,
-    locks=lambda document: (document["_id"],),
+    locks=own_lock,
     make=ForeignMove,
 )

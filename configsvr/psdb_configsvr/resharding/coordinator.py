@@ -36,7 +36,13 @@ from psdb_configsvr.shard_keys.initial_chunks import Part
 from psdb_configsvr.shard_keys.key_indexes import default_collation, index_for, usable_index
 from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source, ownership
-from psdb_shardsvr.coordination.coordinator import AttemptAbortedError, Coordinator, Kind, Phase
+from psdb_shardsvr.coordination.coordinator import (
+    AttemptAbortedError,
+    Coordinator,
+    Kind,
+    Phase,
+    database_and_own_lock,
+)
 from psdb_shardsvr.resharding.recipient import temporary_ns
 
 _ATTEMPTS: Final = 100
@@ -261,5 +267,5 @@ RESHARD = Kind(
     ),
     begin=Resharding.is_needed,
     make=Resharding,
-    locks=lambda document: (document["_id"].partition(".")[0], document["_id"]),
+    locks=database_and_own_lock,
 )

@@ -299,7 +299,7 @@ class Coordinator(Generic[ContextT]):
             if attempts is not None:
                 attempts -= 1
                 if not attempts or not _is_retryable(failure):
-                    await self._retry_until_done(Coordinator._forget)
+                    await self._retry_until_done(Coordinator.finish)
                     raise failure
             await self._pause(failure)
             failure = None
@@ -313,8 +313,8 @@ class Coordinator(Generic[ContextT]):
             else:
                 return
 
-    async def _forget(self) -> None:
-        """Remove the state document of an aborted operation."""
+    async def finish(self) -> None:
+        """Remove the state document, so that no further phase runs."""
         self._write([], [(self.kind.collection, self.document["_id"])])
         await self.settled()
 
@@ -357,6 +357,15 @@ class Coordinator(Generic[ContextT]):
 
 async def _always(_change: Coordinator[Any]) -> bool:
     return True
+
+
+def own_lock(document: Document) -> tuple[str, ...]:
+    """The `Kind.locks` of an operation that locks only what its `_id` names."""
+    return (document["_id"],)
+
+
+def database_and_own_lock(document: Document) -> tuple[str, ...]:
+    return document["_id"].partition(".")[0], document["_id"]
 
 
 class Kind(Struct, frozen=True):

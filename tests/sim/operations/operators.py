@@ -110,6 +110,7 @@ class Tenant(Operator):
         super().__init__(trial, name)
         self.names = []
         self._free = []
+        self._indexer = Operator(trial, "indexer")
 
     def _unused_name(self):
         self.number += 1
@@ -120,7 +121,51 @@ class Tenant(Operator):
         if name is None:
             if len(self.names) < 2:
                 await self._create()
-        elif roll < 0.3:
+        elif self.rng.random() < 0.4:
+            await self._race(name, 0.3 + 0.7 * roll)
+        else:
+            await self._change(name, roll)
+
+    async def _race(self, name, roll):
+        """Build an index while the collection is moved, renamed or dropped."""
+        self.number += 1
+        path, before = f"race{self.number}", set(self.names)
+        spec = {"key": {path: 1}, "name": path}
+        if self.rng.random() < 0.3:  # only a shard with two documents of one key refuses it
+            spec["key"] = {"k": 1, path: 1}
+            spec |= {"unique": True, "partialFilterExpression": {"twin": True}}
+
+        async def build():
+            await asyncio.sleep(self.rng.random() ** 3 / 5)
+            return await self._indexer.send(
+                Order({"createIndexes": name, "indexes": [spec]}, db=DB)
+            )
+
+        building, terms = asyncio.ensure_future(build()), self.trial.terms()
+        try:
+            await asyncio.sleep(self.rng.random() ** 3 / 10)
+            await self._change(name, roll)
+        finally:
+            reply = await building
+            self._free = [one for one in self._free if one != name]  # the build may have created it
+        if not self._indexer.was_repeated and terms == self.trial.terms():
+            names = [name, *set(self.names) - before]
+            having = [one for one in names if await self._has_index(one, path)]
+            is_dropped = roll >= 0.85
+            counts = (0, 1) if reply is None or is_dropped else (1,)
+            expect(len(having) in counts, f"{path} is on {having} after {reply}")
+
+    async def _has_index(self, name, path):
+        try:
+            reply = await self.client.command(DB, {"listIndexes": name})
+        except MongoError as error:
+            if error.code != 26:
+                raise
+            return False
+        return any(row["name"] == path for row in reply["cursor"]["firstBatch"])
+
+    async def _change(self, name, roll):
+        if roll < 0.3:
             self.number += 1
             await self.insert(name, document(self.rng, f"{self.name}-{self.number}"))
         elif roll < 0.55:
@@ -140,7 +185,13 @@ class Tenant(Operator):
         self.names.append(name)
         if self.rng.random() < 0.7:
             await self.send(Order({"shardCollection": f"{DB}.{name}", "key": {"k": 1}}))
-        await self.insert(name, document(self.rng, "first"))
+        for identifier in ("first", "second"):
+            await self.insert(name, document(self.rng, identifier) | {"k": 1, "twin": True})
+        await self.send(
+            Order(
+                {"moveRange": f"{DB}.{name}", "min": {"k": 50}, "toShard": self.generator.shard()}
+            )
+        )
 
     async def _rename(self, name, to):
         reply = await self.send(Order({"renameCollection": f"{DB}.{name}", "to": f"{DB}.{to}"}))

@@ -93,6 +93,10 @@ class OperationsScenario(ShardedScenario):
         writers = [Writer(self, "w0"), Writer(self, "w1"), Transactor(self, "transactor")]
         return [*self.movers, *self.scanners, *writers, self.restores.taker]
 
+    def terms(self):
+        """Return a value that changes with every failover, after which routers repeat commands."""
+        return [node.node and node.member.engine.writer.term for node in self.nodes]
+
     def changes(self):
         return dict(sum((mover.done for mover in self.movers), Counter()))
 

@@ -1,15 +1,11 @@
 """Commands that change the indexes or options of a collection that the catalog tracks.
 
-The config server runs `collMod` and `dropIndexes`, one at a time. An index build can take hours and
-must stay abortable, so the router sends `createIndexes` to the shards itself. Afterward it waits
-for the config server's current change, and checks that all owners have the same indexes.
+The router checks them against the shard key, and a coordinator on the config server runs them.
 """
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from typing import Any
+from typing import Any, Final
 
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
@@ -18,13 +14,13 @@ from psdb_query.describe import text_of
 from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import describe_parts
-from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed.catalog import combined, on_all
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import without_times
-from psdb_world.futures import shield
+
+_PASSED_ON: Final = ("apiStrict", "apiVersion", "comment", "rawData", "writeConcern")
 
 
 async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
@@ -37,17 +33,15 @@ async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
             ):
                 reason = "cannot set 'prepareUnique' for index"
                 _check_unique(chunk_map, spec, Code.INVALID_OPTIONS, reason)
-    reply = await _on_config(router, chunk_map, Passthrough.of(request).command_fields())
+    command = Passthrough.of(request).command_fields()
+    return await _on_config(router, "_configsvrAlterCollection", chunk_map, command=command)
+
+
+async def _on_config(router: Router, name: str, chunk_map: ChunkMap, **fields: Any) -> Document:
+    reply = await router.run_ddl({name: chunk_map.ns, "uuid": chunk_map.row["uuid"], **fields})
     if not reply.get("replies"):
         raise _stale(chunk_map)
-    return combined(router, {name: without_times(row) for name, row in reply["replies"].items()})
-
-
-async def _on_config(
-    router: Router, chunk_map: ChunkMap, command: Document, **options: bool
-) -> Document:
-    fields = {"uuid": chunk_map.row["uuid"], "command": command, **options}
-    return await router.run_ddl({"_configsvrAlterCollection": chunk_map.ns, **fields})
+    return combined(router, {shard: without_times(row) for shard, row in reply["replies"].items()})
 
 
 async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
@@ -63,67 +57,12 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
                 Code.CANNOT_CREATE_INDEX,
                 "cannot create index with 'unique' or 'prepareUnique' option over",
             )
-    names = [spec["name"] for spec in specs if type(spec.get("name")) is str]
-    # A failure must leave an index in which the shards already differed, unless a drop or another
-    # build is why.
-    if uneven := await _uneven(router, chunk_map, names):
-        await router.run_ddl({"_configsvrJoinAlterations": chunk_map.ns})
-        uneven = await _uneven(router, chunk_map, uneven)
-    building = {name for ns, built in router.new_indexes if ns == chunk_map.ns for name in built}
-    new = [name for name in names if name not in uneven or name in building]
-    router.new_indexes.append((chunk_map.ns, new))
-    try:
-        reply = await retry_on_stale(
-            router.routing, chunk_map.ns, lambda: _build(request, chunk_map)
-        )
-    except (MongoError, asyncio.CancelledError):
-        if new:
-            taken_back = router.services.keep(_take_back(router, chunk_map, new))
-            if request.op.killed is None and not request.connection.closed:
-                await shield(taken_back)
-        raise
-    finally:
-        router.new_indexes.remove((chunk_map.ns, new))
-    if reply is None:
-        raise _stale(chunk_map)
-    return reply
-
-
-async def _build(request: Request[Router], original: ChunkMap) -> Document | None:
-    """Build the indexes on the current owners. Return None if the collection has been replaced."""
-    router = request.node
-    placement = await router.routing.find(request.db, request.target)
-    chunk_map = placement if isinstance(placement, ChunkMap) else placement.moved
-    if chunk_map is None or chunk_map.row["timestamp"] != original.row["timestamp"]:
-        return None
-    reply = await on_all(request, chunk_map)
-    if len(chunk_map.owners) > 1:
-        # A `dropIndexes`, or the cleanup of an earlier attempt, may be under way.
-        await router.run_ddl({"_configsvrJoinAlterations": chunk_map.ns})
-        found = await _indexes(router, chunk_map)
-        if not all(_is_everywhere(spec, found) for spec in request.body["indexes"]):
-            raise _stale(chunk_map)
-    return reply
-
-
-def _is_everywhere(spec: Document, found: list[dict[str, Document]]) -> bool:
-    """Return whether all owners have an index. One such as `_id_` can exist under another name."""
-    if any(spec["name"] in indexes for indexes in found):
-        return all(spec["name"] in indexes for indexes in found)
-    return spec["key"] == {"_id": 1} or any(one["key"] == spec["key"] for one in found[0].values())
-
-
-async def _uneven(router: Router, chunk_map: ChunkMap, names: list[str]) -> list[str]:
-    """Return the names of the indexes that not all owners have alike."""
-    found = await _indexes(router, chunk_map)
-    return [name for name in names if any(one.get(name) != found[0].get(name) for one in found)]
-
-
-async def _take_back(router: Router, chunk_map: ChunkMap, names: list[str]) -> None:
-    """Drop the indexes that only some shards have. The client gets the original error."""
-    command = {"dropIndexes": chunk_map.ns.partition(".")[2], "index": names}
-    with contextlib.suppress(MongoError):
-        await _on_config(router, chunk_map, command, partial=True)
+    if request.op.transaction is not None:  # it can only confirm indexes that exist
+        return await on_all(request, chunk_map)
+    command = Passthrough.of(request).command_fields()
+    command |= {name: request.body[name] for name in _PASSED_ON if name in request.body}
+    key = chunk_map.row["key"]
+    return await _on_config(router, "_configsvrCreateIndexes", chunk_map, command=command, key=key)
 
 
 async def _indexes(router: Router, chunk_map: ChunkMap) -> list[dict[str, Document]]:

@@ -61,9 +61,17 @@ async def create_indexes(request: Request[Member]) -> Reply:
     checked = _check_before_creation(request, found)
     if request.op.snapshot is not None:
         return in_transactions.create_indexes(request, specs)
-    if found is None and (reply := await _create_with_collection(request, name, checked)):
+    uuid = request.args.get("collectionUUID")
+    if (
+        found is None
+        and uuid is None
+        and (reply := await _create_with_collection(request, name, checked))
+    ):
         return reply
     while True:
+        if uuid is not None:  # a rename or a drop must not make this create the collection anew
+            await member.collections.ready(request.op, request.db, name, Access.METADATA)
+            member.collections.check_uuid(request.op, request.db, name, uuid)
         existed = member.collections.latest(request.op, request.db, name) is not None
         collection = await member.collections.for_write(
             request.op, request.db, name, Access.METADATA
