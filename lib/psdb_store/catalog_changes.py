@@ -33,7 +33,6 @@ from psdb_store.indexes import builds, specifications
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
 from psdb_store.indexes.specifications import is_true, same_or_conflict
-from psdb_store.latch import Latch
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
@@ -56,7 +55,7 @@ class _WriterBlock:
     """Keeps writers out of collections until a catalog change is applied or undone."""
 
     def __init__(self, collections: list[Collection]) -> None:
-        self._latch = Latch()
+        self._event = asyncio.Event()
         self._collections: list[Collection] = []
         self._is_released = False
         for c in collections:
@@ -64,14 +63,14 @@ class _WriterBlock:
 
     def add(self, c: Collection) -> None:
         if not self._is_released:
-            c.busy = self._latch
+            c.busy = self._event
             self._collections.append(c)
 
     def release(self) -> None:
         self._is_released = True
         for c in self._collections:
             c.busy = None
-        self._latch.open()
+        self._event.set()
 
 
 class CatalogChanges:
@@ -334,7 +333,7 @@ class CatalogChanges:
         specs = [specifications.check(spec, time_series=c.is_timeseries) for spec in specs]
         while (blocker := _blocker(c, specs)) is not None:
             with waiting():
-                await blocker
+                await blocker.wait()
             self._check(c, ns)
         existing, new = self._existing_and_new(c, specs)
         for index in existing:
@@ -514,7 +513,7 @@ def _drop(c: Collection) -> Document:
     return {"drop": c.name, "view": True} if c.is_view else {"drop": c.name, "count": c.count}
 
 
-def _blocker(c: Collection, specs: list[Document]) -> Awaitable[None] | None:
+def _blocker(c: Collection, specs: list[Document]) -> asyncio.Event | None:
     """Return what a new index build must wait for before it checks the existing indexes.
 
     That is a catalog change in progress, or the build of an identical or conflicting index.

@@ -116,7 +116,7 @@ def check_not_aborted(c: Collection, indexes: list[Index]) -> None:
 async def stop(index: Index) -> None:
     """Abort a build because its index is being dropped, and wait until it has stopped."""
     index.stopped = _aborted(index, "collection dropIndexes command")
-    await index.finished
+    await index.finished.wait()
 
 
 def _aborted(index: Index, reason: str) -> MongoError:
@@ -236,7 +236,7 @@ def abandon(c: Collection, index: Index) -> None:
     if c.building.get(index.name) is index:
         del c.building[index.name]
         c.index_list_changed()
-    index.finished.open()
+    index.finished.set()
 
 
 @pausable

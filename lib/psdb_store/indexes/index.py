@@ -7,6 +7,7 @@ prefix that can be used as a scan bound.
 
 from __future__ import annotations
 
+import asyncio
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, pairwise
@@ -26,7 +27,6 @@ from psdb_store.indexes.batch_keys import batch_entries
 from psdb_store.indexes.btree import ENTRY_OVERHEAD_BYTES, BTree
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, WildcardPaths, is_descending
 from psdb_store.indexes.merging_tree import MERGE_ENTRIES, MergingTree, Tree
-from psdb_store.latch import Latch
 from psdb_store.pages.tree import PagedTree
 
 _RID_BYTES: Final = 8
@@ -117,7 +117,7 @@ class Index:
         self.array_paths: set[str] = set()
         self.measurements: tuple[str, ...] = ()
         self.ready = True
-        self.finished = Latch()
+        self.finished = asyncio.Event()
         self.stopped: MongoError | None = None
         self.ref_count = 1
         self.removals = 0

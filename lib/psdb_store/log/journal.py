@@ -25,7 +25,6 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
-from psdb_store.latch import Latch
 from psdb_store.log.hard_state import HardState
 from psdb_store.log.lines import has_valid_checksum, line_hash, seal
 from psdb_store.log.sealing import HASH_THREAD, LINK, SealingQueue, Unsealed
@@ -112,7 +111,7 @@ class Journal:
         self.is_sole_copy = options.alone
         self._scheduled = False
         self._writing: asyncio.Future[DiskFile] | None = None
-        self._write_done = Latch()
+        self._write_done = asyncio.Event()
         self._before_write = segments[-1], 0, 0  # a segment, and its size and format
         self._marked_index = -1  # the durable index in the last marker line
         self._idle_timer: asyncio.TimerHandle | None = None
@@ -378,8 +377,8 @@ class Journal:
 
     def _written(self, future: asyncio.Future[DiskFile], end: Position) -> None:
         self._writing = None
-        latch, self._write_done = self._write_done, Latch()
-        latch.open()
+        event, self._write_done = self._write_done, asyncio.Event()
+        event.set()
         error = None if future.cancelled() else future.exception()
         if future.cancelled() or error is not None:
             self._fail_write(error or asyncio.CancelledError())
@@ -440,9 +439,9 @@ class Journal:
         """Wait until all entries are durable and a marker line records that; remove the padding."""
         while self.failure is None:
             if self._writing is not None:
-                await self._write_done
+                await self._write_done.wait()
             elif self._sealing.stopped is not None:
-                await self._sealing.stopped
+                await self._sealing.stopped.wait()
             elif self._pending:
                 self._flush()
             elif self._marked_index < self.durable.index or self._padded:
@@ -576,7 +575,7 @@ class Journal:
             return recent[: bisect_left(list(accumulate(map(len, recent))), bytes_max) + 1]
         # While padding is being overwritten, a read could see an arbitrary part of the write.
         while self._padded and self._writing is not None and self.durable.index < up_to:
-            await self._write_done
+            await self._write_done.wait()
         return await self._reader.read(after, up_to, self.durable.index, bytes_max)
 
     async def verify_chain(self) -> None:

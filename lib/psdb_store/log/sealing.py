@@ -16,7 +16,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
-from psdb_store.latch import Latch
 from psdb_store.log.lines import line_hash, seal_parts
 from psdb_store.log.segments import Position
 from psdb_world.background import BackgroundTasks
@@ -47,7 +46,7 @@ class SealingQueue:
 
     Attributes:
         entries: The unsealed entries, which are the last ones of the log.
-        stopped: While entries are being sealed, a latch that opens when that ends; otherwise None.
+        stopped: While entries are being sealed, an event that is set at the end; otherwise None.
     """
 
     def __init__(
@@ -57,7 +56,7 @@ class SealingQueue:
         fail: Callable[[BaseException], object],
     ) -> None:
         self.entries: deque[Unsealed] = deque()
-        self.stopped: Latch | None = None
+        self.stopped: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
         self._disk = world.disk
         self._tasks = BackgroundTasks(world)
@@ -67,7 +66,7 @@ class SealingQueue:
     def add(self, entry: Unsealed) -> None:
         self.entries.append(entry)
         if self.stopped is None:
-            self.stopped = Latch()
+            self.stopped = asyncio.Event()
             self._task = self._tasks.keep(self._seal_all())
 
     def cancel(self) -> None:
@@ -79,7 +78,7 @@ class SealingQueue:
     def _stop(self) -> None:
         stopped, self.stopped, self._task = self.stopped, None, None
         if stopped is not None:
-            stopped.open()
+            stopped.set()
 
     async def _seal_all(self) -> None:
         while self.entries:

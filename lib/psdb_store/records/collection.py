@@ -11,9 +11,10 @@ The two tables are dictionaries until the collection is paged; see `pages.pager`
 
 from __future__ import annotations
 
+import asyncio
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -28,7 +29,6 @@ from psdb_base.memory_budget import MemoryBudget
 from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
-from psdb_store.latch import Latch
 from psdb_store.pages.store import PageStore
 from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.pages.tree import PagedTree
@@ -113,7 +113,7 @@ class Collection:
         self.indexes: dict[str, Index] = {}
         self.building: dict[str, Index] = {}
         self.virtual = False
-        self.busy: Awaitable[None] | None = None
+        self.busy: asyncio.Event | None = None
         self.dropped = False
         self.named_at = self.changed_at = 0
         self.indexed_at: dict[str, int] = {}
@@ -197,18 +197,18 @@ class Collection:
     async def until_free(self) -> None:
         """Wait until it is not busy."""
         while self.busy is not None:
-            await self.busy
+            await self.busy.wait()
 
     @contextmanager
     def blocking_writes(self) -> Iterator[None]:
         """Make writers wait until the block ends. The collection must not be busy."""
-        self.busy = latch = Latch()
+        self.busy = event = asyncio.Event()
         try:
             yield
         finally:
-            if self.busy is latch:
+            if self.busy is event:
                 self.busy = None
-            latch.open()
+            event.set()
 
     # -- reading -------------------------------------------------------------------------------
 

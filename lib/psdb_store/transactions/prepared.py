@@ -32,7 +32,6 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.extjson import document_line, from_json
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
-from psdb_store.latch import Latch
 from psdb_store.log.record_effects import Effects, changes_of
 from psdb_store.records.mvcc import Applied, TailEntry, purge_superseded
 from psdb_store.records.sessions import Run, pack_statements
@@ -123,7 +122,7 @@ class PreparedTransaction:
         self.effects = writes.effects
         self.index = index
         self.decided: int | None = 0
-        self.ended = Latch()
+        self.ended = asyncio.Event()
         self.is_committed = False
         self._namespaces = set(map(itemgetter("ns"), writes.effects))
         self._held: list[tuple[Collection, list[int], list[tuple[str, bytes]]]] = []
@@ -261,7 +260,7 @@ class PreparedTransactions:
     def _unregister(self, prepared: PreparedTransaction) -> None:
         del self.known[prepared.lsid, prepared.number]
         prepared.release()
-        prepared.ended.open()
+        prepared.ended.set()
 
     def _finish(self, prepared: PreparedTransaction, wall_ms: int) -> list[Applied]:
         """Apply a decision; return the effects on records."""
@@ -338,7 +337,7 @@ class PreparedTransactions:
     async def settled(self, name: str | None = None, at: int | None = None) -> None:
         """Wait until `undecided(name, at)` finds no transaction."""
         while (prepared := self.undecided(name, at)) is not None:
-            await prepared.ended
+            await prepared.ended.wait()
 
     async def large_ones_settled(self) -> None:
         """Wait briefly for large transactions to end, so that a manifest need not contain them."""
@@ -346,7 +345,7 @@ class PreparedTransactions:
             async with asyncio.timeout(_DECISION_SECONDS):
                 for prepared in self:
                     if prepared.writes.is_large:
-                        await prepared.ended
+                        await prepared.ended.wait()
 
 
 def _stamp(at: int) -> dict[str, Any]:

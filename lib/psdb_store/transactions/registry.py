@@ -96,7 +96,7 @@ class OpenTransactions:
         self.waiting[task] = None
         try:
             while (transaction := self.using(names)) is not None:
-                await transaction.ended
+                await transaction.ended.wait()
         finally:
             del self.waiting[task]
 

@@ -9,6 +9,7 @@ large commit first computes its `ChangeSet` in slices (`compute_commit`).
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from itertools import repeat
@@ -21,7 +22,6 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, hosted, pausable, uninterrupted
-from psdb_store.latch import Latch
 from psdb_store.log.entry import SessionPart
 from psdb_store.log.log_writer import LogWriter
 from psdb_store.log.segments import WITH_PREPARED
@@ -104,7 +104,7 @@ class Transaction(RowWriter):
         self._check_use, self._on_end = check_use, on_end
         self.view = view
         self.reads_at_time = False
-        self.ended = Latch()
+        self.ended = asyncio.Event()
         self.is_open = True
         self.is_committed = False
         self.prepared: PreparedTransaction | None = None
@@ -446,7 +446,7 @@ class Transaction(RowWriter):
         self._times, self._computed = [], None
         self.view.close()
         self._on_end(self)
-        self.ended.open()
+        self.ended.set()
         on_end, self.on_end = self.on_end, _noop
         on_end()
 

@@ -7,12 +7,12 @@ where they block other writers.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Final, Protocol
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced, pausable
-from psdb_store.latch import Latch
 
 CONFLICT: Final = (
     "Caused by :: Write conflict during plan execution and yielding is disabled. :: Please retry "
@@ -27,7 +27,7 @@ class IntentHolder(Protocol):
         ended: Opens when it has released them.
     """
 
-    ended: Latch
+    ended: asyncio.Event
 
     @property
     def is_prepared(self) -> bool:

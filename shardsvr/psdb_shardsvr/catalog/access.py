@@ -227,11 +227,11 @@ class CollectionAccess:
         limit = self._parameters["maxTransactionLockRequestTimeoutMillis"]
         if not isinstance(op.snapshot, Transaction) or limit < 0:
             with waiting():
-                await collection.busy
+                await collection.busy.wait()
             return
         try:
             async with asyncio.timeout(limit / 1000):
-                await collection.busy
+                await collection.busy.wait()
         except TimeoutError:
             raise MongoError(
                 Code.LOCK_TIMEOUT,

@@ -162,7 +162,7 @@ class LocalCatalog:
                 return collection
             else:
                 with waiting():
-                    await collection.busy
+                    await collection.busy.wait()
 
     def check_new_name(self, db: str, name: str) -> None:
         """Raise unless a write may implicitly create a collection with this name."""

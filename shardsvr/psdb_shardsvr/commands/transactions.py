@@ -80,7 +80,7 @@ async def _recover(request: Request[Member]) -> None:
     if prepared is not None:
 
         async def decided() -> None:
-            await prepared.ended
+            await prepared.ended.wait()
 
         await request.op.wait(decided())
     if not transactions.was_committed(lsid, number):

@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator
 from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.operations import Operation
 from psdb_server.sessions.transactions import ENDING
-from psdb_store.latch import Latch
 
 
 class FsyncLock:
@@ -31,8 +30,8 @@ class FsyncLock:
         self.locks = self.entered = self.locked = self.waited = 0
         self.waited_seconds = 0.0
         self._writing = 0
-        self._opened = Latch()
-        self._idle: Latch | None = None
+        self._opened = asyncio.Event()
+        self._idle: asyncio.Event | None = None
 
     async def enter(self, op: Operation) -> None:
         """Start a write, waiting while the lock is held. `leave` ends the write.
@@ -54,7 +53,7 @@ class FsyncLock:
         op.waiting = True
         try:
             while self.locks:
-                await op.wait(self._opened)
+                await op.wait(self._opened.wait())
         finally:
             op.waiting = False
             self.waited_seconds += op.elapsed_seconds() - began
@@ -72,7 +71,7 @@ class FsyncLock:
         """End a write."""
         self._writing -= 1
         if not self._writing and self._idle is not None:
-            self._idle.open()
+            self._idle.set()
             self._idle = None
 
     async def lock(self, timeout_ms: int) -> int:
@@ -81,14 +80,14 @@ class FsyncLock:
         Raises LockTimeout (24), without keeping the lock, if the writes do not finish in time.
         """
         if not self.locks:
-            self._opened = Latch()
+            self._opened = asyncio.Event()
         self.locks += 1
         self.locked += 1
         try:
             async with asyncio.timeout(timeout_ms / 1000):
                 while self._writing:
-                    self._idle = self._idle or Latch()
-                    await self._idle
+                    self._idle = self._idle or asyncio.Event()
+                    await self._idle.wait()
         except TimeoutError:
             self.unlock()
             raise MongoError(
@@ -107,5 +106,5 @@ class FsyncLock:
             raise MongoError(Code.ILLEGAL_OPERATION, "fsyncUnlock called when not locked")
         self.locks -= 1
         if not self.locks:
-            self._opened.open()
+            self._opened.set()
         return self.locks

@@ -121,7 +121,7 @@ class TtlMonitor:
         after: int | None = None
         while True:
             while collection.busy is not None:
-                await collection.busy
+                await collection.busy.wait()
             if not self._admission.may_start() or collection.dropped:
                 return
             records = collection.scan(after, UNIT_DOCUMENTS)
@@ -147,7 +147,7 @@ class TtlMonitor:
         after: tuple[bytes, int] | None = None
         while True:
             while collection.busy is not None:
-                await collection.busy
+                await collection.busy.wait()
             if not self._admission.may_start():
                 return
             if self._storage.engine.collection(collection.db, collection.name) is not collection:

@@ -236,7 +236,7 @@ async def _end_of(conflict: IntentConflictError) -> None:
     """
     try:
         async with asyncio.timeout(_INTENT_WAIT_SECONDS):
-            await conflict.holder.ended
+            await conflict.holder.ended.wait()
     except TimeoutError:
         raise conflict from None
 

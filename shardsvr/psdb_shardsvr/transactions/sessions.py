@@ -306,7 +306,7 @@ class Transactions:
         self, transaction: SessionTransaction, prepared: PreparedTransaction
     ) -> None:
         """Count a prepared transaction once its decision has taken effect."""
-        await prepared.ended
+        await prepared.ended.wait()
         self._count(transaction)
 
     def _count(self, transaction: SessionTransaction) -> None:

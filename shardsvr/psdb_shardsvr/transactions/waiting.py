@@ -6,7 +6,7 @@ coordinator decides without involving the waiters.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+import asyncio
 from typing import Any, Final
 
 from psdb_base.identifiers.session_id import SessionId
@@ -60,14 +60,11 @@ async def check_out_session(
         await _wait(request.op, pending.ended)
 
 
-async def _wait(op: Operation, latch: Awaitable[None]) -> None:
-    async def gate() -> None:
-        await latch
-
+async def _wait(op: Operation, event: asyncio.Event) -> None:
     op.waiting = True
     try:
         with waiting():
-            await op.wait(gate())
+            await op.wait(event.wait())
     finally:
         op.waiting = False
 

@@ -7,6 +7,7 @@ stopped: it waits for its collection, asks the planner for its matches, and yiel
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
@@ -39,14 +40,13 @@ from psdb_shardsvr.writes.update_evaluator import UpdateEvaluator
 from psdb_shardsvr.writes.upsert_retry import ATTEMPTS_MAX, should_retry
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
-from psdb_store.latch import Latch
 from psdb_store.records.collection import Collection, Record
 
 Profile: TypeAlias = Callable[[Operation, Document], Callable[[Result], None]]
 """Called at the start of a statement. Returns the function that receives its result."""
 _EXAMINED_MAX: Final = 1024
 """A shared unit does not yield, so it ends once its lookups have examined this many documents."""
-_UPDATING: Final[dict[Record, Latch]] = {}
+_UPDATING: Final[dict[Record, asyncio.Event]] = {}
 """The large versions that are being updated. Only one update of a version can succeed."""
 
 
@@ -299,15 +299,15 @@ class StatementRun:
         is_large = evaluator is not None and len(first.raw) >= LARGE_BYTES
         if is_large := is_large and not self._writer.all_or_nothing:
             if first in _UPDATING:
-                await self._op.wait(_UPDATING[first])
+                await self._op.wait(_UPDATING[first].wait())
                 return 0
-            _UPDATING[first] = Latch()
+            _UPDATING[first] = asyncio.Event()
         try:
             batches, note = statement.batches(target, records), partial(self._note, statement)
             outcome = await store(self._writer, target, batches, resume, note)
         finally:
             if is_large:
-                _UPDATING.pop(first).open()
+                _UPDATING.pop(first).set()
         outcome.raise_error()
         return outcome.done
 

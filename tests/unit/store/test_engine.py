@@ -354,7 +354,7 @@ def test_a_catalog_change_takes_effect_when_it_is_committed() -> None:
         assert c.busy is not None
         with pytest.raises(MongoError), engine.unit() as unit:
             unit.insert(c, encode({"_id": 1}))
-        await c.busy
+        await c.busy.wait()
         assert c.busy is None
         assert engine.collection("d", "c") is None
         await change
@@ -588,7 +588,7 @@ def test_a_disk_failure_releases_waiting_operations() -> None:
         change = asyncio.get_running_loop().create_task(engine.drop_collection(c))
         await asyncio.sleep(0)
         while c.busy is not None:
-            await c.busy
+            await c.busy.wait()
         with pytest.raises(MongoError):
             await change
         assert engine.collection("d", "c") is c

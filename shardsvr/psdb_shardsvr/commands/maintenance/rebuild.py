@@ -53,7 +53,7 @@ async def re_index(request: Request[Member]) -> Reply:
         )
     collection = existing_collection(request)
     while collection.busy is not None:
-        await collection.busy
+        await collection.busy.wait()
         collection = existing_collection(request)
     await rebuild_indexes(collection)
     count = len(collection.indexes)
