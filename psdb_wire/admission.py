@@ -28,6 +28,7 @@ from bson.int64 import Int64
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import in_background
 from psdb_wire.connection import Connection
 
 SMALL_BYTES_MAX: Final = 64 * 1024
@@ -199,7 +200,7 @@ class AdmissionControl:
     def _wake_soon(self) -> None:
         if not self._is_waking and any(self._queues.values()):
             self._is_waking = True
-            asyncio.get_running_loop().call_soon(self._wake, context=self._context.copy())
+            in_background(self._wake, self._context.copy())
 
     def _wake(self) -> None:
         """Grant one ticket. The next waits for a turn of the event loop, and sees its effect."""

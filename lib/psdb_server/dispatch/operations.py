@@ -259,11 +259,6 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             if self._cancels_when_killed:
                 self.grant_grace()
 
-    @property
-    def killed(self) -> MongoError | None:
-        """The error with which it was killed, or None."""
-        return self._killed
-
     def check(self) -> None:
         """Raise if the operation was killed, exceeded its deadline, or lost its client."""
         if self._killed is not None:

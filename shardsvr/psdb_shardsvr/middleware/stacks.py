@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from psdb_server.arguments.generic import WITH_RAW_DATA
 from psdb_server.dispatch.command import Command
-from psdb_server.dispatch.middleware import Middleware
+from psdb_server.dispatch.middleware import Admission, AdmissionCheck, Middleware
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.middleware.admissions import Admissions
 from psdb_shardsvr.middleware.direct_access import RESTRICTED, DirectAccess
@@ -70,6 +70,11 @@ def _local_step(local: LocalDatabase, writes: WriteLayers) -> Middleware:
     )
 
 
+def _primary_steps(admissions: Admissions, check: AdmissionCheck) -> tuple[Admission, ...]:
+    step = DeclaredAdmission("primary", check, no_op=NoOp(admissions.is_stable_primary))
+    return (step,) if admissions.is_replicated else ()
+
+
 def _direct_steps(direct: DirectAccess | None) -> tuple[Middleware, ...]:
     if direct is None:
         return ()
@@ -91,15 +96,7 @@ def command_stack(
 ) -> DeclaredStack:
     """Return the stack of commands outside transactions."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
-    primary = (
-        (
-            DeclaredAdmission(
-                "primary", admissions.primary, no_op=NoOp(admissions.is_stable_primary)
-            ),
-        )
-        if admissions.is_replicated
-        else ()
-    )
+    primary = _primary_steps(admissions, admissions.primary)
     return DeclaredStack(
         (
             *primary,
@@ -160,15 +157,7 @@ def transaction_stack(
 ) -> DeclaredStack:
     """Return the stack of commands that belong to a transaction."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
-    primary = (
-        (
-            DeclaredAdmission(
-                "primary", steps.require_primary, no_op=NoOp(admissions.is_stable_primary)
-            ),
-        )
-        if admissions.is_replicated
-        else ()
-    )
+    primary = _primary_steps(admissions, steps.require_primary)
     return DeclaredStack(
         (
             DeclaredAdmission(
