@@ -14,9 +14,12 @@ from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
 from psdb_wire.admission import SMALL_BYTES_MAX
 from psdb_wire.frames import MORE_TO_COME, FrameReader
 from psdb_wire.handshake import Handshake
+from psdb_wire.identity import WrongServerError
+from psdb_world.network.happy_eyeballs import ATTEMPT_DELAY_SECONDS
 from psdb_world.network.keepalive import SILENT_SECONDS_MAX, without_timeout
 from psdb_world.ports import Network
 
+CONNECT_SECONDS: Final = 10.0
 _FLAGS_OFFSET: Final = 16
 
 
@@ -25,6 +28,7 @@ class ClientConnection(asyncio.Protocol):
 
     def __init__(self, address: str, lost: Callable[[ClientConnection], None]) -> None:
         self.address = address
+        self.remote_ip = ""
         self.idle_since = 0.0
         self.generation = 0
         self.command: Document | None = None
@@ -36,6 +40,7 @@ class ClientConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
+        self.remote_ip = (transport.get_extra_info("peername") or ("",))[0]
 
     def data_received(self, data: bytes) -> None:
         """Deliver a complete reply to the waiting request."""
@@ -123,33 +128,43 @@ async def open_connection(
     greeting: Handshake,
     lost: Callable[[ClientConnection], None],
     *,
+    seconds: float = CONNECT_SECONDS,
     silent_seconds: float = SILENT_SECONDS_MAX,
 ) -> ClientConnection:
-    """Open a connection and perform the handshake. The connection is aborted if that fails.
+    """Resolve a name, connect and perform the handshake. All links and pools use this function.
 
     Args:
         address: `host:port`.
         greeting: The handshake to perform.
         lost: Called when the connection is closed.
+        seconds: The time limit for each address. The lookup has a limit of its own.
         silent_seconds: The connection fails if sent data stays unacknowledged for this long.
 
     Raises:
-        OSError: The server is unreachable.
-        MongoError: The connection broke, or the server rejected the handshake.
+        OSError: The name does not resolve, or the server is unreachable or late.
+        MongoError: The connection broke, or either side rejected the handshake.
     """
-    protocol = await network.connect(
-        *split_address(address),
-        lambda: ClientConnection(address, lost),
-        silent_seconds=silent_seconds,
-    )
-    connection = cast("ClientConnection", protocol)
+    host, port = split_address(address)
+    others = len(await network.resolver.resolve(host)) - 1
+    connection = ClientConnection(address, lost)
+    async with asyncio.timeout(seconds + others * ATTEMPT_DELAY_SECONDS):
+        await network.connect(host, port, lambda: connection, silent_seconds=silent_seconds)
+        try:
+            await _greet(connection, greeting)
+        except WrongServerError:
+            network.resolver.rank(host, connection.remote_ip, first=False)
+            raise
+    return connection
+
+
+async def _greet(connection: ClientConnection, greeting: Handshake) -> None:
     exchange = greeting()
     try:
         message = next(exchange)
         while True:
             message = exchange.send(await connection.request(message))
     except StopIteration:
-        return connection
+        return
     except BaseException:
         connection.abort()
         raise

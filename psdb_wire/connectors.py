@@ -27,8 +27,8 @@ class Peer(Protocol):
         """Send a clock's time with every request, and advance it to that of every reply."""
         ...
 
-    def introduce(self, cluster_id: ObjectId | None) -> None:
-        """Name the sender's cluster to the receiver of all later requests."""
+    def introduce(self, cluster_id: ObjectId | None, shard: str) -> None:
+        """Name the sender's cluster, and the shard that later requests are meant for, or ""."""
         ...
 
     def statistics(self) -> Document:
@@ -83,17 +83,17 @@ class Connectors(Generic[PeerT]):
         self._connect = connect
         self._clock = clock
         self.cluster_id: ObjectId | None = None
-        self._known: dict[str, list[PeerT]] = {}
+        self._known: dict[tuple[str, str], list[PeerT]] = {}
 
-    def to(self, host: str) -> PeerT:
-        """Return the client for a host string, creating it if necessary."""
-        found = self._known.setdefault(set_name(host) or host, [])
+    def to(self, host: str, shard: str = "") -> PeerT:
+        """Return the client for a host string. With `shard`, it accepts only that shard."""
+        found = self._known.setdefault((set_name(host) or host, shard), [])
         for client in found:
             if client.reaches_host(host):
                 return client
         client = self._connect(host)
         client.gossip(self._clock)
-        client.introduce(self.cluster_id)
+        client.introduce(self.cluster_id, shard)
         found.append(client)
         return client
 
@@ -101,8 +101,9 @@ class Connectors(Generic[PeerT]):
         """Set the cluster that all clients name as the sender's."""
         if cluster_id != self.cluster_id:
             self.cluster_id = cluster_id
-            for client in self.all():
-                client.introduce(cluster_id)
+            for (_, shard), clients in self._known.items():
+                for client in clients:
+                    client.introduce(cluster_id, shard)
 
     def all(self) -> list[PeerT]:
         """Return all clients, sorted by name."""

@@ -34,7 +34,8 @@ X.509 client, and is accepted as a member if its subject has the same organizati
 `internalClient` also has the sender's `clusterId`, once the sender knows it. A server of another
 cluster then refuses the connection's commands. This guards against mistakes, and is no substitute
 for a key. Earlier releases send no id and ignore it. A restored cluster therefore requires
-`checksClusterId: true` in the reply; see `psdb_base.identifiers.cluster_ids`.
+`checksClusterId: true` in the reply; see `psdb_base.identifiers.cluster_ids`. The sender in turn
+checks that it has reached the right server; see `psdb_wire.identity`.
 """
 
 from __future__ import annotations
@@ -44,13 +45,13 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Final, TypeAlias
 
 from bson.binary import Binary
-from bson.objectid import ObjectId
 
 from psdb_base.codes import Code
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.cluster_ids import is_restored
+from psdb_wire import identity
 from psdb_wire.channel import check_reply
 from psdb_wire.frames import build_op_msg, parse
 from psdb_world.ports import World
@@ -75,23 +76,24 @@ def client_handshake(hello: Document) -> Handshake:
     return greet
 
 
-def member_handshake(
-    world: World, cluster_id: Callable[[], ObjectId | None] = lambda: None
-) -> Handshake:
+def member_handshake(world: World, expected: identity.Expected | None = None) -> Handshake:
     """Return the handshake with which one cluster member connects to another."""
 
     def greet() -> Exchange:
         nonce = world.secrets(NONCE_BYTES)
         hello: Document = {
             "hello": 1,
-            "internalClient": INTERNAL_CLIENT,
+            "internalClient": {**INTERNAL_CLIENT, identity.FIELD: True},
             "clusterNonce": Binary(nonce),
         }
-        if (cluster := cluster_id()) is not None:
-            hello["internalClient"] = {**INTERNAL_CLIENT, "clusterId": cluster}
+        cluster = None if expected is None else expected.cluster
+        if cluster is not None:
+            hello["internalClient"]["clusterId"] = cluster
         if keys_of(world):
             hello["clusterKey"] = True
         answer = decode_reply((yield encode_command(1, hello)))
+        if expected is not None:
+            expected.check_hello(answer)
         if cluster is not None and is_restored(cluster) and CHECKS_CLUSTER_ID not in answer:
             raise MongoError(
                 Code.INCONSISTENT_SHARD_IDENTITY,

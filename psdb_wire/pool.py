@@ -20,11 +20,10 @@ from psdb_base.codes import Code
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_wire.channel import run_command
-from psdb_wire.client_connection import ClientConnection, open_connection
+from psdb_wire.client_connection import CONNECT_SECONDS, ClientConnection, open_connection
 from psdb_wire.handshake import Handshake
 from psdb_world.ports import Network
 
-CONNECT_SECONDS: Final = 10.0
 CONTROL_CONNECTIONS: Final = 8
 """Connections beyond `size_max` that requests with `Priority.CONTROL` may open."""
 _DESCRIPTOR_BACKOFF_SECONDS: Final = 1.0
@@ -56,6 +55,9 @@ class ConnectionPool:
         size_max: The connection limit. Further requests wait for a connection.
         idle_seconds_max: Connections idle for longer are closed; None disables this.
         connect_seconds: The timeout for opening a connection, including the handshake.
+
+    Attributes:
+        failure: The error of the latest attempt to connect, if that failed.
     """
 
     def __init__(
@@ -86,6 +88,7 @@ class ConnectionPool:
         self._open: dict[int, ClientConnection] = {}
         self._opening = 0
         self.opened = 0
+        self.failure: MongoError | None = None
         self._generation = 0
         self._closed = False
         self._last_request_id = 0
@@ -146,12 +149,17 @@ class ConnectionPool:
             self._release(connection)
 
     async def command(
-        self, db: str, command: Document, *, timeout_seconds: float | None = None
+        self,
+        db: str,
+        command: Document,
+        *,
+        timeout_seconds: float | None = None,
+        priority: Priority = Priority.ORDINARY,
     ) -> Document:
         """Run a command on `db` and return the reply. Raises MongoError for an error reply."""
 
         def send(message: bytes) -> Awaitable[bytes]:
-            return self.request(message, timeout_seconds=timeout_seconds)
+            return self.request(message, timeout_seconds=timeout_seconds, priority=priority)
 
         return await run_command(send, self._next_request_id(), db, command)
 
@@ -160,6 +168,11 @@ class ConnectionPool:
         self._generation += 1
         while self._idle:
             self._idle.pop().abort()
+
+    def keep_only(self, ips: tuple[str, ...]) -> None:
+        """Clear the pool if it has a connection to an IP address that its name no longer has."""
+        if any(connection.remote_ip not in ips for connection in self._open.values()):
+            self.clear()
 
     def abort_requests(self, selects: Callable[[Document], bool]) -> None:
         """Fail the running requests that a function selects with HostUnreachable (6)."""
@@ -225,6 +238,9 @@ class ConnectionPool:
                 return await self._connect(priority)
             except _OutOfDescriptors:
                 continue
+            except MongoError as error:
+                self.failure = error.copy()
+                raise
 
     async def _wait_for_slot(self, priority: Priority) -> ClientConnection | None:
         """Wait for an idle connection, or for permission to open one (None)."""
@@ -284,10 +300,13 @@ class ConnectionPool:
         """Open a connection, whose slot is already counted in `_opening`."""
         generation = self._generation
         try:
-            async with asyncio.timeout(self._connect_seconds):
-                connection = await open_connection(
-                    self._network, self.address, self._greeting, self._lost
-                )
+            connection = await open_connection(
+                self._network,
+                self.address,
+                self._greeting,
+                self._lost,
+                seconds=self._connect_seconds,
+            )
         except TimeoutError as error:
             self._release_slot(None, priority)
             raise MongoError(
@@ -309,6 +328,7 @@ class ConnectionPool:
         self._opening -= 1
         self._open[id(connection)] = connection
         self.opened += 1
+        self.failure = None
         connection.generation = generation
         if self._closed:
             connection.abort()

@@ -27,6 +27,7 @@ class ConfigMember(Member):
     def __init__(self, world: World, table: CommandTable, options: Document, dbpath: str) -> None:
         super().__init__(world, table, options, dbpath)
         store = CatalogStore(self.storage, self.catalog, world, self.clock, lambda: self.host)
+        self.peers.shard_at = partial(shard_hosts.shard_at, store)
         self.cluster = ClusterContext(
             store,
             self.peers,

@@ -278,6 +278,7 @@ REMOVED: Final = {
 }
 UNLISTED: Final = {
     "commands": (
+        "psdbHealth",
         "analyze",
         "coordinateCommitTransaction",
         "deleteIndexes",

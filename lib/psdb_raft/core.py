@@ -37,7 +37,8 @@ Liveness
 --------
 PreVote keeps a member that cannot win from raising the term. A leader steps down if it hears from
 no majority for an election timeout (CheckQuorum) or if its disk hangs. A member that hears from a
-leader rejects vote requests, except during a leadership transfer.
+leader rejects vote requests, except during a leadership transfer. A member whose log was set back
+rejects the entries that it had acknowledged, and the leader sends them again.
 
 Durability
 ----------
@@ -230,6 +231,10 @@ class Raft(State):
         else:
             self.acknowledge()
 
+    def disk_progressed(self) -> None:
+        """Report that the disk has finished part of a write, so it is slow rather than hung."""
+        self.stalled = 0
+
     def applied_to(self, index: int) -> None:
         """Report that the log is applied up to `index`. A follower notifies the leader."""
         assert index <= self.commit, "applied before it was committed"
@@ -409,6 +414,8 @@ class Raft(State):
             snapshots=self.snapshots, progressed=self.progressed,
         )  # fmt: skip
         self.storage, self.read_states, self.snapshots, self.progressed = [], [], [], False
+        if self.set_back:
+            result.set_back, self.set_back = self.set_back, []
         requested, reported = self._requested_hard_state, self._reported_role
         if self.term != requested.term or self.vote != requested.vote:
             self._requested_hard_state = result.hard_state = HardState(self.term, self.vote)

@@ -39,7 +39,7 @@ def handle_append(state: State, message: Append) -> None:
     follow(state, message.sender)
     if message.last_index > state.commit or message.previous_index > state.commit:
         if not _matches_previous(state, message):
-            _reject(state, message)
+            _reject(state, message.previous_index, message.previous_term)
             return
         _append_entries(state, message)
     state.matched = max(state.matched, message.last_index, state.commit)
@@ -55,13 +55,13 @@ def _matches_previous(state: State, message: Append) -> bool:
     return state.log.term_at(message.previous_index) == message.previous_term
 
 
-def _reject(state: State, message: Append) -> None:
-    hint = state.log.find_conflict(message.previous_index, message.previous_term)
+def _reject(state: State, index: int, term: int) -> None:
+    hint = state.log.find_conflict(index, term)
     assert state.leader is not None
     state.send(
         AppendResponse(
             group=state.group, sender=state.id, to=state.leader, term=state.term,
-            match=message.previous_index, rejected=True,
+            match=index, rejected=True,
             hint_index=hint.index, hint_term=hint.term, applied=state.applied,
         )
     )  # fmt: skip
@@ -100,7 +100,12 @@ def _runs_after(runs: tuple[tuple[int, int], ...], index: int) -> tuple[tuple[in
 def handle_heartbeat(state: State, message: Heartbeat) -> None:
     """Reset the election timer and advance the commit index."""
     follow(state, message.sender)
-    state.commit_to(message.commit)
+    # The leader relies on this member's acknowledgments, which an older copy of its log may lack.
+    has_leaders_log = state.log.last_term == state.term
+    known = state.log.last_index if has_leaders_log else max(state.matched, state.commit)
+    state.commit_to(min(message.commit, known))
+    if message.commit > known:
+        _reject(state, message.commit, state.term)
     state.wanted = max(state.wanted, message.wanted)
     if message.round:
         state.send(

@@ -11,6 +11,8 @@ from psdb_raft.values import Cause, Config, Member, ReadState, Role, SendSnapsho
 
 _TRANSFER_BACKOFF = 8
 """After a failed leadership transfer, wait this many extra takeover intervals."""
+_SLOW_DISK_PATIENCE = 10
+"""How many times longer a leader waits for its disk while the others are not ahead of it."""
 
 # -- leadership ------------------------------------------------------------------------------------
 
@@ -74,11 +76,27 @@ def tick(state: State) -> None:
 
 
 def _disk_hangs(state: State) -> bool:
-    """Return whether the log has made no durable progress, or lacks its no-op, for too long."""
+    """Return whether the disk has made no progress for too long, and others would do better.
+
+    They would if they are a majority without this member and have flushed more, or if this member
+    cannot even begin its term. If they are merely alive, their disks may be just as slow.
+    """
     has_begun = state.log.last_term == state.term or state.priority == 0
     idle = has_begun and state.durable >= state.log.last_index
     state.stalled = 0 if idle else state.stalled + 1
-    return state.stalled >= state.settings.disk_ticks
+    if idle or not _is_replaceable(state):
+        state.outrun = 0
+        return False
+    is_behind = not has_begun or state.quorum_value(0, lambda peer: peer.match) > state.durable
+    state.outrun = min(state.outrun + 1, state.stalled) if is_behind else 0
+    return max(state.outrun, state.stalled // _SLOW_DISK_PATIENCE) >= state.settings.disk_ticks
+
+
+def _is_replaceable(state: State) -> bool:
+    """Return whether the others could elect a primary without a vote from this member's disk."""
+    limit = state.settings.election_ticks
+    are_majority = state.quorum_value(0, lambda peer: int(peer.silent_ticks < limit)) == 1
+    return are_majority and any(can_take_over(state, member) for member in state.config.members)
 
 
 def _has_quorum(state: State) -> bool:
@@ -147,10 +165,13 @@ def _is_backlogged(state: State, peer: str, progress: PeerProgress) -> bool:
 
     A peer stores entries faster than it applies them, and must apply the difference before it can
     take over. One that has applied all its committed entries, or is delayed, is never held back,
-    because a commit may depend on it.
+    because a commit may depend on it. Nor is one that lacks the latest configuration, since that
+    may be what ends its delay.
     """
     applied = max(progress.applied, state.log.before.index)
     if progress.flow is not Flow.REPLICATE or applied >= min(progress.match, state.commit):
+        return False
+    if progress.next <= state.config_index:
         return False
     if state.log.bytes_between(applied, progress.next - 1) < state.settings.window_bytes:
         return False
@@ -202,12 +223,19 @@ def _handle_rejection(state: State, message: AppendResponse, progress: PeerProgr
     """Probe at the last index where the logs may match. Stale rejections are ignored."""
     if progress.flow is Flow.SNAPSHOT:
         return
+    is_recent = message.match >= max(1, min(progress.match, state.commit))
+    if is_recent and (message.hint_index < progress.match or message.match <= progress.match):
+        progress.doubt()  # the peer's log was set back, unless this rejection has been overtaken
+        return
     if progress.flow is Flow.REPLICATE:
         stale = message.match <= progress.match or message.match >= progress.next
     else:
         stale = message.match != progress.next - 1
     if stale:
         return
+    if progress.doubted:
+        state.set_back.append((message.sender, progress.doubted))
+        progress.doubted = 0
     known = state.log.find_conflict(message.hint_index, message.hint_term)
     progress.probe(min(message.match, known.index + 1))
 

@@ -35,6 +35,7 @@ class PeerProgress(Struct):
         commit_sent: The highest commit index sent.
         round: The highest heartbeat round acknowledged.
         silent_ticks: Ticks since the peer's last message.
+        doubted: A former `match` that the peer has since denied, while a probe verifies it.
         gone: Whether its process appears to be down. Cleared by its next message.
     """
 
@@ -49,6 +50,7 @@ class PeerProgress(Struct):
     commit_sent: int = 0
     round: int = 0
     silent_ticks: int = 0
+    doubted: int = 0
     gone: bool = False
 
     def mark_active(self) -> None:
@@ -60,6 +62,12 @@ class PeerProgress(Struct):
         """Switch to PROBE, starting at `next_` but never at or before `match`."""
         self.next = max(self.match + 1, next_ or 0)
         self._begin(Flow.PROBE)
+
+    def doubt(self) -> None:
+        """Forget the peer's acknowledgments, which is always safe, and probe at the last one."""
+        self.doubted = self.match
+        self.match = self.applied = self.commit_sent = 0
+        self.probe(self.doubted + 1)
 
     def replicate(self) -> None:
         """Switch to REPLICATE."""
@@ -101,6 +109,6 @@ class PeerProgress(Struct):
             self.window_bytes -= self.window.popleft()[1]
         if match <= self.match:
             return False
-        self.match = match
+        self.match, self.doubted = match, 0
         self.next = max(self.next, match + 1)
         return True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Sequence
 from functools import cached_property
 from typing import Any, Final, TypeAlias
 
@@ -102,7 +103,7 @@ class Settings(Struct, frozen=True):
         election_ticks: A follower campaigns after a random 1 to 1.5 times this many ticks without
             contact. A leader steps down after this long without hearing from a majority.
         heartbeat_ticks: The heartbeat interval.
-        disk_ticks: A leader steps down if its log makes no durable progress for this long.
+        disk_ticks: A leader steps down if its disk, unlike others, stalls for this long.
         takeover_ticks: How often a leader looks for a higher-priority member to transfer to.
         campaign_jitter_ticks: The limit of the random delay in `campaign_now`, which keeps two
             members that lose their leader at the same time from splitting the vote.
@@ -233,6 +234,7 @@ class Ready(Struct):
         config: Set if a different configuration is now in effect.
         reads: The results of `read_index`.
         snapshots: The peers that need a snapshot.
+        set_back: The peers that have lost entries, with the index that each had acknowledged.
         progressed: Whether a peer's match or applied index advanced, which may unblock waiters.
     """
 
@@ -244,10 +246,12 @@ class Ready(Struct):
     config: ConfigChange | None = None
     reads: list[ReadState] = field(default_factory=list)
     snapshots: list[SendSnapshot] = field(default_factory=list)
+    set_back: Sequence[tuple[str, int]] = ()
     progressed: bool = False
 
     def __bool__(self) -> bool:
         return bool(
             self.messages or self.hard_state or self.storage or self.committed is not None
             or self.role or self.config or self.reads or self.snapshots or self.progressed
+            or self.set_back
         )  # fmt: skip

@@ -24,6 +24,7 @@ from psdb_server.auth.held_grants import HeldGrants
 from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.time_proofs import TimeProofs
 from psdb_server.diagnostics import verbosity
+from psdb_server.diagnostics.findings import Finding
 from psdb_server.diagnostics.slow_log import SlowLog
 from psdb_server.dispatch import lanes, replies
 from psdb_server.dispatch.operations import Operation, Operations
@@ -34,6 +35,7 @@ from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_a
 from psdb_server.sessions.cursors import Cursors
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.admission import AdmissionControl
+from psdb_wire.identity import Identity
 from psdb_wire.rate_limit import RateLimit
 from psdb_wire.server import Server
 from psdb_world.background import BackgroundTasks
@@ -172,6 +174,14 @@ class NodeBase:
     def cluster_id(self) -> ObjectId | None:
         """The id of this server's sharded cluster, if it has stored one."""
         return None
+
+    def findings(self) -> list[Finding]:
+        """Return the problems that this server knows of, without contacting any other."""
+        return []
+
+    def server_identity(self) -> Identity:
+        """Return the names by which other servers recognize this one."""
+        return Identity()
 
     async def close_cursor(self, cursor_id: int, body: Document) -> None:  # noqa: ARG002
         """Close an exhaust cursor whose client disconnected. `body` is its `getMore`."""

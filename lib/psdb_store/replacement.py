@@ -59,6 +59,8 @@ async def install(engine: Engine, copy: IncomingSnapshot, own_log: OwnLog) -> En
 def _replace_files(engine: Engine, copy: IncomingSnapshot, own_log: OwnLog) -> None:
     """An interruption leaves a member that is still damaged, and that still knows its set."""
     disk, dbpath = engine.world.disk, engine.dbpath
+    # The engine may have written files while the copy was made, whose numbers must not recur.
+    copy.manifest["nextFile"] = engine.checkpointer.next_file_number()
     kept = relocation.unused_directory(disk, dbpath, KEPT)
     damaged = [path for path in all_paths(disk, dbpath) if path in engine.damage]
     manifest_path = f"{dbpath}/{manifests.NAME}"

@@ -123,7 +123,8 @@ async def _replay(
     """Apply the entries that are due, a queue at a time. Return the size of those it has read."""
     log = inventory.journal
     target = log.end.index if options.alone else log.commit
-    seconds, after = state.delay_of((inventory.member or {}).get("id", ""))
+    member = inventory.member or {}
+    seconds, after = state.delay_of(member.get("id", ""), member)
     if seconds:
         target = max(log.applied, min(after, log.commit))
     target = min(target, log.end.index)

@@ -18,6 +18,7 @@ from psdb_base.scheduling.pausing import uninterrupted, yield_point
 from psdb_store.log.applier import Applier
 from psdb_store.log.commit_waiters import CommitWaiters
 from psdb_store.log.entry import membership_in
+from psdb_store.log.hard_state import DELAY
 from psdb_store.log.segments import Position, entry_commit, is_catalog, is_membership
 from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import Catalog
@@ -77,10 +78,12 @@ class StateMachine:
         if is_membership(line):
             self.memberships.append(membership_in(line))
 
-    def delay_of(self, member_id: str) -> tuple[int, int]:
+    def delay_of(self, member_id: str, marks: Document) -> tuple[int, int]:
         """Return a member's `secondaryDelaySecs`, and the index after which entries wait for it.
 
         The entries before the configuration that delayed it are its initial sync, and do not wait.
+        Only a configuration that lists the member changes its delay: a forced one may lack its id
+        for a while. The `marks` of `member.json` keep the delay once the log no longer shows it.
         """
         seconds = after = 0
         for index, config in reversed(self.memberships):
@@ -88,10 +91,12 @@ class StateMachine:
             rows = [
                 row for row in config.get("members", ()) if ids.get(str(row["_id"])) == member_id
             ]
-            if not rows or not rows[0].get("secondaryDelaySecs"):
-                break
+            if not rows:
+                continue
+            if not rows[0].get("secondaryDelaySecs"):
+                return seconds, after
             seconds, after = seconds or int(rows[0]["secondaryDelaySecs"]), index
-        return seconds, after
+        return (seconds or marks[DELAY], 0) if marks.get(DELAY) else (seconds, after)
 
     def apply_to(self, index: int) -> None:
         """Apply the queued entries up to `index`."""

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
     from psdb_world.log import Logger
+    from psdb_world.network.resolver import Resolver
     from psdb_world.network.tls import Tls
     from psdb_world.testing.application_clock import ApplicationClock
     from psdb_world.testing.faults import Faults
@@ -195,6 +196,10 @@ class Disk(Protocol):
         """Whether syncs are performed (`--durability`)."""
         ...
 
+    def syncs(self, thread: str) -> int:
+        """Return how many syncs the named thread has finished, including those of running work."""
+        ...
+
     def is_fast(self, thread: str) -> bool:
         """Return whether the named thread is idle and its recent disk operations were fast.
 
@@ -202,8 +207,11 @@ class Disk(Protocol):
         """
         ...
 
-    def run_inline(self, thread: str, work: Callable[[], T]) -> T:
-        """Run the named thread's `work` inline. Allowed only while `is_fast` is true."""
+    def run_inline(self, thread: str, work: Callable[[], T]) -> T | asyncio.Future[T]:
+        """Run the named thread's `work` without yielding. Allowed only while `is_fast` is true.
+
+        If the disk stalls, this returns a future, and the work continues as after `submit`.
+        """
         ...
 
 
@@ -223,6 +231,8 @@ class Listener(Protocol):
 class Network(Protocol):
     """TCP-like byte streams that use asyncio's transports and protocols."""
 
+    resolver: Resolver
+
     async def listen(
         self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
     ) -> Listener:
@@ -241,7 +251,7 @@ class Network(Protocol):
         *,
         silent_seconds: float = SILENT_SECONDS_MAX,
     ) -> asyncio.Protocol:
-        """Open a connection and return its protocol. Raises OSError on failure.
+        """Connect to any address of a host and return the protocol. Raises OSError on failure.
 
         The connection fails if sent data stays unacknowledged for `silent_seconds`.
         """

@@ -30,11 +30,13 @@ from psdb_world.javascript import RealScripts
 from psdb_world.log import Logger
 from psdb_world.logs.log_writer import RealLog
 from psdb_world.network import keepalive
+from psdb_world.network.happy_eyeballs import connect_to_any
+from psdb_world.network.resolver import Resolver
 from psdb_world.network.tls_listener import TlsListener
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, DiskFile, Listener, Network, Random, ScriptHost, SyncError, World
 from psdb_world.supervision.liveness import RealLiveness
-from psdb_world.worker import FAST_STREAK_MIN, Worker
+from psdb_world.worker import FAST_STREAK_MIN, Worker, note_progress
 
 if TYPE_CHECKING:
     from psdb_world.network.tls import Tls
@@ -112,6 +114,7 @@ class RealFile:
         except OSError as error:
             self._failed = True
             raise SyncError.of(error, self.path) from error
+        note_progress()
 
     def truncate(self, size_bytes: int) -> None:
         if self._failed:
@@ -246,6 +249,7 @@ class RealDisk:
         descriptor = FILES.open(path, system.DIRECTORY_FLAGS)
         try:
             system.sync_directory(descriptor)
+            note_progress()
         except OSError as error:
             raise SyncError.of(error, path) from error
         finally:
@@ -287,6 +291,9 @@ class RealDisk:
         self.submitted += 1
         return worker.submit(work)
 
+    def syncs(self, thread: str) -> int:
+        return self._workers[thread].steps if thread in self._workers else 0
+
     def is_fast(self, thread: str) -> bool:
         """Return whether a thread is idle and its recent operations took under a millisecond."""
         worker = self._workers.get(thread)
@@ -297,9 +304,12 @@ class RealDisk:
             and FILES.is_full  # otherwise the work might block waiting for a descriptor
         )
 
-    def run_inline(self, thread: str, work: Callable[[], T]) -> T:
+    def run_inline(self, thread: str, work: Callable[[], T]) -> T | asyncio.Future[T]:
         worker, begin = self._workers[thread], time.monotonic()
         assert not worker.unfinished, "inline work would overtake queued work"
+        if self.durable:  # any sync may be the first to stall
+            future = worker.submit_and_wait(work)
+            return future.result() if future.done() else future
         result = work()
         worker.record_duration(time.monotonic() - begin)
         return result
@@ -351,6 +361,7 @@ class RealNetwork:
     def __init__(self, tls: Tls | None = None, log: Logger | None = None) -> None:
         self._tls = tls
         self._log = log
+        self.resolver = Resolver()
 
     async def listen(
         self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
@@ -382,9 +393,22 @@ class RealNetwork:
     ) -> asyncio.Protocol:
         loop = asyncio.get_running_loop()
         context = None if self._tls is None else self._tls.outgoing
-        transport, protocol = await loop.create_connection(
-            factory, host, port, ssl=context, server_hostname=None if context is None else host
-        )
+        name = None if context is None else host
+
+        async def connect(
+            address: str, make: Callable[[], asyncio.Protocol] = asyncio.Protocol
+        ) -> asyncio.Transport:
+            opening = loop.create_connection(make, address, port, ssl=context, server_hostname=name)
+            return (await opening)[0]
+
+        addresses, protocol = await self.resolver.resolve(host), factory()
+        if len(addresses) == 1:
+            transport = await connect(addresses[0], lambda: protocol)
+        else:
+            address, transport = await connect_to_any(addresses, connect)
+            self.resolver.rank(host, address, first=True)
+            transport.set_protocol(protocol)
+            protocol.connection_made(transport)
         keepalive.configure_outgoing(transport.get_extra_info("socket"), silent_seconds)
         return protocol
 
@@ -438,7 +462,7 @@ def real_world(
         network,
         log,
         _Scripts(),
-        RealLiveness(tls),
+        RealLiveness(tls, network.resolver),
         RealMemory() if has_glibc() else None,
         secrets.token_bytes,
         tls=tls,

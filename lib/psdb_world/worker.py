@@ -7,15 +7,26 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from queue import Empty, SimpleQueue
+from typing import Any, Final, TypeAlias, TypeVar
 
 T = TypeVar("T")
 
 FAST_SECONDS: Final = 0.001
-"""Work that takes longer than this is too slow to run on the event loop thread."""
+"""Work that takes longer than this is too slow for the event loop to wait for."""
 FAST_STREAK_MIN: Final = 8
-"""Consecutive fast operations after which a worker's work may run inline."""
+"""Consecutive fast operations after which the event loop may wait for a worker."""
+WAIT_SECONDS_MAX: Final = 0.008
+"""How long it waits at most."""
+
+_Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], threading.Lock | None]"
+_current = threading.local()
+
+
+def note_progress() -> None:
+    """Count a finished step of the calling worker's job."""
+    if (worker := getattr(_current, "worker", None)) is not None:
+        worker.steps += 1
 
 
 class Worker:
@@ -25,22 +36,37 @@ class Worker:
     """
 
     def __init__(self, name: str) -> None:
-        self._queue: SimpleQueue[
-            tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop] | None
-        ] = SimpleQueue()
+        self._queue: SimpleQueue[_Job | None] = SimpleQueue()
+        self._awaited: SimpleQueue[tuple[Any, BaseException | None]] = SimpleQueue()
         self._done: deque[tuple[asyncio.Future[Any], Any, BaseException | None]] = deque()
         self._woken = False
         self.unfinished = 0
         self.fast_streak = 0
+        self.steps = 0
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
     def submit(self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Queue work; return a future on the running loop for its result."""
-        loop = asyncio.get_running_loop()
-        future: asyncio.Future[T] = loop.create_future()
+        return self._put(work, None)
+
+    def _put(self, work: Callable[[], T], claim: threading.Lock | None) -> asyncio.Future[T]:
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self.unfinished += 1
-        self._queue.put((work, future, loop))
+        self._queue.put((work, future, claim))
+        return future
+
+    def submit_and_wait(self, work: Callable[[], T]) -> asyncio.Future[T]:
+        """Like `submit`, but block for a moment. The future is done unless the work is late."""
+        claim = threading.Lock()  # the side that takes it first decides how the result returns
+        future = self._put(work, claim)
+        try:
+            outcome = self._awaited.get(timeout=WAIT_SECONDS_MAX)
+        except Empty:
+            if claim.acquire(blocking=False):
+                return future
+            outcome = self._awaited.get()
+        self._finish(future, *outcome)
         return future
 
     def record_duration(self, seconds: float) -> None:
@@ -57,8 +83,9 @@ class Worker:
         self._thread.join(timeout_seconds)
 
     def _run(self) -> None:
+        _current.worker = self
         while (item := self._queue.get()) is not None:
-            work, future, loop = item
+            work, future, claim = item
             result: Any = None
             failure: BaseException | None = None
             begin = time.monotonic()
@@ -67,15 +94,21 @@ class Worker:
             except BaseException as error:  # noqa: BLE001 -- raised where the work is awaited
                 failure = error
             self.record_duration(time.monotonic() - begin)
-            self._done.append((future, result, failure))
-            if not self._woken:
-                self._woken = True
-                try:
-                    loop.call_soon_threadsafe(self._report)
-                except RuntimeError:  # the loop is closed, so there are no waiters
-                    self._woken = False
-                    self._done.clear()
-            del item, work, future, loop, result, failure
+            if claim is not None and claim.acquire(blocking=False):
+                self._awaited.put((result, failure))
+            else:
+                self._done.append((future, result, failure))
+                self._wake(future.get_loop())
+            del item, work, future, result, failure
+
+    def _wake(self, loop: asyncio.AbstractEventLoop) -> None:
+        if not self._woken:
+            self._woken = True
+            try:
+                loop.call_soon_threadsafe(self._report)
+            except RuntimeError:  # the loop is closed, so there are no waiters
+                self._woken = False
+                self._done.clear()
 
     def _report(self) -> None:
         # Clear the flag first: a result appended from now on is either seen below or triggers
@@ -83,13 +116,15 @@ class Worker:
         self._woken = False
         done = self._done
         while done:
-            future, result, failure = done.popleft()
-            self.unfinished -= 1
-            if future.done():
-                continue  # canceled meanwhile; the work still ran
-            if failure is None:
-                future.set_result(result)
-            elif isinstance(failure, StopIteration):
-                future.set_exception(RuntimeError("StopIteration raised by work on a thread"))
-            else:
-                future.set_exception(failure)
+            self._finish(*done.popleft())
+
+    def _finish(self, future: asyncio.Future[T], result: T, failure: BaseException | None) -> None:
+        self.unfinished -= 1
+        if future.done():
+            return  # canceled meanwhile; the work still ran
+        if failure is None:
+            future.set_result(result)
+        elif isinstance(failure, StopIteration):
+            future.set_exception(RuntimeError("StopIteration raised by work on a thread"))
+        else:
+            future.set_exception(failure)

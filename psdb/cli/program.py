@@ -110,7 +110,10 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
         return tools.ping.ping(options.addresses, options.timeout, ready=options.ready)
     if options.command == "status":
         return tools.status.show(
-            options.addresses, as_json=options.json, watch_seconds=options.watch
+            options.addresses,
+            as_json=options.json,
+            watch_seconds=options.watch,
+            check=options.check,
         )
     if options.command == "shell":
         from psdb.shell.repl import run as run_shell

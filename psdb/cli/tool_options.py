@@ -190,10 +190,13 @@ def _add_ping(commands: Any) -> None:
 
 def _add_status(commands: Any) -> None:
     parser = _add_tool(
-        commands, "status", "show a cluster's members, replication lag and chunk distribution"
+        commands, "status", "show a cluster's problems, members, replication lag and chunks"
     )
     _add_seeds(parser, "a router or replica set member")
     parser.add_argument("--json", action="store_true", help="print one line of JSON")
+    parser.add_argument(
+        "--check", action="store_true", help="exit with 0 only if every set can commit a write"
+    )
     parser.add_argument(
         "--watch",
         type=float,

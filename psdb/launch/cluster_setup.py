@@ -217,6 +217,15 @@ class ClusterBootstrap:
             await self._form_set(name, sets[name])
             await self._steps.add_shard(router.address, name, self._layout.set_address(name))
 
+    async def unregistered_shards(self) -> set[str]:
+        """Return the shards of the layout that are not in the running cluster."""
+        sets, routers = self._layout.replica_sets(), self._layout.of_role("router")
+        if not routers:
+            return set()
+        rows = (await self._command(routers[0].address, {"listShards": 1}))["shards"]
+        names = {name for name, members in sets.items() if members[0].role == "shardsvr"}
+        return names - {row["host"].rpartition("/")[0] for row in rows}
+
     async def _form_set(self, name: str, members: list[Process]) -> None:
         hosts = [member.address for member in members]
         configsvr = members[0].role == "configsvr"

@@ -56,20 +56,23 @@ class Layout(Struct, frozen=True):
             processes.append(process)
         return cls(dbpath, tuple(processes))
 
-    def with_shards(self, count: int, choose_port: Callable[[list[int]], int]) -> Layout:
+    def with_shards(
+        self, count: int, choose_port: Callable[[list[int]], int], removed: int = 0
+    ) -> Layout:
         """Return the layout with further shards, each with as many members as the first.
 
         The new processes come last, because a process's position determines its metrics port.
         `choose_port` is given the ports that are taken. Raises ValueError for an invalid count.
+        The `removed` shards keep their place in the layout, but do not count.
         """
         if not self.of_role("router"):
             raise ValueError(f"{self.dbpath} contains a replica set, which has no shards")
         sets = self.replica_sets()
-        shape = Shape(shards=count, replicas=len(sets["shard0"]))
+        shape = Shape(shards=count + removed, replicas=len(sets["shard0"]))
         shape.check()
-        if count < len(sets) - 1:
+        if count < (present := len(sets) - 1 - removed):
             raise ValueError(
-                f"the cluster has {len(sets) - 1} shards, and their number cannot be lowered; "
+                f"the cluster has {present} shards, and their number cannot be lowered; "
                 "removeShard moves the data off a shard"
             )
         processes = list(self.processes)

@@ -112,7 +112,7 @@ def serve(
         world = replace(
             world,
             stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
-            liveness=RealLiveness(tls, standby=standby.is_available()),
+            liveness=RealLiveness(tls, world.network.resolver, standby=standby.is_available()),
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),

@@ -238,7 +238,8 @@ class _Supervisor:
         The layout is stored first. After a crash, the next start then completes the work, and
         after a failure the next request does.
         """
-        layout = self._layout.with_shards(shards, self._reserve_port)
+        removed = await self._bootstrap().unregistered_shards() - set(self._joining)
+        layout = self._layout.with_shards(shards, self._reserve_port, len(removed))
         layout.write(real_world().secrets)
         known = self._layout.replica_sets()
         self._joining += [name for name in layout.replica_sets() if name not in known]

@@ -1,4 +1,4 @@
-"""`psdb status`: a summary of a cluster's members, terms, lag, chunks and pending balancing.
+"""`psdb status`: a cluster's problems and remedies, members, terms, lag, chunks and balancing.
 
 Unreachable servers are reported instead of causing an error, because the command is most needed
 when parts of the cluster are down.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import datetime
 from typing import Final
 
@@ -20,10 +20,12 @@ from psdb.cli.columns import columns
 from psdb.cli.failures import describe
 from psdb.cli.messages import error_summary, format_duration, print_error, print_line
 from psdb.launch import access_warning
-from psdb.tools import balancing, topology
+from psdb.tools import balancing, health, topology
 from psdb.tools.connecting import direct_client
 from psdb_base.documents.values import Document
+from psdb_base.errors import Code
 from psdb_base.version import PSDB_VERSION
+from psdb_server.diagnostics import findings
 
 _TIMEOUT_MS: Final = 2000
 _CATCH_UP_SECONDS: Final = 1.0
@@ -32,23 +34,32 @@ _CLEAR: Final = "\x1b[H\x1b[2J"
 _ADDRESS_COLUMNS: Final = 24
 
 
-def show(addresses: list[str], *, as_json: bool, watch_seconds: float | None) -> int:
+def show(
+    addresses: list[str], *, as_json: bool, watch_seconds: float | None, check: bool = False
+) -> int:
     """Print the status, repeatedly with `watch_seconds`.
 
-    Returns 1 if no server responds, or if a shard or replica set has no primary.
+    Returns 1 if no server responds, or if a shard or replica set has no primary. With `check`,
+    returns 0 only if every set has committed a test write.
     """
     while True:
-        status = collect_from_first(addresses)
+        status = collect_from_first(addresses, check=check)
         if status is not None:
             text = json.dumps(status) if as_json else render(status)
             clear = _CLEAR if watch_seconds is not None and not as_json else ""
             print_line(f"{clear}{text}")
         if watch_seconds is None:
-            return int(status is None or not all(map(_has_primary, status["sets"])))
+            if status is None:
+                return 1
+            return int(not (status["writable"] if check else _has_primaries(status)))
         try:
             time.sleep(watch_seconds)
         except KeyboardInterrupt:
             return 0
+
+
+def _has_primaries(status: Document) -> bool:
+    return "catalogError" not in status and all(map(_has_primary, status["sets"]))
 
 
 def _has_primary(group: Document) -> bool:
@@ -58,30 +69,54 @@ def _has_primary(group: Document) -> bool:
 # -- collecting ------------------------------------------------------------------------------------
 
 
-def collect_from_first(addresses: list[str]) -> Document | None:
+def collect_from_first(addresses: list[str], *, check: bool = False) -> Document | None:
     for address in addresses:
         try:
-            return collect(address)
+            return collect(address, check=check)
         except PyMongoError as error:
             print_error(describe(error), "psdb status")
     return None
 
 
-def collect(address: str) -> Document:
+def collect(address: str, *, check: bool = False) -> Document:
     """Return the status as JSON-compatible values. Raises PyMongoError if the server is down."""
     with _client(address) as client:
         hello = client.admin.command("hello")
         status: Document = {"address": address, "version": PSDB_VERSION, "sets": []}
         if topology.is_router(hello):
             status["kind"] = "router"
-            _add_cluster(client, status)
+            try:
+                _add_cluster(client, status)
+            except PyMongoError as error:  # the findings name the config servers' problem
+                if getattr(error, "code", None) == Code.UNAUTHORIZED:
+                    raise
+                status["catalogError"] = error_summary(error)
         elif "setName" in hello:
             status["kind"] = "member"
             status["sets"].append(_replica_set(hello["setName"], "", [address, *hello["hosts"]]))
         else:
-            status["kind"] = "standalone"
+            status["kind"] = "member" if hello.get("isreplicaset") else "standalone"
     _add_warnings(status)
+    _add_health(status, check=check)
     return status
+
+
+def _add_health(status: Document, *, check: bool) -> None:
+    sets = status["sets"] if status["kind"] == "member" else ()
+    members = [member["address"] for group in sets for member in group["members"]]
+    with ExitStack() as stack:
+        timeout_ms = health.REPLY_MS if check else 5 * _TIMEOUT_MS
+        clients = {
+            address: stack.enter_context(
+                direct_client(address, _TIMEOUT_MS, socketTimeoutMS=timeout_ms)
+            )
+            for address in dict.fromkeys([status["address"], *members])
+        }
+        status |= health.ask(clients, check=check)
+    if status["writable"] is None:  # an earlier release, or MongoDB
+        status["writable"] = _has_primaries(status)
+    if check:
+        status["checked"] = True
 
 
 def _add_warnings(status: Document) -> None:
@@ -96,6 +131,7 @@ def _add_warnings(status: Document) -> None:
     for address in dict.fromkeys([status["address"], *members]):
         try:
             with _client(address) as client:
+                client.admin.command("ping")  # after a refused login, PyMongo reports no reply
                 if topology.has_unenforced_users(client):
                     status["unprotected"].append(address)
                 tasks = balancing.failed_tasks(client.admin.command("serverStatus"))
@@ -104,7 +140,7 @@ def _add_warnings(status: Document) -> None:
             # The role stays, because the member may be reachable by its peers alone.
             members.get(address, {})["reason"] = "(does not reply; last known role)"
         except PyMongoError:
-            continue  # the user lacks a privilege on this server
+            continue  # this server lacks the user, or the user a privilege
 
 
 def _add_cluster(client: MongoClient[Document], status: Document) -> None:
@@ -146,7 +182,7 @@ def _group(group: topology.ServerGroup, role: str) -> Document:
 
 def _responds(address: str) -> bool:
     try:
-        with _client(address) as client:
+        with _client(address, logs_in=False) as client:
             client.admin.command("ping")
     except PyMongoError:
         return False
@@ -238,6 +274,11 @@ def render(status: Document) -> str:
         lines += ["", f"WARNING: {access_warning.MESSAGE}."]
         lines.append(f"  Affected servers: {', '.join(status['unprotected'])}")
     lines += [f"WARNING: {text}" for text in status.get("failedTasks", ())]
+    for one in findings.parse(status):
+        lines += ["", f"{one.severity.upper()}: {one.member}: {one.cause}.", f"  {one.remedy}."]
+        lines += [f"  On {one.run_on}: {one.command}"] * bool(one.command)
+    if "catalogError" in status:
+        lines += ["", f"The catalog cannot be read: {status['catalogError']}"]
     for replica in status["sets"]:
         lines += ["", _title(replica)]
         lines += [_member_line(member) for member in replica["members"]]
@@ -251,6 +292,8 @@ def render(status: Document) -> str:
         lines += ["", *_chunk_lines(status)]
     if "balancer" in status:
         lines += ["", *_balancer_lines(status["balancer"])]
+    if status.get("checked"):
+        lines += ["", f"{'Every' if status['writable'] else 'Not every'} set can commit a write."]
     return "\n".join(lines)
 
 

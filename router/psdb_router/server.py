@@ -16,6 +16,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router import pipelines
 from psdb_router.accounts import RoutedAccounts
+from psdb_router.catalog import reachability
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.cursors import CursorDirectory, CursorOwners
 from psdb_router.fast_path.selection import FastPathSelector
@@ -33,6 +34,7 @@ from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_router.writes.document_moves import DocumentMover
 from psdb_router.writes.keyless_writes import KeylessWriter
 from psdb_router.writes.sharded_writes import ShardedWriter
+from psdb_server.diagnostics.findings import Finding
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.middleware import Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
@@ -214,6 +216,9 @@ class Router(Node):
 
     def replica_set_rows(self) -> Document:
         return statistics_of(self.routing.channels())
+
+    def findings(self) -> list[Finding]:
+        return list(reachability.findings(self.routing, self.world.network, self.host))
 
     def status_sections(self) -> Document:
         return {"sharding": {"configsvrConnectionString": self.config_host}}

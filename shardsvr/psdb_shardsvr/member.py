@@ -15,9 +15,11 @@ import msgspec
 from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
+from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.diagnostics.findings import ERROR, Finding
 from psdb_server.dispatch import lanes
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
@@ -40,6 +42,7 @@ from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.core.storage_findings import of_storage
 from psdb_shardsvr.maintenance import profiler, status, ttl
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.maintenance.backups import Backups
@@ -78,6 +81,7 @@ from psdb_store.options import StoreOptions
 from psdb_wire.admission import AdmissionControl
 from psdb_wire.connection import Handler
 from psdb_wire.connectors import Peer
+from psdb_wire.identity import CONFIG_SERVERS, Identity
 from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
@@ -451,6 +455,7 @@ class Member(Node):
         self.services.supervise("TTLMonitor", self.ttl.run)
         if service is not None:
             self.services.supervise("NoopWriter", service.write_noops)
+            self.services.supervise("FindingsLogger", service.log_findings)
         self.services.supervise("RangeDeleter", self.range_deleter.run)
         self.services.supervise(
             "ShardIdentityUpdater",
@@ -531,6 +536,28 @@ class Member(Node):
     @property
     def cluster_id(self) -> ObjectId | None:
         return self.identity.cluster_id
+
+    def findings(self) -> list[Finding]:
+        service = self._replication_service
+        host = self.host if service is None else service.replica_set.own_host
+        alone = of_storage(self.engine, host, "no other member has data")
+        found = list(alone) if service is None else service.findings()
+        if self.fsync_lock.locks and self.is_primary:
+            cause, remedy = "fsyncLock blocks its writes", "Unlock it once the copy is complete"
+            found.append(
+                Finding("fsyncLocked", host, cause, remedy, ERROR, "db.fsyncUnlock()", host)
+            )
+        return found
+
+    def server_identity(self) -> Identity:
+        replica_set = self.replica_set
+        names = ("", "") if replica_set is None else (replica_set.name, replica_set.set_id)
+        try:
+            cluster = str(self.cluster_id or "")
+            shard = CONFIG_SERVERS if self.is_config_server else self.identity.shard_name or ""
+        except MongoError:  # the other members must reach a member whose files are damaged
+            cluster = shard = ""
+        return Identity(cluster, shard, *names, self.engine.member.id)
 
     @property
     def config_host(self) -> str:

@@ -25,6 +25,7 @@ REAL_WORLD = {
     "lib/psdb_world/files/file_lock.py",
     "lib/psdb_world/heaps.py",
     "lib/psdb_world/network/keepalive.py",
+    "lib/psdb_world/network/resolver.py",
     "lib/psdb_world/supervision/lifeline.py",
     "lib/psdb_world/supervision/liveness.py",
     "lib/psdb_world/logs/log_writer.py",

@@ -16,10 +16,13 @@ import errno
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from psdb_world.network.keepalive import SILENT_SECONDS_MAX
+from psdb_world.network.resolver import Resolver
 from sim.loop import OWNER, WORLD_OUTSIDE, Owner, SimLoop
+from sim.names import NameService
 
 HIGH_WATER_BYTES = 64 * 1024
 LOW_WATER_BYTES = 16 * 1024
@@ -107,6 +110,9 @@ class Pipe:
             return
         if self.data:
             size = fabric.cut_size(len(self.data))
+            if speed := fabric.bytes_per_second.get(target.name[0]):
+                size = min(size, HIGH_WATER_BYTES)
+                self.quiet_until = fabric.loop.time() + size / speed
             piece = bytes(self.data[:size])
             del self.data[:size]
             fabric.loop.note(piece)
@@ -302,6 +308,7 @@ class Fabric:
     Attributes:
         conditions: May be changed at any time.
         listening: By (machine, port).
+        bytes_per_second: The speed of each connection to a machine with a slow link.
         opened, delivered_bytes: Counts since the start.
 
     """
@@ -311,6 +318,8 @@ class Fabric:
         self.random = random.Random(f"network {seed}")
         self.conditions = conditions or Conditions()
         self.listening: dict[tuple[str, int], _Listening] = {}
+        self.names = NameService()
+        self.bytes_per_second: dict[str, float] = {}
         self.opened = 0
         self.delivered_bytes = 0
         self._cut: dict[tuple[str, str], bool] = {}
@@ -432,10 +441,18 @@ class Fabric:
         """Break some connections. Each endpoint detects this after its own delay."""
         ends = list(self._ends.values())
         for _ in range(min(count, len(ends))):
-            end = self.random.choice(ends)
-            for side in (end, end.peer):
-                side.out.broken = True
-                self.reset(side, self.notice())
+            self._break(self.random.choice(ends))
+
+    def reset_all(self, machine: str) -> None:
+        """Break every connection of a machine."""
+        for end in list(self._ends.values()):
+            if end.name[0] == machine:
+                self._break(end)
+
+    def _break(self, end: SimTransport) -> None:
+        for side in (end, end.peer):
+            side.out.broken = True
+            self.reset(side, self.notice())
 
     def power_off(self, owner: Owner) -> None:
         """End a machine's connections and listeners; its peers learn of it sooner or later."""
@@ -458,6 +475,7 @@ class SimNetwork:
     def __init__(self, fabric: Fabric, name: str) -> None:
         self._fabric = fabric
         self._name = name
+        self.resolver = Resolver(partial(fabric.names.lookup, name), fabric.names.is_address)
 
     async def listen(
         self, host: str, port: int, factory: Callable[[], asyncio.Protocol], *, shared: bool = False
@@ -483,6 +501,7 @@ class SimNetwork:
         """Simulate the three-way handshake. A partitioned machine does not respond."""
         fabric = self._fabric
         conditions = fabric.conditions
+        (host,) = await self.resolver.resolve(host)
         target = self._name if host in _LOCAL_NAMES else host
         await asyncio.sleep(fabric.delay() + fabric.delay())
         if fabric.is_cut(self._name, target) or fabric.is_cut(target, self._name):

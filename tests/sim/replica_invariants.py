@@ -122,7 +122,7 @@ class InvariantChecker:
 
     def _took_in(self, _journal: Journal, at: Position, bare: bytes) -> None:
         self._enter(at.index, at.term, at.hash)
-        if b',"lsid":"' in bare:
+        if b',"lsid":' in bare:
             self._note_statements(bare, (at.index, (at.term, at.hash)))
 
     # -- statements --------------------------------------------------------------------------------

@@ -6,11 +6,12 @@ import errno
 import pytest
 from msgspec.structs import replace
 
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.replication import states, status
 from psdb_store.errors import StorageDamagedError
 from psdb_store.maintenance import verify_files
 from psdb_store.options import StoreOptions
+from sim.client import ConnectionLost, SimClient, statement_errors
 from sim.cluster import DISK_FAILURE_LINES
 from sim.loop import OWNER
 from sim.replica_invariants import InvariantChecker
@@ -161,10 +162,15 @@ def test_a_member_that_starts_with_damage_waits_for_a_copy(mistake, options):
         before = node.machine.disk.files()
         await node.start()
         await asyncio.sleep(30)
-        assert own_row(node)["state"] == states.RECOVERING
         assert own_row(node)["infoMessage"].startswith("/data/")
-        assert own_row(node)["infoMessage"].endswith("is a reachable primary or secondary")
-        assert node.machine.disk.files() == before
+        assert "is a reachable primary or secondary" in own_row(node)["infoMessage"]
+        if node.member.engine.writer.failure is None:  # only one collection is affected
+            assert (mistake, own_row(node)["state"]) == ("line", states.SECONDARY)
+            path = path_of(node, "/data/db/c/")
+            assert node.machine.disk.read(path) == before[path]
+        else:
+            assert own_row(node)["state"] == states.RECOVERING
+            assert node.machine.disk.files() == before
         await insert(replicas, [41])
         replicas.fabric.heal()
         await check_equal(replicas, 42)
@@ -226,7 +232,10 @@ def test_a_member_takes_no_copy_from_another_damaged_one():
         with pytest.raises(MongoError):
             await read_all(second)
         await asyncio.sleep(60)
-        assert [own_row(node)["state"] for node in replicas.nodes] == [states.RECOVERING] * 2
+        assert [own_row(node)["state"] for node in replicas.nodes] == [
+            states.PRIMARY,
+            states.SECONDARY,
+        ]
         assert [path_of(node, "/data/db/c/") for node in replicas.nodes] == before
 
     replicas_with(2).run(script)
@@ -278,6 +287,16 @@ class TolerantChecker(InvariantChecker):
             log.setdefault(index, self.committed.get(index))
 
 
+class TolerantClient(SimClient):
+    """Tries again if a damaged member answers, which it does while it has no source."""
+
+    async def _send(self, body, sequences):
+        reply = await super()._send(body, sequences)
+        if Code.DATA_CORRUPTION_DETECTED in (reply.get("code"), *statement_errors(reply)):
+            raise ConnectionLost("the collection is damaged")
+        return reply
+
+
 class BadDisks(ReplicaScenario):
     """The replica set scenario, in which disks also fill up, and one member's files are damaged."""
 
@@ -291,6 +310,12 @@ class BadDisks(ReplicaScenario):
         kept = ("checkpoint", "cut_power", "drop_connections", "part", "step_down")
         added = {"fill_disk": BadDisks.fill_disk, "damage": BadDisks.damage}
         return {name: FAULTS[name] for name in kept} | added
+
+    def client(self):
+        client = super().client()
+        for member in client.members.values():
+            member.__class__ = TolerantClient
+        return client
 
     async def fill_disk(self):
         for node in self.nodes if self.rng.random() < 0.2 else [self.victim()]:

@@ -103,7 +103,8 @@ async def test_a_full_arbiter_stops_acknowledging_until_the_member_returns(
     assert 20_000 < journal.size_bytes < 30_000
     assert journal.first_index <= flushed + 1
     row = (await command(replicas, arbiter, {"replSetGetStatus": 1}))["members"][2]
-    assert (row["stateStr"], row["infoMessage"]) == ("ARBITER", witness.FULL)
+    assert row["stateStr"] == "ARBITER"
+    assert row["infoMessage"].startswith(witness.FULL)
     await one.stop()
     await one.start()  # a new term begins nevertheless, so that the member could be removed
     await replicas.until(lambda: set_of(one).is_primary)

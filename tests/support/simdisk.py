@@ -19,6 +19,7 @@ import asyncio
 import errno
 import posixpath
 import random
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
@@ -166,6 +167,7 @@ class SimDisk:
         self.delay_seconds = 0.0005
         self.sync_seconds = 0.0
         self._syncs = 0
+        self._slow_syncs: dict[str, list[float]] = {}
         self.hung: dict[str, bool] = {}
         self._random = random.Random(seed)
         self._names: dict[str, _Inode | None] = {"/": None}  # None is a directory
@@ -386,6 +388,10 @@ class SimDisk:
 
     durable = True
 
+    def syncs(self, thread: str) -> int:
+        """Count only the syncs that take time. The others end together with their work."""
+        return bisect_right(self._slow_syncs.get(thread, ()), asyncio.get_running_loop().time())
+
     def is_fast(self, thread: str) -> bool:
         """Return true half the time when idle, to exercise both inline and threaded writes."""
         busy = self.dead or self.hung.get(thread) or self._jobs.get(thread)
@@ -419,6 +425,8 @@ class SimDisk:
         seconds = (self._syncs - before) * self.sync_seconds
         if seconds:
             self._syncing[thread] = True
+            ends = [loop.time() + (n + 1) * self.sync_seconds for n in range(self._syncs - before)]
+            self._slow_syncs.setdefault(thread, []).extend(ends)
             loop.call_later(seconds, self._done, loop, thread, deliver)
         else:
             self._done(loop, thread, deliver)

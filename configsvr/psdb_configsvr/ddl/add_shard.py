@@ -4,9 +4,15 @@ Only the last two steps change anything. The server itself decides whether it ta
 that two clusters cannot both add it. One log entry then registers it, and if that has become
 impossible, the identity is taken back. If the config server crashes in between, the same command
 completes the work.
+
+For a server that is one of this cluster's shards already, the command records its new addresses.
 """
 
 from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -19,17 +25,20 @@ from psdb_server.auth.client_login import LOGINS, client_host
 from psdb_shardsvr.core.shard_identity import is_of_cluster
 from psdb_wire.connectors import Peer, addresses, set_name
 
+_OLD_ADDRESS_SECONDS: Final = 3.0
+
 
 async def add(cluster: ClusterContext, host: str, args: Document, config_host: str) -> str:
     """Add a server or replica set as a shard, unless it is one already, and return its name."""
     store, name = cluster.store, args.get("name")
     _check_arguments(host, args)
-    catalog.existing_shard(store, host, name)
     engine, login = await engines.detect_engine(cluster.peers, host, args), engines.login_of(args)
-    peer = cluster.peers.peer(host if engine is None else client_host(host, login))
+    peer = cluster.peers.peer(host if engine is None else client_host(host, login), "")
     _check_server(host, await _ask(peer, host, {"hello": 1}), is_native=engine is None)
     async with cluster.coordinators.lock(TOPOLOGY):
         await cluster.linearize()  # a deposed primary could take a registered shard for a leftover
+        if engine is None:
+            await _record_move(cluster, peer, host, name)
         known = catalog.existing_shard(store, host, name)
         if name == catalog.CONFIG_SHARD:
             reason = "use of shard replica set with name 'config' is not allowed"
@@ -60,6 +69,32 @@ async def add(cluster: ClusterContext, host: str, args: Document, config_host: s
             await store.note("addShard", "", {"name": name, "host": host})
         await store.settled()
     return str(name)
+
+
+async def _record_move(cluster: ClusterContext, peer: Peer, host: str, name: str | None) -> None:
+    """Update the host string of a registered shard that now runs at `host`.
+
+    Raises IllegalOperation (20) if another primary of the shard still answers at the old addresses.
+    """
+    store, state = cluster.store, await _ask(peer, host, {"shardingState": 1})
+    row = store.find("shards", state.get("shardName", ""))
+    own = (store.find("version", 1) or {}).get("clusterId")
+    if row is None or state.get("clusterId") != own or name not in (None, row["_id"]):
+        return
+    old = row["host"]
+    if set_name(old) == set_name(host) and not set(addresses(old)).isdisjoint(addresses(host)):
+        return
+    before: Document = {}
+    with suppress(MongoError, TimeoutError):
+        async with asyncio.timeout(_OLD_ADDRESS_SECONDS):
+            before = await cluster.peers.peer(old).command("admin", {"hello": 1})
+    host = peer.follow() or host
+    if before.get("isWritablePrimary") and before.get("me", "").lower() not in addresses(host):
+        reason = f"A shard named {row['_id']} already exists, and is still running at {old}"
+        raise MongoError(Code.ILLEGAL_OPERATION, reason)
+    await store.ready("shards")
+    store.write([("shards", {**(store.find("shards", row["_id"]) or row), "host": host})])
+    cluster.log.info(7200090, "A shard has moved", shard=row["_id"], connectionString=host)
 
 
 async def _register(cluster: ClusterContext, name: str, host: str, databases: list[str]) -> None:

@@ -188,6 +188,7 @@ RULES: Final[dict[str, Rule]] = {
     "planCacheListFilters": _on_collection("planCacheIndexFilter"),
     "planCacheSetFilter": _on_collection("planCacheIndexFilter"),
     "profile": server.PROFILE,
+    "psdbHealth": _on_cluster("serverStatus"),
     "reIndex": _on_collection("reIndex"),
     "refineCollectionShardKey": _on_namespace("refineCollectionShardKey"),
     "refreshSessions": AUTHENTICATED,

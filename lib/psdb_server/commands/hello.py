@@ -23,6 +23,7 @@ from psdb_server.commands import authentication, cluster_login
 from psdb_server.dispatch.command import Command, Reply, Request, StreamReply
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.node_base import NodeBase
+from psdb_wire import identity
 from psdb_wire.compression import DEFAULT_ENABLED, negotiate
 from psdb_wire.frames import EXHAUST_ALLOWED
 from psdb_wire.handshake import CHECKS_CLUSTER_ID
@@ -40,6 +41,8 @@ async def hello(request: Request) -> Reply:
     challenge = cluster_login.challenge_peer(request) if "internalClient" in request.args else {}
     if connection.cluster_id is not None and "internalClient" in request.args:
         challenge[CHECKS_CLUSTER_ID] = True
+    if identity.FIELD in request.args.get("internalClient", ()):
+        connection.state[identity.FIELD] = True
     if "client" in request.args:
         _store_client_metadata(request)
     login = await authentication.hello_fields(request) if _LOGIN & request.body.keys() else {}
@@ -141,6 +144,8 @@ def _describe(request: Request) -> Document:
     }
     if connection.is_balanced:
         document["serviceId"] = node.process_id
+    if identity.FIELD in connection.state:
+        document[identity.FIELD] = node.server_identity().document()
     if connection.compressors:
         document["compression"] = list(connection.compressors)
     if node.parameters["automationServiceDescriptor"]:

@@ -17,7 +17,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.filters.operands import is_true
-from psdb_server.diagnostics import process_info
+from psdb_server.diagnostics import findings, process_info
 from psdb_server.dispatch.command import Command, Reply, Request
 
 if TYPE_CHECKING:
@@ -224,6 +224,7 @@ _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
     "connections": _connections,
     "extra_info": lambda _node: process_info.resources(),
     "globalLock": _global_lock,
+    "health": lambda node: findings.summary(node.findings()),
     "load": _load,
     "locks": lambda _node: {},
     "logicalSessionRecordCache": _sessions,

@@ -29,6 +29,7 @@ _LABELED_PATHS: Final = {
 """Paths whose children form one metric, and the label that distinguishes the children."""
 _LATENCIES: Final = "serverStatus.opLatencies"
 _FAILED_TASKS: Final = "serverStatus.backgroundTasks.failed"
+_FINDINGS: Final = "serverStatus.health.findings"
 _SPECIAL: Final = re.compile(r"[^a-zA-Z0-9]+")
 
 Labels = Mapping[str, str]
@@ -55,6 +56,10 @@ def _samples(path: str, document: Document, labels: Labels) -> Iterator[tuple[st
         inner = f"{path}.{name}" if path else name
         if type(value) is dict:
             yield from _samples(inner, value, labels)
+        elif inner == _FINDINGS:
+            for item in value:
+                own = {key: item[key] for key in ("kind", "member", "severity")}
+                yield inner, 1.0, {**labels, **own}
         elif type(value) is list:
             for item in value:
                 if type(item) is dict and "name" in item:

@@ -36,6 +36,7 @@ _CONTROL: Final = ENDING | {
     "killSessions",
     "lockInfo",
     "ping",
+    "psdbHealth",
     "refreshSessions",
     "serverStatus",
     "setParameter",

@@ -7,6 +7,9 @@ A member whose check merely times out is *silent*: it may be dead, or only slow.
 requests. A running request is given up as soon as another member can take it, and otherwise after
 `SILENCE_SECONDS_MAX`.
 
+An address at which a wrong server answers counts as down. While the set has no primary, the seeds
+are monitored again, so the channel never runs out of addresses.
+
 Errors are those of mongos: FailedToSatisfyReadPreference (133) if no member qualifies within the
 selection timeout, or the member's own error and labels if the command cannot be retried.
 """
@@ -20,6 +23,7 @@ from typing import Any, Final
 
 from bson.int64 import Int64
 from bson.objectid import ObjectId
+from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -38,7 +42,8 @@ from psdb_wire.channel import check_reply
 from psdb_wire.connection import Connection
 from psdb_wire.connectors import addresses
 from psdb_wire.frames import BODY_AT, Message, build_op_msg
-from psdb_wire.handshake import Handshake, member_handshake
+from psdb_wire.handshake import Exchange, Handshake, member_handshake
+from psdb_wire.identity import Expected, Identity, WrongServerError
 from psdb_wire.pool import ConnectionPool
 from psdb_world.background import BackgroundTasks
 from psdb_world.futures import retrieve_error, shield
@@ -53,6 +58,7 @@ HELLO_SECONDS_MAX: Final = 2.0
 CONNECT_SECONDS: Final = 3.0
 PAUSE_SECONDS: Final = 0.1
 """The pause between checks of a member that is down."""
+WRONG_SERVER_PAUSE_SECONDS: Final = 1.0
 ATTEMPTS_MAX: Final = 4
 CURSORS_MAX: Final = 100_000
 _UNREACHABLE: Final = frozenset(
@@ -74,10 +80,12 @@ class _Member:
     Attributes:
         silent_since: The monotonic time at which it became silent, or None if it is not.
         process: The `processId` of its latest reply.
+        failure: The error of its latest check, if that failed.
     """
 
     silent_since: float | None = None
     process: ObjectId | None = None
+    failure: MongoError | None = None
 
     def __init__(self, world: World, address: str, greeting: Handshake) -> None:
         self._make: Callable[..., ConnectionPool] = lambda **options: ConnectionPool(
@@ -128,8 +136,8 @@ class ReplicaSetShard:
         gossip: Gossip | None = None,
     ) -> None:
         self._gossip = gossip or Gossip()
-        self._cluster_id: ObjectId | None = None
-        self._greeting = greeting or member_handshake(world, lambda: self._cluster_id)
+        self._expected = Expected(set_name=name)
+        self._greeting = greeting or self._greet
         self.view = ReplicaSet.seeded(name, seeds)
         self._world = world
         self._tasks = BackgroundTasks(world)
@@ -141,6 +149,8 @@ class ReplicaSetShard:
         self._closed = False
         self._last_request_id = 0
         self._seen = set(self.view.addresses)
+        self._seeds = self._last_hosts = tuple(self.view.addresses)
+        self._set_id = ""
 
     # -- the `Shard` protocol -----------------------------------------------------------------
 
@@ -160,8 +170,8 @@ class ReplicaSetShard:
     def gossip(self, clock: HybridClock) -> None:
         self._gossip.use(clock)
 
-    def introduce(self, cluster_id: ObjectId | None) -> None:
-        self._cluster_id = cluster_id
+    def introduce(self, cluster_id: ObjectId | None, shard: str) -> None:
+        self._expected.cluster, self._expected.shard = cluster_id, shard
         for pool in self.pools():
             pool.clear()
 
@@ -182,6 +192,9 @@ class ReplicaSetShard:
     def pools(self) -> list[ConnectionPool]:
         return [member.pool for _address, member in sorted(self._members.items())]
 
+    def failures(self) -> dict[str, MongoError]:
+        return {address: one.failure for address, one in self._members.items() if one.failure}
+
     def reaches_host(self, host: str) -> bool:
         """Return whether a connection string names a current or former member of this set.
 
@@ -190,6 +203,7 @@ class ReplicaSetShard:
         known = addresses(host)
         if not self._seen.intersection(known):
             return False
+        self._seeds = tuple(known)
         if self.view.primary is None and not self._seen.issuperset(known):
             self._seen.update(known)
             self.view = self.view.with_hosts(tuple(known))
@@ -202,7 +216,7 @@ class ReplicaSetShard:
         if not self._members:
             self._sync_monitors()
         primary = self.view.primary
-        return None if primary is None else f"{self.view.name}/{','.join(primary.hosts)}"
+        return None if primary is None else primary.connection_string
 
     def lacks_primary(self) -> bool:
         """Return whether the set is being monitored and has no known primary."""
@@ -242,8 +256,8 @@ class ReplicaSetShard:
                 )
             except MongoError as error:
                 self._mark_unknown(address, str(error))
-                if error.code == Code.NETWORK_TIMEOUT:  # the request has not been sent
-                    attempts += self._may_answer(member)
+                if error.code == Code.NETWORK_TIMEOUT or isinstance(error, WrongServerError):
+                    attempts += self._may_answer(member)  # the request has not been sent
                     if attempts:
                         continue
                 if attempts and error.code in _UNREACHABLE and _is_repeatable(body, internal):
@@ -253,6 +267,8 @@ class ReplicaSetShard:
             code = _failure(reply)
             if code:
                 self._on_state_error(address, code)
+                if code in _REFUSED:  # the pool may lead to another member than the monitor does
+                    member.pool.clear()
                 was_refused = internal and code in _REFUSED and not _is_bound(body)
                 if attempts and (was_refused or _is_repeatable(body, internal)):
                     continue
@@ -334,6 +350,8 @@ class ReplicaSetShard:
         """Apply a new description of one member to the topology."""
         before = self.view
         self.view = before.updated(server)
+        if self.view.primary is None:
+            self.view = self.view.with_hosts(self._seeds)
         if self.view == before:
             return
         self._seen.update(self.view.addresses)
@@ -389,8 +407,9 @@ class ReplicaSetShard:
         while not self._closed:
             try:
                 known = await self._check_member(member, known)
+                member.failure = None
             except MongoError as error:
-                known = None
+                known, member.failure = None, error.copy()
                 await member.monitor.close()
                 member.monitor = member._make(size_max=1)
                 if error.code != Code.NETWORK_TIMEOUT:
@@ -401,7 +420,8 @@ class ReplicaSetShard:
                     await member.drop()
                 self._update(topology.unknown(member.address, str(error)))
                 member.pool.abort_requests(self._has_other_member)
-                await asyncio.sleep(PAUSE_SECONDS)
+                is_wrong = isinstance(error, WrongServerError)
+                await asyncio.sleep(WRONG_SERVER_PAUSE_SECONDS if is_wrong else PAUSE_SECONDS)
 
     async def _check_member(self, member: _Member, known: Document | None) -> Document | None:
         """Send one `hello`; return the topology version to wait on in the next, if any."""
@@ -424,14 +444,40 @@ class ReplicaSetShard:
         if known is None:
             sample = now - start
             member.round_trip += (sample - member.round_trip) * (0.2 if member.round_trip else 1)
-        self._update(
-            topology.described(member.address, reply, now=now, round_trip=member.round_trip)
-        )
+        described = topology.described(member.address, reply, now=now, round_trip=member.round_trip)
+        self._check_identity(reply, described)
+        if described.me != member.address:  # the name may resolve differently next time
+            member.monitor.clear()
+        self._update(described)
         server = self.view.server(member.address)
         if server is None or server.kind == topology.UNKNOWN:
             await asyncio.sleep(PAUSE_SECONDS)
             return None
         return server.version
+
+    def _greet(self) -> Exchange:
+        reply = yield from member_handshake(self._world, self._expected)()
+        self._check_identity(reply, topology.described("", reply, now=0, round_trip=0))
+        return reply
+
+    def _check_identity(self, reply: Document, server: Server) -> None:
+        """Raise WrongServerError unless a reply is from this set, or from its replacement.
+
+        A router knows only the name of its config servers' set, which other clusters use too. A
+        namesake is accepted if it has taken over all addresses, as after a restore.
+        """
+        self._expected.check_hello(reply)  # an empty server may have joined a set since connecting
+        found = Identity.of(reply)
+        if found is None or not server.hosts:
+            return
+        is_other = self._set_id not in ("", found.set_id)
+        replaces = any(map(set(server.hosts).issuperset, (self._seeds, self._last_hosts)))
+        if is_other and not replaces and not (self._expected.shard and found.cluster):
+            Expected(set_id=self._set_id).check(found)
+        if server.kind == topology.PRIMARY:
+            self._set_id, self._last_hosts = found.set_id, server.hosts
+            if is_other:
+                self.view = replace(self.view, latest=None)  # its terms start anew
 
 
 async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Document | None:

@@ -15,6 +15,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_server.auth import client_login
 from psdb_server.node import Node
+from psdb_server.peers import topology
 from psdb_server.peers.gossip import Gossip
 from psdb_server.peers.messages import as_forwarded
 from psdb_server.peers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
@@ -24,6 +25,7 @@ from psdb_wire.channel import LocalChannel, run_command
 from psdb_wire.connection import Connection
 from psdb_wire.frames import Message
 from psdb_wire.handshake import Handshake, member_handshake
+from psdb_wire.identity import Expected
 from psdb_wire.pool import ConnectionPool
 from psdb_world.background import BackgroundTasks
 from psdb_world.hybrid_clock import HybridClock
@@ -50,8 +52,8 @@ class Shard(Protocol):
         """Send a clock's time with every request, and advance it to that of every reply."""
         ...
 
-    def introduce(self, cluster_id: ObjectId | None) -> None:
-        """Name the sender's cluster to the receiver of all later requests."""
+    def introduce(self, cluster_id: ObjectId | None, shard: str) -> None:
+        """Name the sender's cluster, and the shard that later requests are meant for, or ""."""
         ...
 
     def statistics(self) -> Document:
@@ -59,6 +61,10 @@ class Shard(Protocol):
         ...
 
     def pools(self) -> list[ConnectionPool]: ...
+
+    def failures(self) -> dict[str, MongoError]:
+        """Return why servers are unreachable, by address."""
+        ...
 
     def reaches_host(self, host: str) -> bool:
         """Return whether this channel serves a connection string with the same set name."""
@@ -97,13 +103,16 @@ class StandaloneServer:
     def gossip(self, clock: HybridClock) -> None:
         """Do nothing, which suits a server in this process and another engine."""
 
-    def introduce(self, cluster_id: ObjectId | None) -> None:
+    def introduce(self, cluster_id: ObjectId | None, shard: str) -> None:
         """Do nothing, which suits another engine."""
 
     def is_slow(self) -> bool:
         return False
 
     def statistics(self) -> Document:
+        return {}
+
+    def failures(self) -> dict[str, MongoError]:
         return {}
 
 
@@ -122,12 +131,12 @@ class RemoteShard(StandaloneServer):
         self, world: World, address: str, *, greeting: Handshake | None, gossip: Gossip
     ) -> None:
         self._gossip = gossip
-        self._cluster_id: ObjectId | None = None
+        self._expected = Expected()
         self._make = partial(
             ConnectionPool,
             world.network,
             *split_address(address),
-            greeting or member_handshake(world, lambda: self._cluster_id),
+            greeting or member_handshake(world, self._expected),
             size_max=world.connections_max,
             idle_seconds_max=IDLE_SECONDS_MAX,
             connect_seconds=SILENCE_SECONDS_MAX,
@@ -138,6 +147,9 @@ class RemoteShard(StandaloneServer):
         self._last_request = 0
         self._watch: asyncio.Task[None] | None = None
         self._priorities = RequestPriorities()
+        self._described = topology.Server(address)
+        self._asking: asyncio.Task[None] | None = None
+        self._asked = self._pool, 0
 
     async def forward(self, _connection: Connection, message: Message) -> bytes | None:
         body = message.decoded
@@ -156,9 +168,27 @@ class RemoteShard(StandaloneServer):
     def gossip(self, clock: HybridClock) -> None:
         self._gossip.use(clock)
 
-    def introduce(self, cluster_id: ObjectId | None) -> None:
-        self._cluster_id = cluster_id
+    def introduce(self, cluster_id: ObjectId | None, shard: str) -> None:
+        self._expected.cluster, self._expected.shard = cluster_id, shard
         self._pool.clear()
+
+    def follow(self) -> str | None:
+        """Return the connection string of the replica set that the server has become, if any.
+
+        That takes a restart, so a standalone is asked again only after a change of connections.
+        """
+        server, pool = self._described, self._pool
+        is_settled = server.kind == topology.STANDALONE and self._asked == (pool, pool.opened)
+        if not (is_settled and pool.size) and (self._asking is None or self._asking.done()):
+            self._asking = self._tasks.keep(self._describe())
+        return server.connection_string if server.primary else None
+
+    async def _describe(self) -> None:
+        pool = self._pool
+        reply = await pool.command("admin", {"hello": 1}, timeout_seconds=SILENCE_SECONDS_MAX)
+        self._expected.check_hello(reply)
+        self._described = topology.described(pool.address, reply, now=0, round_trip=0)
+        self._asked = pool, pool.opened
 
     async def _request(self, raw: bytes, body: Document) -> bytes:
         raw = self._gossip.stamp(raw, body)
@@ -199,9 +229,11 @@ class RemoteShard(StandaloneServer):
     def pools(self) -> list[ConnectionPool]:
         return [self._pool]
 
+    def failures(self) -> dict[str, MongoError]:
+        return {} if self._pool.failure is None else {self._pool.address: self._pool.failure}
+
     async def close(self) -> None:
-        if self._watch is not None:
-            self._watch.cancel()
+        self._tasks.cancel()
         await self._pool.close()
 
 
@@ -229,7 +261,7 @@ class LocalShard(StandaloneServer):
     async def command(self, db: str, command: Document) -> Document:
         return await self._channel.command(db, command)
 
-    def introduce(self, cluster_id: ObjectId | None) -> None:
+    def introduce(self, cluster_id: ObjectId | None, shard: str) -> None:  # noqa: ARG002
         self._channel.cluster_id = cluster_id
 
     def pools(self) -> list[ConnectionPool]:

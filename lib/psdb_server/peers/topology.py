@@ -60,6 +60,10 @@ class Server(Struct, frozen=True):
     version: Document | None = None
     error: str = ""
 
+    @property
+    def connection_string(self) -> str:
+        return f"{self.set_name}/{','.join(self.hosts)}"
+
 
 def unknown(address: str, error: str) -> Server:
     """Describe a member that is unreachable or whose last reply is no longer trusted."""
@@ -161,7 +165,11 @@ class ReplicaSet(Struct, frozen=True):
 
     def _with_primary(self, server: Server) -> ReplicaSet:
         """Accept a primary unless its election is stale; its host list becomes the membership."""
-        view = self
+        view, known = self, self.primary
+        is_alias = server.me not in (None, server.address)
+        if known and is_alias and known.me == server.me and known.address != server.address:
+            # Otherwise the two addresses would depose each other without end.
+            return self.with_server(unknown(server.address, "a stale name of the primary"))
         if server.election is not None:
             if self.latest is not None and server.election < self.latest:
                 return self.with_server(

@@ -70,12 +70,11 @@ class Inventory(Struct, frozen=True):
     def must_be_intact(self, row: dict[str, Any]) -> bool:
         """Return whether damage that startup finds in a collection's file must end the startup.
 
-        The server needs its own collections, and a member must not be elected with less data than
-        the others have. Any other damage affects only the requests that read the collection.
+        The server needs its own collections. Any other damage affects only the requests that read
+        the collection, until the member has healed or is repaired.
         """
         db, _, name = row["ns"].partition(".")
-        has_copies = len((self.membership or {}).get("members", ())) > 1
-        return has_copies or db in _SERVER_DATABASES or name.startswith("system.")
+        return db in _SERVER_DATABASES or name.startswith("system.")
 
     @property
     def is_witness(self) -> bool:

@@ -17,6 +17,7 @@ Optional fields record the member's standing in its replica set:
 | `leftAt` | the `[term, index]` of the last entry before its first write as a standalone |
 | `witness` | true in the directory of an arbiter, which skips the effects of all entries |
 | `oplogBytes` | the size that `replSetResizeOplog` has set |
+| `delaySecs` | the `secondaryDelaySecs` of a member that has finished its initial sync |
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ SUPERSEDED_BY: Final = "supersededBy"
 LEFT_AT: Final = "leftAt"
 WITNESS: Final = "witness"
 OPLOG_BYTES: Final = "oplogBytes"
-_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES)
+DELAY: Final = "delaySecs"
+_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES, DELAY)
 _FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END, *_MARKS)
 
 

@@ -264,17 +264,21 @@ class Journal:
         return lines, first, end
 
     def flush_inline(self) -> None:
-        """Write the pending entries on the event loop thread, if that is known to be fast."""
+        """Write the pending entries without yielding, if that is known to be fast."""
         if self._pending and self._writing is None and self._disk.is_fast(THREAD):
             if len(self._pending[-1]) > _INLINE_BYTES_MAX:
                 return
             lines, first, end = self._take_pending()
             work = self._prepare(lines, first)
             try:
-                self._file = self._disk.run_inline(THREAD, work)
+                outcome = self._disk.run_inline(THREAD, work)
             except OSError as error:
                 self._fail_write(error)
+                return
+            if isinstance(outcome, asyncio.Future):
+                self._await_write(outcome, end)
             else:
+                self._file = outcome
                 self._advance_durable(end)
 
     def _write_marker(self, *, unpad: bool) -> None:
@@ -289,7 +293,10 @@ class Journal:
 
     def _write(self, work: Callable[[], DiskFile], end: Position) -> None:
         """Send a write to the journal thread. It makes the log durable up to `end`."""
-        self._writing = asyncio.ensure_future(self._disk.submit(THREAD, work))
+        self._await_write(asyncio.ensure_future(self._disk.submit(THREAD, work)), end)
+
+    def _await_write(self, write: asyncio.Future[DiskFile], end: Position) -> None:
+        self._writing = write
         self._writing.add_done_callback(lambda future: self._written(future, end))
 
     def _prepare(self, lines: list[bytes], first: int) -> Callable[[], DiskFile]:

@@ -15,10 +15,11 @@ from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.commands import CURRENT_COMMAND
-from psdb_store.log.entry import SessionPart, entry_fields
+from psdb_store.log.entry import LogEntry, SessionPart, entry_fields
 from psdb_store.log.journal import Journal
-from psdb_store.log.lines import LONG_LINE_BYTES, seal_parts
-from psdb_store.log.segments import WITH_COMMANDS
+from psdb_store.log.lines import LONG_LINE_BYTES, line_hash, seal, seal_parts
+from psdb_store.log.sealing import LINK
+from psdb_store.log.segments import WITH_COMMANDS, entry_commit, entry_format
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
 from psdb_store.state_machine import StateMachine
@@ -161,15 +162,25 @@ class LogWriter:
         """Append a replica set configuration."""
         self._check_disk()
         change: Document = {"membership": membership}
-        line = document_line(encode(change), change)
-        effect = b'{"op":"c","ns":"local.system.replset","ui":"%b","o":%b}' % (b"00" * 16, line)
         wall_ms = self._wall.now_ms()
         state = self._state
-        entry = self._append("config", [effect], None, wall_ms)
+        entry = self._append("config", [_membership_effect(change)], None, wall_ms)
         entry.on_commit = lambda: state.catalog.apply("", bytes(16), change, wall_ms)
         state.catalog_index = entry.index
         state.memberships.append((entry.index, membership))
         return entry.index
+
+    def membership_after(self, last: bytes, term: int, membership: Document) -> bytes:
+        """Return the line of a configuration that follows an unapplied entry, for `receive`."""
+        before = LogEntry.parse(last)
+        self.clock.advance(timestamp_to_int(before.time) + len(before.effects))
+        fields = entry_fields(
+            before.index + 1, term, self.clock.next(), self._wall.now_ms(), entry_commit(last),
+            "config", _membership_effect({"membership": membership}), None, "", entry_format(last),
+        )  # fmt: skip
+        if before.undecided:
+            fields.append(_undecided_field(before.undecided))
+        return seal(b"".join(fields) + LINK % line_hash(last).encode())[:-1]
 
     def _check_disk(self) -> None:
         if self.failure is not None:
@@ -212,9 +223,7 @@ class LogWriter:
         )
         undecided = state.prepared.oldest_undecided() if state.prepared.known else 0
         if undecided:
-            fields.append(
-                b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(undecided, 1 << 32)
-            )
+            fields.append(_undecided_field(undecided))
         command = CURRENT_COMMAND.get()
         if command is not None and effects:
             command.has_entries = True
@@ -282,3 +291,12 @@ class LogWriter:
         self._state.waiters.interrupt(-1, error)
         if isinstance(error, DiskFullError):
             self.on_disk_full(error)
+
+
+def _membership_effect(change: Document) -> bytes:
+    line = document_line(encode(change), change)
+    return b'{"op":"c","ns":"local.system.replset","ui":"%b","o":%b}' % (b"00" * 16, line)
+
+
+def _undecided_field(time: int) -> bytes:
+    return b',"undecided":{"$timestamp":{"t":%d,"i":%d}}' % divmod(time, 1 << 32)

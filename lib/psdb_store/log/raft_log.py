@@ -152,6 +152,13 @@ class RaftLog:
             for line in lines if applier.end == after else ():
                 applier.add(line)
 
+    async def last_unapplied(self) -> bytes | None:
+        """Return the line of the last entry, unless that has been applied."""
+        end = self._journal.end.index
+        if self._state.applier.applied.index >= end:
+            return None
+        return next(iter(await self._read(end - 1, 1)), None)
+
     async def _read(self, after: int, count: int) -> list[bytes]:
         """Return some unapplied entries. If that is impossible, fail the engine and return none."""
         journal = self._journal

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from psdb_base.errors import MongoError
 from psdb_world.network.keepalive import configure_outgoing
+from psdb_world.network.resolver import Resolver
 from psdb_world.platforms import system
 from psdb_world.supervision.standby import Standby
 
@@ -50,11 +51,11 @@ Exchange: TypeAlias = Generator[bytes, bytes, object]
 class _Peer:
     """A connection to a peer and the state of its handshake."""
 
-    def __init__(self, address: Address, exchange: Exchange, tls: Tls | None) -> None:
+    def __init__(self, address: Address, name: str, exchange: Exchange, tls: Tls | None) -> None:
         self._socket = socket.create_connection(address, _CONNECT_SECONDS)
         configure_outgoing(self._socket, _SILENT_SECONDS_MAX)
         if tls is not None and tls.outgoing is not None:
-            self._socket = tls.outgoing.wrap_socket(self._socket, server_hostname=address[0])
+            self._socket = tls.outgoing.wrap_socket(self._socket, server_hostname=name)
         self._socket.settimeout(_SEND_SECONDS)
         self._exchange: Exchange | None = exchange
         self._received = b""
@@ -180,7 +181,10 @@ class RealLiveness:
     With `standby`, it also runs a standby process while it has peers.
     """
 
-    def __init__(self, tls: Tls | None = None, *, standby: bool = False) -> None:
+    def __init__(
+        self, tls: Tls | None = None, resolver: Resolver | None = None, *, standby: bool = False
+    ) -> None:
+        self._resolver = resolver or Resolver()
         self._tls = tls
         self._has_standby = standby
         self._messages: dict[Address, bytes] = {}
@@ -228,7 +232,11 @@ class RealLiveness:
             peer.close()
 
     def _connect(self, address: Address) -> _Peer:
-        return _Peer(address, self._greeting(), self._tls)
+        """Connect where the event loop last did. A lookup here would delay every heartbeat."""
+        name, port = address
+        if not (known := self._resolver.known(name)):
+            raise socket.gaierror(f"{name} has not been resolved")
+        return _Peer((known[0], port), name, self._greeting(), self._tls)
 
 
 def _send(peers: dict[Address, _Peer], messages: dict[Address, bytes]) -> None:

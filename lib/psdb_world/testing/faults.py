@@ -198,6 +198,7 @@ class FaultyNetwork:
 
     def __init__(self, network: Network, faults: Faults) -> None:
         self._network = network
+        self.resolver = network.resolver
         self._faults = faults
 
     async def listen(

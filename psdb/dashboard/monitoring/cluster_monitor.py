@@ -24,6 +24,7 @@ from psdb.dashboard.monitoring.server_monitor import (
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
 from psdb.tools import topology
 from psdb_base.documents.values import Document
+from psdb_server.diagnostics import findings
 
 POINTS_KEPT: Final = 300
 """The number of chart points kept, one per second."""
@@ -33,6 +34,7 @@ _RATE_MIN: Final = 0.5
 """The lowest rate of operations per second for which a mean latency is shown."""
 _SUMMED: Final = (*KINDS, "command", "reads", "writes", "readMicros", "writeMicros")
 _VIEWER_TIMEOUT_SECONDS: Final = 15.0
+_HEALTH_SECONDS: Final = 2.0
 _BALANCE_SECONDS: Final = 2.0
 _BALANCE_SECONDS_MAX: Final = 30.0
 _BALANCE_SHARE: Final = 0.05
@@ -58,6 +60,7 @@ class ClusterMonitor:
         self._servers = {seed: ServerMonitor(seed, login, self._own_reads) for seed in seeds}
         self._catalog = Catalog()
         self._balance: Document | None = None
+        self._health: Document = {}
         self._is_loading = True
         self._expected: dict[str, float] = {}
         self._points: deque[Document] = deque(maxlen=POINTS_KEPT)
@@ -68,6 +71,7 @@ class ClusterMonitor:
         self._stopping = threading.Event()
         threading.Thread(target=self._read_catalog, name="catalog", daemon=True).start()
         threading.Thread(target=self._read_balance, name="balance", daemon=True).start()
+        threading.Thread(target=self._read_health, name="health", daemon=True).start()
         threading.Thread(target=self._run, name="ticks", daemon=True).start()
 
     def _connect(self, **more: Any) -> MongoClient[Document]:
@@ -201,8 +205,10 @@ class ClusterMonitor:
         )
         events = [row for server in servers for row in tuple(server.history.events)]
         events = sorted([*events, *self._catalog.moves], key=lambda row: -row["at"])
+        reports = [self._health] if self._has_router() else [server.health for server in servers]
         return {
             "loading": self._is_loading,
+            "findings": findings.documents(findings.of_set(reports)),
             "sets": self._sets(),
             "routers": [
                 self._row(server)
@@ -299,6 +305,16 @@ class ClusterMonitor:
                 self._catalog.error = error_summary(error)
             self._catalog.is_read = True
         client.close()
+
+    def _read_health(self) -> None:
+        """Refresh a sharded cluster's findings while a page is open."""
+        with self._connect() as client:
+            while not self._stopping.wait(_HEALTH_SECONDS):
+                try:
+                    is_wanted = self._has_router() and self._has_viewer()
+                    self._health = client.admin.command("psdbHealth") if is_wanted else {}
+                except PyMongoError:  # the routers are down, or of an earlier release
+                    self._health = {}
 
     def _read_balance(self) -> None:
         """Refresh the balancer's report and the data sizes while a page is open."""

@@ -31,6 +31,7 @@ MONITORING_COMMANDS: Final = frozenset(
         "ismaster",
         "listDatabases",
         "ping",
+        "psdbHealth",
         "replSetGetStatus",
         "replSetHeartbeat",
         "replSetUpdatePosition",

@@ -100,6 +100,7 @@ class ServerMonitor:
         operations: Running operations, or None if they are not being collected.
         requires_login: Whether the server denied access to the last poll.
         unprotected: Whether the server has users but does not require authentication.
+        health: Its findings, in the form of a reply to `psdbHealth`; empty while it is down.
         polled: Set when the first poll has succeeded or failed.
         last_response: The monotonic time of the last response.
     """
@@ -115,6 +116,7 @@ class ServerMonitor:
         self.operations: list[Document] | None = None
         self.requires_login = False
         self.unprotected = False
+        self.health: Document = {}
         self.polled = threading.Event()
         self.last_response = time.monotonic()
         self._login = login
@@ -158,6 +160,7 @@ class ServerMonitor:
                 self._stopping.wait(max(0.1, POLL_SECONDS - (time.monotonic() - started)))
 
     def _failed(self, error: PyMongoError) -> None:
+        self.health = {}
         if isinstance(error, OperationFailure) and error.code in _NOT_ALLOWED:
             self.requires_login, self.unprotected = True, False
             self.last_response = time.monotonic()
@@ -175,6 +178,8 @@ class ServerMonitor:
         now = time.monotonic()
         self.requires_login = False
         self.name = status["host"]
+        health = status.get("health", {})
+        self.health = health | {"writable": hello["isWritablePrimary"] and not health.get("errors")}
         self.history.responded(hello, status, now)
         if self.history.is_newly_elected(hello):
             self.history.elected(hello, client.admin.command("replSetGetStatus"))

@@ -25,6 +25,7 @@ export class ClusterView {
       {name: "reads", value: (point) => point.readMs}, {name: "writes", value: (point) => point.writeMs},
     ], 1);
     this.sets = h("div", {class: "sets"});
+    this.findings = h("section", {class: "card", "aria-label": "Problems"});
     this.chunks = h("section", {class: "card", "aria-label": "Chunks"});
     this.balancer = h("section", {class: "card", "aria-label": "Balancer"});
     this.operations = h("section", {class: "card", "aria-label": "Running operations"});
@@ -39,11 +40,13 @@ export class ClusterView {
     this.state = state;
     if (!this.node.isConnected || !state.sets || state.loading) return;
     if (!this.sets.isConnected) {
-      replace(this.node, h("div", {class: "pair"}, this.load.node, this.latency.node),
+      replace(this.node, this.findings, h("div", {class: "pair"}, this.load.node, this.latency.node),
         this.sets, this.chunks, this.balancer, this.events, this.operations, this.slow);
     }
     this.load.draw(this.points);
     this.latency.draw(this.points);
+    this.findings.hidden = !state.findings?.length;
+    this.drawIfChanged(this.findings, findings, state.findings || []);
     this.drawSets(state);
     this.drawChunks(state);
     const {enabled, pending = [], problems = []} = state.balance || {};
@@ -101,6 +104,12 @@ export class ClusterView {
     this.chunks.replaceChildren(h("h2", {}, "Chunks", h("small", {}, "in shard key order")),
       state.catalogError ? h("p", {class: "error"}, state.catalogError) : "", ...pictures);
   }
+}
+
+function findings(items) {
+  return [h("h2", {}, "Problems"), items.map(({severity, member, cause, remedy, command, runOn}) =>
+    h("p", {class: severity === "error" ? "error" : "notice"}, h("b", {}, member), `: ${cause}. ${remedy}.`,
+      command !== "" && ` On ${runOn}: `, command !== "" && h("code", {}, command)))];
 }
 
 function balancer(enabled, pending, problems) {

@@ -138,7 +138,7 @@ class RoutingTable:
     async def refresh_shards(self) -> None:
         """Reload the list of shards from the config server."""
         shards = {
-            row["_id"]: (row["host"], self._channels.to(row["host"]))
+            row["_id"]: (row["host"], self._channels.to(row["host"], row["_id"]))
             for row in await self.shard_rows()
             if "engine" not in row
         }

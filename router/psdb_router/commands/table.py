@@ -24,6 +24,7 @@ _OTHERS: Final = modules(
     _PACKAGE,
     "admin.backup",
     "admin.consistency",
+    "admin.health",
     "admin.key_analysis",
     "admin.maintenance",
     "admin.sharding",

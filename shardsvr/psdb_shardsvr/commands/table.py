@@ -51,6 +51,7 @@ _OTHERS: Final = modules(
     "diagnostics.db_hash",
     "queries.explain",
     "maintenance.fsync",
+    "diagnostics.health",
     "diagnostics.inspection",
     "queries.map_reduce",
     "accounts.merge_accounts",

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication import incarnations, log_format, membership, states
+from psdb_shardsvr.replication import incarnations, log_format, membership, placement, states
 from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, ReplSetConfig
 from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
@@ -68,7 +68,10 @@ async def reconfigure(replica_set: ReplicaSet, document: Document) -> None:
 async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     try:
         views = await _poll(replica_set, new.members)
+        for row in new.members:
+            membership.check_no_stranger(replica_set, row.host)
         _check_members(replica_set, new, views)
+        new = _follow_directories(replica_set, new, views)
         await _check_witnesses(replica_set, new, views)
         known = max(replica_set.latest_incarnation, *(v.latest_incarnation for v in views.values()))
         # The time orders incarnations that were forced without knowledge of each other.
@@ -89,6 +92,19 @@ async def _poll(replica_set: ReplicaSet, rows: tuple[MemberConfig, ...]) -> dict
     """Return the status of the members that respond, by address."""
     views = await asyncio.gather(*(replica_set.heartbeats.send(row.host) for row in rows))
     return {row.host: replace(view) for row, view in zip(rows, views, strict=True) if view.healthy}
+
+
+def _follow_directories(
+    replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView]
+) -> ReplSetConfig:
+    """Keep each entry whose address is unchanged, and so its delay, with its data directory."""
+    old = () if replica_set.config is None else replica_set.config.members
+    ids = {(row.id, row.host): row.member_id for row in old}
+    rows = tuple(replace(row, member_id=ids.get((row.id, row.host), "")) for row in new.members)
+    new = replace(new, members=rows)
+    for row in rows:
+        new = placement.followed(new, row.id, views)
+    return new
 
 
 def _check_members(replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView]) -> None:

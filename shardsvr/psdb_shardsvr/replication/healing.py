@@ -1,10 +1,13 @@
 """Healing: a member whose files are damaged replaces them with another member's.
 
-1. The member hands over its leadership and leaves consensus, like one whose disk has failed. Its
-   state is RECOVERING. Its id, term and vote stay as they are.
-2. It copies a new checkpoint from a primary or secondary, with the commands of a backup. Both sides
-   verify each file. A failed copy is removed, and the next member is tried.
-3. It switches to the copy, and joins consensus again as it would after a restart.
+1. The member serves its undamaged collections until a source exists: a primary or secondary that
+   knows of no damage of its own. It then hands over its leadership, and its state is RECOVERING.
+2. It copies a new checkpoint from the source, with the commands of a backup. Both sides verify each
+   file. A failed copy is removed, and the next source is tried, or else it serves again.
+3. It leaves consensus, switches to the copy, and joins again as it would after a restart. Its id,
+   term and vote stay as they are.
+
+A member that cannot start or apply its log because of the damage leaves consensus at once.
 
 Raft requires that a member never forgets an entry that it has acknowledged. A copy is therefore
 accepted only if the member's own log continues it or ends within it, or else from the current
@@ -14,9 +17,10 @@ primary, whose new checkpoint has every entry that can still commit.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from contextvars import copy_context
-from typing import Final
+from functools import partial
+from typing import Final, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -30,9 +34,13 @@ from psdb_store.replacement import OwnLog
 
 _HANDOVER_SECONDS: Final = 2.0
 _REPLY_SECONDS: Final = 60.0
+_SILENT_MS_MAX: Final = 10_000
 _PAUSE_SECONDS: Final = (1.0, 30.0)
 """The first and the longest pause after every member has been tried."""
-_NO_SOURCE: Final = "no other member is a reachable primary or secondary"
+_NO_SOURCE: Final = "no undamaged member is a reachable primary or secondary"
+
+_Source: TypeAlias = tuple[str, str]
+"""The address and the id of a member."""
 
 
 class Healer:
@@ -71,34 +79,46 @@ class Healer:
         return [row.host for row in config.data_members if row.member_id != own.member_id]
 
     async def _heal(self) -> None:
-        replica_set = self._set
-        await stepdown.before_stop(replica_set, _HANDOVER_SECONDS, why="a file is damaged")
-        if replica_set.installing and replica_set.driver is not None:
-            await replica_set.driver.settled()  # a snapshot is replacing the files already
-        engine = replica_set.storage.engine
-        if damage := next(iter(engine.damage.errors.values()), None):
-            replica_set.log.warning(7200060, "Copying another member's data", error=damage.message)
-            engine.writer.fail(damage)
-            await self._install(*await self._copy_from_any())
-            if replica_set.storage.engine.damage.errors:  # the disk spoils what it is given
-                await asyncio.sleep(_PAUSE_SECONDS[1])
-        self._task, self._set.healing_obstacle = None, ""
-        self.check()
+        replica_set, pause_seconds = self._set, _PAUSE_SECONDS[0]
+        if replica_set.driver is not None and not replica_set.driver.core.is_leader:
+            self._withdraw(is_healing=True)  # until it is known that no other member is sound
+        while replica_set.storage.engine.damage.errors and not self._is_stopped:
+            obstacle = await self._heal_from_any()
+            self._withdraw(is_healing=False)
+            if obstacle not in ("", replica_set.healing_obstacle):
+                replica_set.log.warning(7200061, "Cannot replace the damaged files", error=obstacle)
+            replica_set.healing_obstacle = obstacle
+            if obstacle == _NO_SOURCE:
+                await asyncio.sleep(_PAUSE_SECONDS[0])
+            elif obstacle:
+                await asyncio.sleep(pause_seconds := min(2 * pause_seconds, _PAUSE_SECONDS[1]))
+            elif replica_set.storage.engine.damage.errors and not self._is_stopped:
+                await asyncio.sleep(_PAUSE_SECONDS[1])  # the disk spoils what it is given
+        self._task, replica_set.healing_obstacle = None, ""
+        self._withdraw(is_healing=False)
 
-    async def _copy_from_any(self) -> tuple[IncomingSnapshot, OwnLog]:
-        pause_seconds = _PAUSE_SECONDS[0]
-        while True:
-            obstacle = _NO_SOURCE
-            for host in await self._sources():
-                try:
-                    return await self._copy(host)
-                except (MongoError, OSError) as error:
-                    obstacle = f"the copy from {host} failed: {error}"
-                    pause_seconds = min(2 * pause_seconds, _PAUSE_SECONDS[1])
-            if obstacle != self._set.healing_obstacle:
-                self._set.log.warning(7200061, "Cannot replace the damaged files", error=obstacle)
-            self._set.healing_obstacle = obstacle
-            await asyncio.sleep(pause_seconds if obstacle != _NO_SOURCE else _PAUSE_SECONDS[0])
+    def _withdraw(self, *, is_healing: bool) -> None:
+        if self._set.is_healing != is_healing:
+            self._set.is_healing = is_healing
+            self._set.announce_withdrawal()
+
+    async def _heal_from_any(self) -> str:
+        """Try each source once. Return "", or the reason why the damage remains."""
+        replica_set, obstacle = self._set, _NO_SOURCE
+        if not (sources := await self._sources()):
+            return obstacle
+        await stepdown.before_stop(
+            replica_set, _HANDOVER_SECONDS, "a file is damaged", frozen_seconds=0
+        )
+        self._withdraw(is_healing=True)
+        for host in sources:
+            try:
+                await self._heal_from(host)
+            except (MongoError, OSError) as error:
+                obstacle = f"the copy from {host} failed: {error}"
+            else:
+                return ""
+        return obstacle
 
     async def _sources(self) -> list[str]:
         """Return the members that serve this member's history, the primary first."""
@@ -110,53 +130,71 @@ class Healer:
                 (view.state, host)
                 for host, view in zip(hosts, views, strict=True)
                 if view.state in (states.PRIMARY, states.SECONDARY)
+                and not view.is_damaged
                 and (view.set_id, view.lineage) == (replica_set.set_id, replica_set.incarnation)
             )
         ]
 
-    async def _copy(self, host: str) -> tuple[IncomingSnapshot, OwnLog]:
-        """Return a verified copy of a member's data. Raises MongoError or OSError."""
-        engine = self._set.storage.engine
-        term = await self._term_led_by(host)
-        begun = await self._request(host, {"_psdbBackupBegin": 1})
-        try:
+    async def _heal_from(self, host: str) -> None:
+        """Copy, verify and install a member's data. Raises MongoError or OSError."""
+        replica_set = self._set
+        if replica_set.installing and replica_set.driver is not None:
+            await replica_set.driver.settled()  # a snapshot is replacing the files already
+        engine = replica_set.storage.engine
+        if (damage := next(iter(engine.damage.errors.values()), None)) is None:
+            return
+        replica_set.log.warning(7200060, "Copying another member's data", error=damage.message)
+        async with AsyncExitStack() as cleanup:
+            cleanup.callback(engine.log_reader.pin(engine.checkpointer.position.index))
+            if has_left := engine.writer.failure is not None:
+                engine.writer.fail(damage)  # a full disk would end by itself
+            term = await self._term_led_by(host)
+            source = host, replica_set.heartbeats.view(host).member_id
+            begun = await self._request(source, {"_psdbBackupBegin": 1})
+            cleanup.callback(self._release, source, begun)
             copy = IncomingSnapshot(engine, bytes(begun["manifest"]))
-            own_log = await replacement.log_after(engine, copy.position)
-            is_current = term >= engine.member.term and await self._term_led_by(host) == term
-            if membership_of(copy.manifest) is None or (
-                own_log is OwnLog.UNKNOWN and not is_current
-            ):
-                reason = "only a primary has the entries that this member may have lost"
-                raise MongoError(Code.NOT_WRITABLE_PRIMARY, reason)
-            await self._download(host, begun, copy)
-        finally:
-            if not self._is_stopped:  # otherwise the source releases it after its timeout
-                with suppress(MongoError):
-                    await self._request(host, {"_psdbBackupEnd": begun["backup"]})
-        return copy, own_log
+            cleanup.push_async_callback(_discard, copy)
+            if has_left:
+                is_current = term >= engine.member.term and await self._term_led_by(host) == term
+                own_log = await _own_log(engine, copy, is_current=is_current)
+            await self._download(source, begun, copy)
+            if not has_left:
+                if replica_set.installing or engine.is_closed:
+                    return
+                engine.writer.fail(damage)
+                own_log = await _own_log(engine, copy, is_current=False)
+            await self._install(copy, own_log)
+
+    def _release(self, source: _Source, begun: Document) -> None:
+        if not self._is_stopped:  # otherwise the source releases it after its timeout
+            self._set.tasks.keep(self._request(source, {"_psdbBackupEnd": begun["backup"]}))
 
     async def _term_led_by(self, host: str) -> int:
         """Return the term in which a member is primary now, or -1."""
         view = await self._set.heartbeats.send(host)
         return view.term if view.state == states.PRIMARY else -1
 
-    async def _download(self, host: str, begun: Document, copy: IncomingSnapshot) -> None:
-        try:
-            for number, file in enumerate(files_of(copy.manifest)):  # none for a witness
-                offset = 0
-                while offset < file["bytes"]:
-                    read = {"_psdbBackupRead": begun["backup"], "file": number, "offset": offset}
-                    data = bytes((await self._request(host, read))["data"])
-                    await copy.write(number, offset, data)
-                    offset += len(data) or file["bytes"]  # `finish` rejects a short file
-            await copy.finish()
-        except BaseException:
-            with suppress(OSError):
-                await copy.abandon()
-            raise
+    async def _download(self, source: _Source, begun: Document, copy: IncomingSnapshot) -> None:
+        peers, check = self._set.transport.peers, partial(self._check_source, source[0])
+        for number, file in enumerate(files_of(copy.manifest)):  # none for a witness
+            offset = 0
+            while offset < file["bytes"]:
+                read = {"_psdbBackupRead": begun["backup"], "file": number, "offset": offset}
+                data = bytes((await peers.transfer(*source, read, _REPLY_SECONDS, check))["data"])
+                await copy.write(number, offset, data)
+                offset += len(data) or file["bytes"]  # `finish` rejects a short file
+        await copy.finish()
 
-    async def _request(self, host: str, command: Document) -> Document:
-        return await self._set.transport.peers.request(host, command, _REPLY_SECONDS)
+    def _check_source(self, host: str) -> None:
+        """Raise if the source has stayed down, since this member serves no reads while it waits."""
+        view = self._set.heartbeats.view(host)
+        silent_ms = self._set.world.clock.now_ms() - view.last_sent
+        if view.failure is not None and not 0 <= silent_ms < _SILENT_MS_MAX:
+            raise view.failure.copy()
+
+    async def _request(self, source: _Source, command: Document) -> Document:
+        host, member = source
+        return await self._set.transport.peers.request(host, command, _REPLY_SECONDS, member=member)
 
     async def _install(self, copy: IncomingSnapshot, own_log: OwnLog) -> None:
         replica_set = self._set
@@ -172,3 +210,21 @@ class Healer:
             self._is_installing = False
         replica_set.log.info(7200063, "Replaced the damaged files", index=copy.position.index)
         replica_set.rejoin(engine)
+
+
+async def _own_log(engine: Engine, copy: IncomingSnapshot, *, is_current: bool) -> OwnLog:
+    """Return how the log relates to a copy. Raises if the switch could lose acknowledged entries.
+
+    `is_current` means that a primary made the copy after this member had left consensus.
+    """
+    own_log = await replacement.log_after(engine, copy.position)
+    if membership_of(copy.manifest) is None or (own_log is OwnLog.UNKNOWN and not is_current):
+        reason = "only a primary has the entries that this member may have lost"
+        raise MongoError(Code.NOT_WRITABLE_PRIMARY, reason)
+    return own_log
+
+
+async def _discard(copy: IncomingSnapshot) -> None:
+    """Remove a copy, unless it has been installed."""
+    with suppress(OSError):
+        await copy.abandon()

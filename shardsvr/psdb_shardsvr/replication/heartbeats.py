@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
@@ -16,12 +16,18 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_shardsvr.replication import log_format, seed_data
+from psdb_server.diagnostics import findings
+from psdb_shardsvr.replication import diagnosis, log_format, placement, seed_data, states
 from psdb_shardsvr.replication.links import Peers
 from psdb_shardsvr.replication.peer_view import PeerView, op_time
 from psdb_shardsvr.replication.set_state import ReplicaSetState
+from psdb_store.files.inventory import JOURNAL
 from psdb_store.log.segments import FORMAT
+from psdb_wire.identity import Identity
 from psdb_world.background import BackgroundTasks
+
+_RESOLVE_SECONDS: Final = 10.0
+"""How often the name of a connected member is resolved, to notice that it has moved."""
 
 
 class Heartbeats:
@@ -61,8 +67,9 @@ class Heartbeats:
             seconds = 2.0
             if config is not None and not self._set.is_detached:
                 seconds = config.settings["heartbeatIntervalMillis"] / 1000
+                in_doubt = placement.is_in_doubt(self._set)
                 for row in config.members:
-                    if row.member_id != self._set.storage.engine.member.id:
+                    if in_doubt or row.member_id != self._set.storage.engine.member.id:
                         self._start_send(row.host)
             self._send_now.clear()
             try:
@@ -85,14 +92,21 @@ class Heartbeats:
         config = self._set.config
         seconds = 10.0 if config is None else float(config.settings["heartbeatTimeoutSecs"])
         started = self._set.world.clock.monotonic()
+        if started - view.resolved_at > _RESOLVE_SECONDS and view.healthy:
+            view.resolved_at = started
+            self._tasks.keep(self._peers.follow_name(host))
         try:
             reply = await self._peers.request(
                 host, {"_replSetHeartbeat": 1, **describe(self._set)}, min(seconds, 10.0)
             )
+            # The server may be of an earlier release, or have joined a set since the handshake.
+            found = Identity(set_name=str(reply.get("set")), set_id=str(reply.get("setId", "")))
+            self._set.expected().check(found)
         except MongoError as error:
-            if view.healthy or not view.error:
+            if view.failure is None:
                 self._log.info(23974, "Heartbeat failed", target=host, error=str(error))
-            view.healthy, view.error, view.state = False, error.message, 8
+            view.healthy, view.failure, view.state = False, error.copy(), states.DOWN
+            self._peers.reconnect(host)
             return view
         self._log.debug(2, 4615620, "Received response to heartbeat", target=host)
         elapsed_ms = (self._set.world.clock.monotonic() - started) * 1000
@@ -101,17 +115,26 @@ class Heartbeats:
             view.up_since = now
             view.ping_ms = elapsed_ms
         view.ping_ms += (elapsed_ms - view.ping_ms) * 0.2
-        view.healthy, view.error, view.last_sent = True, "", now
+        view.healthy, view.failure, view.last_sent = True, None, now
         self.take(view, reply)
-        if reply.get("removed") and reply.get("setId") == self._set.set_id:
-            self._set.was_removed()
+        logged = self._set.logged_config
+        row = None if logged is None else logged.by_host(host)
+        if row is not None and row.member_id != view.member_id:
+            self._peers.reconnect(host)
+        if view.state == states.PRIMARY and view.set_id == self._set.set_id:
+            self._set.set_removed(
+                is_removed=bool(reply.get("removed")) and not self._set.is_primary
+            )
         if self.on_reply is not None:
             await self.on_reply(host, view, reply)
         return view
 
     def take(self, view: PeerView, status: Document) -> None:
         """Update a view from the status that a member reported."""
-        view.member_id = str(status.get("memberId", ""))
+        member_id = str(status.get("memberId", ""))
+        if member_id != view.member_id:
+            view.member_id, view.member_since = member_id, self._set.world.clock.monotonic()
+        view.host = str(status.get("host", ""))
         view.life = str(status.get("life", ""))
         view.state = int(status.get("state", 6))
         view.applied, view.durable = status.get("applied"), status.get("durable")
@@ -124,6 +147,7 @@ class Heartbeats:
         view.sync_source = str(status.get("syncSource", ""))
         view.has_data = bool(status.get("hasData", False))
         view.frozen = bool(status.get("frozen", False))
+        view.is_damaged, view.findings = bool(status.get("damaged")), findings.parse(status)
         view.entry_format = int(status.get("entryFormat", log_format.DEFAULT_FORMAT))
         view.set_name = str(status.get("set", ""))
         view.set_id = str(status.get("setId", ""))
@@ -142,11 +166,16 @@ class Heartbeats:
         log_format.upgrade(self._set)
 
     def received(self, status: Document) -> None:
-        """Process an incoming heartbeat request, which carries the same status as a reply."""
+        """Process an incoming heartbeat request, which carries the same status as a reply.
+
+        The sender may be wrong about its address, so only a reply tells who is behind one.
+        """
         host = str(status.get("host", ""))
         config = self._set.config
-        if config is not None and config.by_host(host) is not None:
-            view = self.view(host)
+        if config is None or (row := config.by_host(host)) is None:
+            return
+        view = self.view(host)
+        if status.get("memberId") == (view.member_id or row.member_id):
             view.last_received = self._set.world.clock.now_ms()
             self.take(view, status)
 
@@ -156,7 +185,6 @@ def describe(replica_set: ReplicaSetState) -> Document:
     config = replica_set.config
     engine, state = replica_set.storage.engine, replica_set.storage.engine.state
     leader = replica_set.leader
-    driver = replica_set.driver
     last_term, last_index = replica_set.log_position
     fork = None if config is None or replica_set.is_detached else config.fork
     start = engine.journal.segments[0].before
@@ -179,7 +207,9 @@ def describe(replica_set: ReplicaSetState) -> Document:
         "electionTime": replica_set.election_time,
         "electionWall": Int64(replica_set.election_wall),
         "syncSource": "" if replica_set.is_primary or leader is None else leader.host,
-        "frozen": driver is not None and driver.core.frozen + replica_set.maintenance > 0,
+        "frozen": replica_set.is_frozen,
+        "damaged": any(not path.startswith(JOURNAL) for path in engine.damage.errors),
+        "findings": findings.documents(diagnosis.own_findings(replica_set)),
         "entryFormat": FORMAT,
         "time": replica_set.clock.now,
         "latestIncarnation": Int64(replica_set.latest_incarnation),

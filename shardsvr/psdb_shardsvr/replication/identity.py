@@ -4,7 +4,7 @@ A data directory contains the member id, term and vote. Copying it, to seed or r
 member, produces two members with one id. The copy keeps the data but takes a new id, under which it
 has never voted, and joins as a learner.
 
-A copy detects this at startup if the original responds at its configured address. Otherwise the
+A copy detects this itself if the original responds at its configured address. Otherwise the
 primary, which sees one id at two addresses, notifies it. Until then, replies go to the original's
 address, so the copy can neither win an election nor acknowledge entries.
 """
@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_shardsvr.replication import placement
 from psdb_shardsvr.replication.heartbeats import describe
+from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_world.futures import shield
 
 if TYPE_CHECKING:
@@ -26,6 +28,8 @@ if TYPE_CHECKING:
 _REQUEST_SECONDS: Final = 1.0
 TAKEN: Final = "idTaken"
 """The heartbeat field in which a primary reports that the receiver's id is already in use."""
+_TAKEN_FROM: Final = "idTakenFrom"
+"""The `life` of that receiver, since a stale name could deliver the heartbeat to the original."""
 
 
 async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
@@ -39,6 +43,15 @@ async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
         await _take_new_id(replica_set, own.host)
 
 
+async def check_reply(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
+    """Repeat `check` after a heartbeat, since the original may have started after its copy."""
+    own, driver = replica_set.own, replica_set.driver
+    if own is None or driver is None or driver.core.leader is not None:
+        return
+    if (host, view.member_id) == (own.host, own.member_id) and view.life != replica_set.life:
+        await heed(replica_set, {TAKEN: own.member_id, "setId": view.set_id, "host": host})
+
+
 async def heed(replica_set: ReplicaSet, heartbeat: Document) -> None:
     """Take a new id if a primary's heartbeat reports that the current one is in use."""
     if TAKEN in heartbeat:
@@ -48,6 +61,8 @@ async def heed(replica_set: ReplicaSet, heartbeat: Document) -> None:
 
 async def _change_identity(replica_set: ReplicaSet, heartbeat: Document) -> None:
     if heartbeat.get(TAKEN) != replica_set.storage.engine.member.id:
+        return
+    if heartbeat.get(_TAKEN_FROM, replica_set.life) != replica_set.life:
         return
     driver = replica_set.driver
     if driver is None or heartbeat.get("setId") != replica_set.set_id:
@@ -85,10 +100,29 @@ async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None
     return None if view.life == life else row
 
 
+async def is_copy(replica_set: ReplicaSet, host: str, original: MemberConfig) -> bool:
+    """On the primary, decide whether the server at `host` must give up the id of `original`.
+
+    Two processes with one id prove a copy. If the original is silent, this may instead be the first
+    half of an exchange or a stale name, which get time to pass. A delayed member then keeps its id
+    for good, because the entry of `host` would end its delay.
+    """
+    here, there = [await _request(replica_set, one) for one in (host, original.host)]
+    if original is replica_set.own:
+        there = describe(replica_set)
+    if here.get("memberId") != original.member_id:
+        return False
+    if there.get("memberId") == original.member_id:
+        return here.get("life") != there.get("life")
+    is_lost = not original.delay_seconds and not replica_set.hears_from(original.member_id)
+    return is_lost and placement.has_lasted(replica_set, replica_set.heartbeats.view(host))
+
+
 async def part(replica_set: ReplicaSet, host: str) -> None:
     """On the primary, make the member at `host` take a new id, which its reply contains."""
     view = replica_set.heartbeats.view(host)
-    reply = await _request(replica_set, host, {**describe(replica_set), TAKEN: view.member_id})
+    taken = {TAKEN: view.member_id, _TAKEN_FROM: view.life}
+    reply = await _request(replica_set, host, describe(replica_set) | taken)
     if reply:
         replica_set.heartbeats.take(view, reply)
 

@@ -1,7 +1,7 @@
-"""Replica set membership: `replSetInitiate`, `replSetReconfig` and automatic reconfiguration.
+"""Replica set membership: `replSetInitiate` and `replSetReconfig`.
 
 A new member, or one whose data directory was emptied, joins as a non-voting learner. The primary
-makes it a voter once it has caught up.
+makes it a voter once it has caught up; see `auto_reconfig`.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from psdb_shardsvr.replication import identity, log_format
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.member_config import MemberConfig, host_name
 from psdb_shardsvr.replication.peer_view import PeerView
+from psdb_wire.identity import WrongServerError
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
@@ -125,13 +126,14 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
     rows: list[MemberConfig] = []
     for row in config.members:
         view = await replica_set.heartbeats.send(row.host)
+        check_no_stranger(replica_set, row.host)
         if not view.healthy:
             raise MongoError(
                 Code.NODE_NOT_FOUND,
                 "replSetInitiate quorum check failed because not all proposed set members "
                 f"responded affirmatively: {row.host} failed with {view.error}",
             )
-        _check_newcomer(replica_set, config, row, view, own_id)
+        _check_newcomer(replica_set, row, view, own_id)
         # Existing data reaches the others by snapshot, which requires a committed configuration.
         # They therefore start as learners, so that this member can commit it alone.
         learner = has_data and view.member_id != own_id and row.votes == 1
@@ -154,15 +156,21 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
     return msgspec.structs.replace(config, members=tuple(rows))
 
 
+def check_no_stranger(replica_set: ReplicaSet, host: str) -> None:
+    """Raise InvalidReplicaSetConfig (93) if the last heartbeat has reached another set's member."""
+    failure = replica_set.heartbeats.view(host).failure
+    if not isinstance(failure, WrongServerError) or not (name := failure.found.set_name):
+        return
+    if name == replica_set.name:
+        raise _invalid(f"Our replica set ID did not match that of our request target {host}")
+    raise _invalid(
+        f"Our set name of {replica_set.name} does not match the set name {name} reported by {host}"
+    )
+
+
 def _check_newcomer(
-    replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig, view: PeerView, own_id: str
+    replica_set: ReplicaSet, row: MemberConfig, view: PeerView, own_id: str
 ) -> None:
-    if view.set_name != replica_set.name:
-        raise MongoError(
-            Code.INVALID_REPLICA_SET_CONFIG,
-            f"Our set name of {config.name} does not match the set name {view.set_name} reported "
-            f"by {row.host}",
-        )
     if view.member_id == own_id:
         return
     log_format.check(replica_set, row.host, view)
@@ -293,6 +301,7 @@ async def _known_ids(
             )
             continue
         view = await replica_set.heartbeats.send(row.host)
+        check_no_stranger(replica_set, row.host)
         if before is not None and view.healthy and view.member_id == before.member_id:
             rows.append(
                 msgspec.structs.replace(
@@ -321,14 +330,7 @@ def _check_joins(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
 
 def check_same_set(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
     """Raise unless a server is empty or belongs to this set."""
-    if view.set_name != replica_set.name:
-        raise _invalid(
-            f"Our set name of {replica_set.name} does not match the set name {view.set_name} "
-            f"reported by {host}"
-        )
     log_format.check(replica_set, host, view)
-    if view.set_id and view.set_id != replica_set.set_id:
-        raise _invalid(f"Our replica set ID did not match that of our request target {host}")
     if view.has_data and not view.set_id:
         raise MongoError(
             Code.CANNOT_INITIALIZE_NODE_WITH_DATA,
@@ -372,56 +374,6 @@ async def _check_quorum(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
             f"responded: {', '.join(reached)}; the following nodes did not respond affirmatively: "
             f"{', '.join(missing)}",
         )
-
-
-# -- automatic reconfiguration ---------------------------------------------------------------------
-
-
-async def on_heartbeat(replica_set: ReplicaSet, host: str, view: PeerView) -> None:
-    """After a heartbeat, admit a new data directory at a known address, or promote a learner."""
-    config = replica_set.config
-    if not replica_set.is_primary or config is None or replica_set.change_in_progress:
-        return
-    row = config.by_host(host)
-    driver = replica_set.driver
-    if row is None or driver is None or view.set_name != replica_set.name:
-        return
-    new: MemberConfig | None = None
-    if view.member_id != row.member_id:
-        foreign = view.set_id not in ("", replica_set.set_id)
-        if foreign or view.has_standalone_writes or (view.has_data and not view.set_id):
-            return
-        if config.by_member_id(view.member_id) is not None:
-            if await identity.original_of(replica_set, host) is not None:
-                await identity.part(replica_set, host)
-            return
-        if not log_format.can_join(replica_set, host, view):
-            return
-        new = msgspec.structs.replace(row, member_id=view.member_id, newly_added=row.votes == 1)
-    elif row.newly_added:
-        progress = driver.core.progress.get(row.member_id)
-        if progress is None or progress.match < driver.core.commit:
-            return
-        new = msgspec.structs.replace(row, newly_added=False)
-    if new is None:
-        return
-    await _replace_row(replica_set, config, new)
-
-
-async def _replace_row(replica_set: ReplicaSet, config: ReplSetConfig, new: MemberConfig) -> None:
-    rows = tuple(new if row.id == new.id else row for row in config.members)
-    # MongoDB's arbiter votes at once, so scripts expect no further version after adding one.
-    version = config.version if new.is_arbiter else config.version + 1
-    changed = msgspec.structs.replace(config, version=version, term=replica_set.term, members=rows)
-    replica_set.change_in_progress = replica_set.is_auto_reconfig = True
-    try:
-        await replica_set.change(changed)
-    except MongoError as error:
-        replica_set.log.info(
-            7200002, "Automatic reconfiguration postponed", host=new.host, error=str(error)
-        )
-    finally:
-        replica_set.change_in_progress = replica_set.is_auto_reconfig = False
 
 
 def in_progress() -> MongoError:

@@ -7,6 +7,8 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
+from psdb_base.errors import MongoError
+from psdb_server.diagnostics.findings import Finding
 
 
 class PeerView(Struct):
@@ -29,7 +31,12 @@ class PeerView(Struct):
         latest_incarnation, lineage, log_position, has_standalone_writes: See `ReplicaSetState`.
         is_witness: The data directory is an arbiter's.
         log_start: On a witness, the term and index before its oldest entry.
-        error: The reason why the last heartbeat failed.
+        is_damaged: The member knows of a damaged data file, so it is no source for a copy.
+        findings: The problems that it reports about itself.
+        host: The address that the member considers its own.
+        member_since: The monotonic time since which this directory has been behind the address.
+        resolved_at: The monotonic time at which the address's name was last checked.
+        failure: The error of the last heartbeat, if it failed.
     """
 
     member_id: str = ""
@@ -63,7 +70,21 @@ class PeerView(Struct):
     has_standalone_writes: bool = False
     is_witness: bool = False
     log_start: tuple[int, int] = (0, 0)
-    error: str = ""
+    is_damaged: bool = False
+    findings: list[Finding] = []
+    host: str = ""
+    member_since: float = 0.0
+    resolved_at: float = 0.0
+    failure: MongoError | None = None
+
+    @property
+    def has_foreign_data(self) -> bool:
+        """Whether the directory has writes that no primary of this set has made."""
+        return self.has_standalone_writes or (self.has_data and not self.set_id)
+
+    @property
+    def error(self) -> str:
+        return "" if self.failure is None else self.failure.message
 
 
 def op_time(time: Timestamp, term: int) -> Document:

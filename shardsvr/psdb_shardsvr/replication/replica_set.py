@@ -18,7 +18,7 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.failpoints.registry import FailPoints
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.replication import log_format, seed_data, states
+from psdb_shardsvr.replication import log_format, placement, seed_data, states
 from psdb_shardsvr.replication.config import ReplSetConfig, group_name, split_group
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
@@ -115,7 +115,7 @@ class ReplicaSet(ReplicaSetState):
         if engine is not self.storage.engine:
             self._use_engine(engine)
         engine.writer.refusal = engine.writer.failure or not_primary()
-        self.driver = self.config = None
+        self.driver = self.config = self.logged_config = None
         if engine.state.memberships:
             self._join(ReplSetConfig.parse(engine.state.memberships[-1][1]))
         elif old is not None and engine.log_end:
@@ -209,7 +209,7 @@ class ReplicaSet(ReplicaSetState):
         except OSError as error:
             old.fail_disk(error, "the member's files")
             raise disk_failure(error, "the member's files") from error
-        self.driver = self.config = None
+        self.driver = self.config = self.logged_config = None
         self.change_in_progress = self.installing = False
         self._use_engine(engine)
         self.server.topology_has_changed()
@@ -224,7 +224,21 @@ class ReplicaSet(ReplicaSetState):
         old.raft_log.step_down(not_primary(), stepped_down())
         self.local = LocalCollections(self.storage)
 
-    def _take_config(self, config: ReplSetConfig) -> None:
+    def follow_addresses(self) -> None:
+        """Use the addresses at which the heartbeats have found the members."""
+        logged, present = self.logged_config, self.config
+        if logged is None or present is None:
+            return
+        if (now := placement.updated(logged, present, self.peer_views)) != present:
+            hosts = {str(row.id): row.host for row in now.members}
+            self.log.warning(7200091, "Members have exchanged their addresses", hosts=hosts)
+            self._use_config(now)
+
+    def _take_config(self, logged: ReplSetConfig) -> None:
+        self.logged_config = logged
+        self._use_config(placement.placed(logged, self.peer_views))
+
+    def _use_config(self, config: ReplSetConfig) -> None:
         self.config = config
         self.is_removed = False
         if self.driver is not None:
@@ -239,6 +253,7 @@ class ReplicaSet(ReplicaSetState):
         self._on_progress()
 
     def _on_role(self, change: RoleChange) -> None:
+        self.transport.keep_links()
         self.transport.update_liveness()
         if self._promotion is not None:
             self._promotion.cancel()
@@ -363,6 +378,10 @@ class ReplicaSet(ReplicaSetState):
         if not enters and not self.maintenance:
             raise MongoError(Code.OPERATION_FAILED, "already out of maintenance mode")
         self.maintenance += 1 if enters else -1
+        self.announce_withdrawal()
+
+    def announce_withdrawal(self) -> None:
+        """Tell the Raft core, the clients and the other members that `is_withdrawn` has changed."""
         self.report_unelectable()
         self.server.topology_has_changed()
         self.heartbeats.send_now()
@@ -386,6 +405,25 @@ class ReplicaSet(ReplicaSetState):
         """Log a forced configuration as the seed of a new incarnation."""
         engine, driver = self.storage.engine, self.driver
         assert driver is not None
+        own, document = config.by_member_id(engine.member.id), config.document(internal=True)
+        last = await engine.raft_log.last_unapplied() if own and own.delay_seconds else None
+        if last is None:
+            await self._apply_whole_log()
+        driver.regroup(config.group)
+        position = driver.core.bootstrap(raft_config(config), after_term)
+        if last is None:
+            driver.bootstrap(document, engine.raft_log.log_format())
+        else:
+            engine.raft_log.receive([engine.writer.membership_after(last, position.term, document)])
+        self._take_config(config)
+        driver.schedule()
+        await self._durable(position.index)
+        # The others must follow the new group before they can vote.
+        await asyncio.gather(*(self.heartbeats.send(row.host) for row in config.voters))
+        driver.core.campaign_now()
+
+    async def _apply_whole_log(self) -> None:
+        engine = self.storage.engine
         engine.state.apply_to(engine.log_end)
         while engine.raft_log.has_backlog:
             await engine.schedule.throttle()
@@ -393,15 +431,6 @@ class ReplicaSet(ReplicaSetState):
             if engine.writer.failure is not None:
                 raise engine.writer.failure.copy()
             engine.state.apply_to(engine.log_end)
-        driver.regroup(config.group)
-        position = driver.core.bootstrap(raft_config(config), after_term)
-        driver.bootstrap(config.document(internal=True), engine.raft_log.log_format())
-        self._take_config(config)
-        driver.schedule()
-        await self._durable(position.index)
-        # The others must follow the new group before they can vote.
-        await asyncio.gather(*(self.heartbeats.send(row.host) for row in config.voters))
-        driver.core.campaign_now()
 
     async def _durable(self, index: int) -> None:
         while self.storage.engine.journal.durable.index < index:

@@ -220,7 +220,7 @@ async def forward_to_primary(replica_set: ReplicaSet, request: Request) -> Docum
     if request.op.grants is not None:
         command |= request.op.grants.audit_field()
     reply = await replica_set.transport.peers.request(
-        leader.host, command, request.op.remaining_seconds(), db=request.db
+        leader.host, command, request.op.remaining_seconds(), db=request.db, member=leader.member_id
     )
     return {
         name: value

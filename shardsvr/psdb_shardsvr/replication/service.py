@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from psdb_base.documents.values import Document
+from psdb_server.diagnostics.findings import Finding
 from psdb_server.node import Node
 from psdb_shardsvr.replication import (
+    auto_reconfig,
+    diagnosis,
     identity,
     incarnations,
-    membership,
     restored,
     status,
     stepdown,
@@ -20,9 +24,11 @@ from psdb_shardsvr.replication.healing import Healer
 from psdb_shardsvr.replication.oplog import periodic_noops
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.replica_set import ReplicaSet
+from psdb_store.log.hard_state import DELAY
 from psdb_wire.connection import Handler
 
 _HANDOVER_SECONDS: Final = 5.0
+_DIAGNOSIS_SECONDS: Final = 3.0
 
 
 class ReplicationService:
@@ -48,7 +54,41 @@ class ReplicationService:
 
     async def _on_heartbeat_reply(self, host: str, view: PeerView, reply: Document) -> None:
         await incarnations.heed(self.replica_set, reply, is_request=False)
-        await membership.on_heartbeat(self.replica_set, host, view)
+        await identity.check_reply(self.replica_set, host, view)
+        self.replica_set.follow_addresses()
+        await self._store_delay()
+        await auto_reconfig.on_heartbeat(self.replica_set, host, view)
+
+    async def _store_delay(self) -> None:
+        """Store this member's delay once its initial sync is over; see `StateMachine.delay_of`."""
+        engine = self.replica_set.storage.engine
+        member = engine.member
+        seconds, after = engine.state.delay_of(member.id, member.marks)
+        if seconds != member.marks.get(DELAY, 0) and engine.commit_index >= after:
+            if engine.writer.failure is None and not engine.is_closed:
+                with suppress(OSError):  # the next heartbeat tries again
+                    await member.mark(DELAY, seconds)
+
+    def findings(self) -> list[Finding]:
+        return diagnosis.findings(self.replica_set)
+
+    async def log_findings(self) -> None:
+        """Log each finding once, if it outlasts the time that an election takes, until canceled."""
+        rounds: dict[tuple[str, str], int] = {}
+        while True:
+            await asyncio.sleep(_DIAGNOSIS_SECONDS)
+            current = self._node.findings() if self.replica_set.config else ()
+            found = {(one.kind, one.member): one for one in current}
+            rounds = {key: rounds.get(key, 0) + 1 for key in found}
+            for one in (found[key] for key, count in rounds.items() if count == 2):
+                self.replica_set.log.warning(
+                    7200093,
+                    "The replica set needs attention",
+                    kind=one.kind,
+                    member=one.member,
+                    cause=one.cause,
+                    remedy=one.advice,
+                )
 
     async def write_noops(self) -> None:
         """Keep the log of an idle primary advancing, until canceled."""

@@ -6,6 +6,7 @@ from typing import Protocol
 
 from bson.timestamp import Timestamp
 
+from psdb_server.diagnostics.findings import Finding
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.storage import Storage
@@ -14,7 +15,8 @@ from psdb_shardsvr.replication.config import MEMBER_IDS, NO_LINEAGE, ReplSetConf
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
-from psdb_store.log.hard_state import LEFT_AT, SUPERSEDED_BY
+from psdb_store.log.hard_state import DELAY, LEFT_AT, SUPERSEDED_BY
+from psdb_wire.identity import Expected
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -28,6 +30,8 @@ class LocalServer(Protocol):
     parameters: Parameters
 
     def needs_default_write_concern(self) -> bool: ...
+
+    def findings(self) -> list[Finding]: ...
 
     def default_host(self) -> str: ...
 
@@ -43,7 +47,8 @@ class ReplicaSetState(ReplicationRole):
 
     Attributes:
         name: The set name given by `--replSet`.
-        config: The configuration in effect, or None before there is one.
+        logged_config: The latest configuration in the log, or None before there is one.
+        config: That configuration, with each member at its present address; see `placement`.
         driver: The Raft driver, or None before the member belongs to a set.
         life: A random id that distinguishes this process from others with the same member id.
         is_primary: The member accepts writes.
@@ -55,6 +60,7 @@ class ReplicaSetState(ReplicationRole):
         installing: A snapshot is being installed.
         is_full: This witness has no room for more entries.
         maintenance: How many times maintenance mode has been entered and not left.
+        is_healing: The member is copying another's data to replace its damaged files.
         healing_obstacle: Why the last attempt to replace damaged files failed, or "".
         election_time: The cluster time of this member's last election win.
         election_wall: The wall time of that election, in milliseconds.
@@ -75,12 +81,14 @@ class ReplicaSetState(ReplicationRole):
         self.log = world.log.bind(component="REPL")
         self.peer_views: dict[str, PeerView] = {}
         self.config: ReplSetConfig | None = None
+        self.logged_config: ReplSetConfig | None = None
         self.driver: Driver | None = None
         self.life = world.random.uuid().hex()
         self.is_removed = False
         self.installing = False
         self.is_full = False
         self.maintenance = 0
+        self.is_healing = False
         self.healing_obstacle = ""
         self.election_time = Timestamp(0, 0)
         self.election_wall = 0
@@ -88,6 +96,19 @@ class ReplicaSetState(ReplicationRole):
         self.is_auto_reconfig = False
         self.is_forcing = False
         self.is_fenced = False
+
+    def expected(self, member_id: str = "") -> Expected:
+        """Return what a connection to one member of this set, or to any, must find."""
+        return Expected(set_name=self.name, set_id=self.set_id, member=member_id)
+
+    def hears_from(self, member_id: str) -> bool:
+        """On the leader, return whether a member has sent a Raft message recently."""
+        if self.driver is None:
+            return False
+        core = self.driver.core
+        peer = core.progress.get(member_id)
+        is_recent = peer is not None and peer.silent_ticks < core.settings.election_ticks
+        return is_recent or member_id == core.id
 
     # -- incarnations ----------------------------------------------------------------------------
 
@@ -171,7 +192,17 @@ class ReplicaSetState(ReplicationRole):
             return states.ARBITER
         if self.installing or self.is_syncing:
             return states.STARTUP2
-        return states.RECOVERING if self.maintenance else states.SECONDARY
+        return states.RECOVERING if self.is_withdrawn else states.SECONDARY
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether the member replicates and votes, but serves no reads and must not be primary."""
+        return self.maintenance > 0 or self.is_healing
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether the member does not stand for election at present."""
+        return self.driver is not None and (self.driver.core.frozen > 0 or self.is_withdrawn)
 
     @property
     def is_syncing(self) -> bool:
@@ -179,6 +210,8 @@ class ReplicaSetState(ReplicationRole):
         engine = self.storage.engine
         if not engine.state.last_at or not engine.state.memberships:
             return True
+        if engine.member.marks.get(DELAY):
+            return False
         return engine.member.id not in engine.state.memberships[0][1][MEMBER_IDS].values()
 
     @property
@@ -209,10 +242,10 @@ class ReplicaSetState(ReplicationRole):
             row for row in self.config.members if row.host in views and views[row.host].frozen
         ]
         others = tuple(row.member_id for row in frozen if row.member_id != core.id)
-        core.unelectable = (*others, core.id) if self.maintenance else others
+        core.unelectable = (*others, core.id) if self.is_withdrawn else others
 
-    def was_removed(self) -> None:
-        """Record that the primary's configuration no longer includes this member."""
-        if not self.is_removed:
-            self.is_removed = True
+    def set_removed(self, *, is_removed: bool) -> None:
+        """Record whether the primary's configuration lacks this member."""
+        if self.is_removed != is_removed:
+            self.is_removed = is_removed
             self.server.topology_has_changed()

@@ -4,12 +4,17 @@ The primary pins its newest checkpoint and sends the files in acknowledged piece
 holds more than one piece in memory, and a slow receiver delays only its own transfer. Both sides
 verify every file against the manifest: a sender with damage heals (see `healing`), and a receiver
 removes a failed copy.
+
+If the connection breaks, the sender repeats the unacknowledged piece. The receiver finishes each
+piece even then, and answers a repetition with the first outcome.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from bson.binary import Binary
@@ -26,6 +31,8 @@ from psdb_store.engine import Engine
 from psdb_store.errors import disk_failure
 from psdb_store.files import snapshot
 from psdb_store.files.manifest import membership_of
+from psdb_world.background import BackgroundTasks
+from psdb_world.futures import shield
 
 PIECE_BYTES: Final = 1024 * 1024
 _REPLY_SECONDS: Final = 30.0
@@ -33,6 +40,8 @@ _PAUSE_SECONDS: Final = 1.0
 """The delay before a failed transfer is retried."""
 MANIFEST: Final = -1
 """The file number that identifies pieces of the manifest."""
+_END: Final = (2**63, 0)
+"""The position of the final message, which follows the file number and offset of every piece."""
 
 
 class Snapshots:
@@ -42,7 +51,8 @@ class Snapshots:
         self._set = replica_set
         self._transport = transport
         self._sending: dict[str, asyncio.Task[None]] = {}
-        self._last_id = 0
+        self._tasks = BackgroundTasks(replica_set.world)
+        self._latest: tuple[tuple[str, int], tuple[int, int], asyncio.Task[None]] | None = None
         self._incoming: snapshot.IncomingSnapshot | None = None
         self._incoming_id: tuple[str, int] = ("", 0)
         self._manifest: list[bytes] = []
@@ -91,8 +101,18 @@ class Snapshots:
         driver = self._set.driver
         assert driver is not None
         term = driver.core.term
-        self._last_id += 1
-        number = self._last_id
+        number = self._set.world.random.below(2**31)  # a counter would repeat after a restart
+        check = partial(self._check_wanted, term, member_id, host)
+
+        async def request(command: Document) -> None:
+            command["from"] = driver.engine.member.id
+            await self._transport.peers.transfer(host, member_id, command, _REPLY_SECONDS, check)
+
+        async def piece(file: int, offset: int, data: bytes) -> None:
+            await request(
+                {"_replSetSnapshot": number, "file": file, "offset": offset, "data": Binary(data)}
+            )
+
         pinned = await snapshot.pin(driver.engine)
         if membership_of(pinned.manifest) is None:  # the checkpoint predates the set
             pinned.release()
@@ -102,52 +122,24 @@ class Snapshots:
             pinned.omit_data()
         try:
             for offset in range(0, len(pinned.line), PIECE_BYTES):
-                self._check_term(term)
-                await self._piece(
-                    host, number, MANIFEST, offset, pinned.line[offset : offset + PIECE_BYTES]
-                )
+                await piece(MANIFEST, offset, pinned.line[offset : offset + PIECE_BYTES])
             for place, file in enumerate(pinned.files):
                 for offset in range(0, file["bytes"], PIECE_BYTES):
-                    data = await pinned.read(file, offset, PIECE_BYTES)
-                    self._check_term(term)
-                    await self._piece(host, number, place, offset, data)
-            self._check_term(term)  # the message asserts leadership of this term
+                    await piece(place, offset, await pinned.read(file, offset, PIECE_BYTES))
             message = self._message(member_id, pinned)
-            await self._request(
-                host,
-                {
-                    "_replSetSnapshotEnd": number,
-                    "from": driver.engine.member.id,
-                    "m": to_fields(message),
-                },
-            )
+            await request({"_replSetSnapshotEnd": number, "m": to_fields(message)})
         finally:
             # The receiver still needs the entries that follow the snapshot.
             asyncio.get_running_loop().call_later(10.0, pinned.release)
         return pinned.position.index
 
-    def _check_term(self, term: int) -> None:
+    def _check_wanted(self, term: int, member_id: str, host: str) -> None:
+        """Raise if the member has left. The final message also asserts leadership of `term`."""
         driver = self._set.driver
-        assert driver is not None
-        if not driver.core.is_leader or driver.core.term != term:
+        if driver is None or not driver.core.is_leader or driver.core.term != term:
             raise MongoError(Code.NOT_WRITABLE_PRIMARY, "leadership was lost")
-
-    async def _piece(self, host: str, number: int, file: int, offset: int, data: bytes) -> None:
-        driver = self._set.driver
-        assert driver is not None
-        await self._request(
-            host,
-            {
-                "_replSetSnapshot": number,
-                "from": driver.engine.member.id,
-                "file": file,
-                "offset": offset,
-                "data": Binary(data),
-            },
-        )
-
-    async def _request(self, host: str, command: Document) -> None:
-        await self._transport.peers.request(host, command, _REPLY_SECONDS)
+        if self._transport.address(member_id) != host:
+            raise MongoError(Code.NODE_NOT_FOUND, "the member has left this address")
 
     def _message(self, member_id: str, pinned: snapshot.PinnedSnapshot) -> InstallSnapshot:
         driver = self._set.driver
@@ -170,6 +162,24 @@ class Snapshots:
 
     async def take(self, sender: str, number: int, file: int, offset: int, data: bytes) -> None:
         """Store one piece. The manifest arrives first, then each file in order."""
+        work = partial(self._take, sender, number, file, offset, data)
+        await self._once((sender, number), (file, offset), work)
+
+    async def _once(
+        self,
+        id_: tuple[str, int],
+        at: tuple[int, int],
+        work: Callable[[], Coroutine[Any, Any, None]],
+    ) -> None:
+        """Run a step of a transfer, unless it has been started before, and wait for its outcome."""
+        latest = self._latest
+        if latest is None or latest[0] != id_ or latest[1] < at:
+            if id_ != self._incoming_id and at != (MANIFEST, 0):
+                raise _unknown()
+            latest = self._latest = id_, at, self._tasks.keep(work())
+        await shield(latest[2])
+
+    async def _take(self, sender: str, number: int, file: int, offset: int, data: bytes) -> None:
         if file == MANIFEST:
             if offset == 0:
                 await self._begin((sender, number))
@@ -210,6 +220,9 @@ class Snapshots:
 
     async def end(self, sender: str, number: int, fields: Document) -> None:
         """Verify the snapshot, pass it to the core and wait until it is installed."""
+        await self._once((sender, number), _END, partial(self._end, sender, number, fields))
+
+    async def _end(self, sender: str, number: int, fields: Document) -> None:
         incoming = self._opened(sender, number)
         self._incoming, self._incoming_id = None, ("", 0)
         try:

@@ -11,7 +11,8 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
-from psdb_shardsvr.replication import states, witness
+from psdb_server.diagnostics.findings import documents
+from psdb_shardsvr.replication import states
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView, op_time
@@ -121,6 +122,14 @@ def status(replica_set: ReplicaSet) -> Document:
             "numVotesNeeded": config.majority,
         }
     document["members"] = [_row(replica_set, config, row) for row in config.members]
+    if found := replica_set.server.findings():
+        document["findings"] = documents(found)
+    for row in document["members"]:
+        names = (row["name"], config.name) if "self" in row else (row["name"],)
+        texts = [
+            f"{one.cause}. {one.advice}" for name in names for one in found if one.member == name
+        ]
+        row["infoMessage"] = "; ".join(texts) if row["health"] else ""
     return document
 
 
@@ -155,17 +164,6 @@ def _row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) -> D
     return shown | {"syncSourceHost": "", "syncSourceId": -1}
 
 
-def _info_message(replica_set: ReplicaSet) -> str:
-    """Say why this member is recovering, or refuses writes."""
-    if replica_set.has_standalone_writes:
-        return states.STANDALONE_WRITES
-    if replica_set.is_full:
-        return witness.FULL
-    failure = replica_set.storage.engine.writer.failure
-    reasons = [] if failure is None else [failure.message, replica_set.healing_obstacle]
-    return "; ".join(filter(None, reasons))
-
-
 def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) -> Document:
     state = replica_set.storage.engine.state
     leader = replica_set.leader
@@ -190,7 +188,7 @@ def _own_row(replica_set: ReplicaSet, config: ReplSetConfig, row: MemberConfig) 
         "syncSourceHost": "",
         "syncSourceId": -1,
         **({"maintenanceMode": replica_set.maintenance} if replica_set.maintenance else {}),
-        "infoMessage": _info_message(replica_set),
+        "infoMessage": "",
     }
     if replica_set.is_primary:
         document["electionTime"] = replica_set.election_time

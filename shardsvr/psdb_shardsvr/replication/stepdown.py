@@ -98,7 +98,12 @@ async def _wait_for_successor(replica_set: ReplicaSet) -> None:
         await asyncio.sleep(TICK_SECONDS)
 
 
-async def before_stop(replica_set: ReplicaSet, seconds: float, why: str = STOPPING) -> None:
+async def before_stop(
+    replica_set: ReplicaSet,
+    seconds: float,
+    why: str = STOPPING,
+    frozen_seconds: int = STOPPED_SECONDS,
+) -> None:
     """Transfer leadership before stopping. Return immediately if there is no candidate."""
     driver = replica_set.driver
     if driver is None or not driver.core.is_leader:
@@ -113,7 +118,7 @@ async def before_stop(replica_set: ReplicaSet, seconds: float, why: str = STOPPI
     if not _leads(driver, term):
         await _wait_for_successor(replica_set)
         return
-    driver.step_down(round(STOPPED_SECONDS / TICK_SECONDS), why)
+    driver.step_down(round(frozen_seconds / TICK_SECONDS), why)
 
 
 async def step_up(replica_set: ReplicaSet) -> None:

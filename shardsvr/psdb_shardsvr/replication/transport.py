@@ -25,7 +25,6 @@ from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_wire.connection import Connection, Result
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.frames import Message as WireMessage
-from psdb_wire.handshake import member_handshake
 from psdb_wire.states import PeerKind
 
 _RAFT_FIELD: Final = b"\x10_replSetRaft\0"
@@ -35,7 +34,8 @@ class Transport:
     """Carries messages between the local Raft core and the other members.
 
     It keeps a link to each configured member and to any other sender, because a new member hears
-    from its leader before it has a configuration.
+    from its leader before it has a configuration. A leader is also answered at the address that it
+    states if the configured one is down, because this member may have missed its move.
 
     Attributes:
         peers: The links and connection pools, by address.
@@ -55,14 +55,15 @@ class Transport:
         self._before_join = before_join
         self._change_kind = change_kind
         self._retention = witness.Retention(replica_set)
-        self.peers = Peers(replica_set.world, self._on_down)
+        self.peers = Peers(replica_set.world, replica_set.expected, self._on_down)
         self._addresses: dict[str, str] = {}
 
-    def take(self, body: Document) -> None:
+    def take(self, body: Document, connection: Connection) -> None:
         """Process a Raft message whose `host` field gives the sender's address."""
-        self.receive(body, CHECKS["string"](body.get("host"), "_replSetRaft.host"))
+        sender = CHECKS["string"](body.get("host"), "_replSetRaft.host")
+        self.receive(body, sender, connection)
 
-    def receive(self, body: Document, sender: str) -> None:
+    def receive(self, body: Document, sender: str, connection: Connection) -> None:
         """Decode a Raft message and pass it to the core, joining the set if necessary."""
         try:
             lines = body.get("e")
@@ -75,6 +76,7 @@ class Transport:
         replica_set = self._set
         engine = replica_set.storage.engine
         if body.get("set") != replica_set.name or message.to != engine.member.id:
+            connection.close()  # the sender then resolves the name again
             return
         driver = replica_set.driver
         if driver is None:
@@ -97,17 +99,20 @@ class Transport:
             return
         if lines and self._fail_points.fire("stopReplProducer") is not None:
             return  # drop the entries; heartbeats from the leader still arrive
-        if self._addresses.get(message.sender) != sender and not self._is_configured(
-            message.sender
-        ):
-            self._addresses[message.sender] = sender
-            self.keep_links()
+        if self._addresses.get(message.sender) != sender:
+            configured = self._configured(message.sender)
+            if configured is None or (
+                configured != sender and message.sender == driver.core.leader
+            ):
+                self._addresses[message.sender] = sender
+                self.keep_links()
         driver.step(message)
 
-    def _is_configured(self, member_id: str) -> bool:
-        """Return whether the configuration includes a member."""
+    def _configured(self, member_id: str) -> str | None:
+        """Return the address that the configuration gives a member, if any."""
         config = self._set.current_config
-        return config is not None and config.by_member_id(member_id) is not None
+        row = None if config is None else config.by_member_id(member_id)
+        return None if row is None else row.host
 
     def send(self, message: Message, lines: list[bytes]) -> None:
         """Send a message from the local core, with its log lines."""
@@ -117,7 +122,8 @@ class Transport:
         if lines and not log_format.understands(self._set, host, lines):
             return
         document = self._envelope(message)
-        sent = self.peers.send(host, with_lines(document, lines) if lines else [encode(document)])
+        body = with_lines(document, lines) if lines else [encode(document)]
+        sent = self.peers.send(host, message.to, body)
         driver = self._set.driver
         if not sent and type(message) is Append and driver is not None:
             asyncio.get_running_loop().call_soon(driver.unreachable, message.to)
@@ -152,7 +158,7 @@ class Transport:
             )
             body = encode(self._envelope(message))
             found[split_address(host)] = build_op_msg(0, 0, body, flags=MORE_TO_COME)
-        liveness.send(found, member_handshake(self._set.world))
+        liveness.send(found, self.peers.greeting())
 
     def _envelope(self, message: Message) -> Document:
         return {
@@ -167,34 +173,35 @@ class Transport:
 
     def address(self, member_id: str) -> str | None:
         """Return the address of a member, or None if it is unknown."""
-        config = self._set.current_config
-        row = None if config is None else config.by_member_id(member_id)
-        return self._addresses.get(member_id) if row is None else row.host
+        configured, stated = self._configured(member_id), self._addresses.get(member_id)
+        if configured is None or stated is None:
+            return configured or stated
+        has_moved = self.peers.is_up(stated, member_id) and not self.peers.is_up(
+            configured, member_id
+        )
+        return stated if has_moved else configured
 
     def keep_links(self) -> None:
         """Keep links to the configured members and to any other member that sent a message."""
-        hosts: dict[str, None] = {}
         own_id, config = self._set.storage.engine.member.id, self._set.current_config
-        if config is not None:
-            for row in config.members:
-                if row.member_id != own_id:
-                    hosts[row.host] = None
+        leader = None if self._set.driver is None else self._set.driver.core.leader
+        wanted: list[tuple[str, str]] = []
+        for row in () if config is None else config.members:
+            if row.member_id not in ("", own_id):
+                wanted.append((row.host, row.member_id))
+                if row.member_id != leader or self._addresses.get(row.member_id) == row.host:
                     self._addresses.pop(row.member_id, None)
-        for host in self._addresses.values():
-            hosts[host] = None
-        hosts.pop(self._set.own_host, None)
-        self.peers.keep(list(hosts))
+        self.peers.keep(wanted + [(host, member) for member, host in self._addresses.items()])
 
-    def _on_down(self, host: str) -> None:
+    def _on_down(self, host: str, member_id: str) -> None:
         """Handle a lost link: campaign immediately if it led to the leader."""
-        driver, config = self._set.driver, self._set.config
-        if driver is None:
+        driver = self._set.driver
+        if driver is None or self.address(member_id) != host:
             return
-        leader = driver.core.leader
-        if leader is not None and self.address(leader) == host:
+        if member_id == driver.core.leader:
             driver.core.campaign_now()
-        elif config is not None and (row := config.by_host(host)) is not None:
-            driver.core.report_unreachable(row.member_id)
+        else:
+            driver.core.report_unreachable(member_id)
             driver.schedule()
 
 
@@ -220,7 +227,7 @@ def dispatch(
     if connection.kind is not PeerKind.SERVER or node.fail_points.active:
         return node.handle(connection, wire_message)
     try:
-        transport.take(decode(wire_message.body))
+        transport.take(decode(wire_message.body), connection)
     except Exception as error:  # noqa: BLE001 -- as for commands; this says so in the log
         node.error_message(error, wire_message)
     return None

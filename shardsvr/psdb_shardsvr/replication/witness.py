@@ -22,6 +22,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_shardsvr.replication.set_state import ReplicaSetState
+from psdb_store.engine import Engine
 from psdb_store.log.segments import entry_term, is_membership, is_noop
 
 FIELD: Final = "witness"
@@ -46,6 +47,13 @@ def envelope_fields(replica_set: ReplicaSetState, to: str) -> Document:
     return {FIELD: flushed}
 
 
+def retained_bytes(engine: Engine) -> int:
+    """Return the size of the entries that a witness keeps for a member that lacks them."""
+    after = engine.log_reader.witnessed_after or 0
+    segments = engine.journal.segments[:-1] if engine.is_witness else ()
+    return sum(one.size for one in segments if one.before.index >= after)
+
+
 class Retention:
     """Decides which entries a witness keeps, and whether it has room for more."""
 
@@ -60,8 +68,7 @@ class Retention:
             # A new leader knows nothing about a member that is down, but its predecessor did.
             self._flushed = {id_: max(at, self._flushed.get(id_, 0)) for id_, at in flushed.items()}
             engine.log_reader.witnessed_after = min(self._flushed.values())
-        after = engine.log_reader.witnessed_after or 0
-        needed = sum(one.size for one in engine.journal.segments[:-1] if one.before.index >= after)
+        needed = retained_bytes(engine)
         is_full = needed > engine.options.oplog_bytes
         if is_full and not replica_set.is_full:
             replica_set.log.warning(7200080, FULL, bytes=needed)

@@ -222,7 +222,9 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         host = participant["host"]
         if participant["shard"] == CONFIG_SHARD:
             host = self.context.identity.config_host
-        return await self.context.peers.hand_over(host, command | self._fields)
+        return await self.context.peers.hand_over(
+            host, command | self._fields, participant["shard"]
+        )
 
 
 TWO_PHASE_COMMIT = Kind(

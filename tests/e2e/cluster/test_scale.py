@@ -114,3 +114,13 @@ def test_a_restart_does_not_add_a_removed_shard_back(tmp_path):
         wait_until(lambda: admin.command("removeShard", "shard1")["state"] == "completed")
     with Cluster(tmp_path / "data", "--shards", "2") as cluster:
         assert shard_names(cluster.client()) == ["shard0"]
+
+
+@pytest.mark.workload
+def test_a_removed_shard_does_not_count(tmp_path):
+    with Cluster(tmp_path / "data", "--shards", "2") as cluster:
+        client = cluster.client()
+        wait_until(lambda: client.admin.command("removeShard", "shard1")["state"] == "completed")
+        for _ in range(2):
+            assert "has 2 shards" in scale(cluster.dbpath, 2).stdout
+            assert shard_names(client) == ["shard0", "shard2"]

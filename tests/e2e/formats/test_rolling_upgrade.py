@@ -1,4 +1,4 @@
-"""A deployment of the previous release is upgraded server by server, as the upgrade guide says.
+"""A deployment of an earlier release is upgraded server by server, as the upgrade guide says.
 
 The release is extracted from the Git history, and runs with the current dependencies.
 """
@@ -16,6 +16,7 @@ from threading import Event
 import pytest
 from pymongo import MongoClient
 
+from psdb.tools import status
 from psdb_base.version import PSDB_VERSION
 from psdb_store.options import StoreOptions
 from support.forking import PSDB
@@ -23,15 +24,20 @@ from support.servers import Server
 from support.sources import ROOT
 from support.waiting import wait_until
 
-RELEASE, RELEASE_VERSION = "69fc1042", "0.3.0"
+RELEASES = {"0.4.0": "8f3741fe", "0.3.0": "69fc1042"}
 SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
 DOCUMENTS = StoreOptions().eager_documents + 2000
 """Enough for the new version to page the collection at its first start."""
 
 
+@pytest.fixture(params=RELEASES)
+def version(request):
+    return request.param
+
+
 @pytest.fixture
-def release(tmp_path):
-    return checkout_of(RELEASE, tmp_path)
+def release(version, tmp_path):
+    return checkout_of(RELEASES[version], tmp_path)
 
 
 def checkout_of(commit, tmp_path):
@@ -98,14 +104,14 @@ def writing(db):
 
 
 @pytest.mark.workload
-def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
+def test_a_rolling_upgrade_loses_no_write(release, version, tmp_path):
     with ExitStack() as stack:
         members = []
         for path in (tmp_path / name for name in "abc"):
             member = Server(["shardsvr", "--replSet", "rs0", "--dbpath", str(path)], path)
             member.wrapper, member.program = release, ("-P", *PSDB)
             members.append(stack.enter_context(member))
-        assert list(map(version_of, members)) == [RELEASE_VERSION] * 3
+        assert list(map(version_of, members)) == [version] * 3
         hosts = [f"127.0.0.1:{member.port}" for member in members]
         rows = [{"_id": n, "host": host} for n, host in enumerate(hosts)]
         ask(members[0], {"replSetInitiate": {"_id": "rs0", "members": rows}})
@@ -130,7 +136,9 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
                 wait_for_more()
             ask(primary, {"replSetStepDown": 60, "secondaryCatchUpPeriodSecs": 30})
             wait_for_more()  # the old member now follows a new one
-            assert delay(primary) == 188
+            assert status.collect(hosts[0], check=True)["writable"]
+            if version == "0.3.0":
+                assert delay(primary) == 188
             upgrade(primary)
             wait_until(lambda: delay(primary) is None, "the set accepts a delayed member")
             wait_for_more()
@@ -149,7 +157,7 @@ def test_a_rolling_upgrade_loses_no_write(release, tmp_path):
 
 @pytest.mark.workload
 @pytest.mark.timeout(300)
-def test_a_cluster_is_upgraded_under_writes_and_migrations(release, tmp_path):
+def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp_path):
     with ExitStack() as stack:
 
         def start(name, *arguments):
@@ -189,7 +197,8 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, tmp_path):
                 for row in ask(sets["b"], {"listIndexes": "old"}, "shop")["cursor"]["firstBatch"]
             ]
 
-        assert indexes_on_b() == ["_id_", "t_1"]
+        if version == "0.3.0":
+            assert indexes_on_b() == ["_id_", "t_1"]
         with writing(db) as (rounds, wait_for_more):
             for server, shard in zip([*sets.values(), *routers], "babab", strict=True):
                 assert server.stop() == 0

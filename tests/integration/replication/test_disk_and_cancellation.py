@@ -73,7 +73,7 @@ def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
         stub: Any = SimpleNamespace(
             core=driver.core, engine=engine, step=stepped.append, settled=settled
         )
-        replica_set: Any = SimpleNamespace(driver=stub, storage=stub, log=world.log)
+        replica_set: Any = SimpleNamespace(driver=stub, storage=stub, log=world.log, world=world)
         receiver = snapshots.Snapshots(replica_set, transport=None)  # only the sender needs one
         before = disk.files()
 

@@ -12,7 +12,9 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_raft.messages import InstallSnapshot
 from psdb_shardsvr.replication import snapshots
+from psdb_shardsvr.replication.links import Peers
 from psdb_shardsvr.replication.waiters import ReplicationWaiters
+from psdb_world.real import real_world
 from support.logs import ListLog
 
 
@@ -39,6 +41,7 @@ def test_seed_18_a_failed_snapshot_is_requested_again(monkeypatch: pytest.Monkey
                 snapshot_finished=finished, tasks=SimpleNamespace(keep=asyncio.ensure_future)
             ),
             log=ListLog().logger.bind(component="REPL"),
+            world=real_world(),
             transport=SimpleNamespace(address=lambda _: "there:1"),
         )
         sender = snapshots.Snapshots(replica_set, replica_set.transport)
@@ -93,7 +96,7 @@ def test_seed_182_a_snapshot_does_not_outlive_its_term(
         core = SimpleNamespace(is_leader=True, term=4)
         commands_sent: list[str] = []
 
-        async def request(_host: str, command: dict[str, Any], _seconds: float) -> None:
+        async def request(_host: str, command: dict[str, Any], _seconds: float, **_) -> None:
             commands_sent.append(next(iter(command)))
             core.term, core.is_leader = 5, again
 
@@ -110,11 +113,14 @@ def test_seed_182_a_snapshot_does_not_outlive_its_term(
 
         monkeypatch.setattr(snapshots.snapshot, "pin", pin)
         monkeypatch.setattr(snapshots, "membership_of", lambda _: (1, {}))
+        peers = Peers(world := real_world(), None, None)
+        peers.request = request
         replica_set: Any = SimpleNamespace(
             driver=SimpleNamespace(
                 core=core, engine=SimpleNamespace(member=SimpleNamespace(id="a"))
             ),
-            transport=SimpleNamespace(peers=SimpleNamespace(request=request)),
+            transport=SimpleNamespace(peers=peers, address=lambda _: "there:1"),
+            world=world,
             config=None,
         )
         sender = snapshots.Snapshots(replica_set, replica_set.transport)

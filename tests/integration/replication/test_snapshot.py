@@ -217,13 +217,15 @@ class _Turns:
         peers = replica_set.transport.peers
         send, request = peers.send, peers.request
 
-        def sent(host: str, body: list[bytes]) -> bool:
+        def sent(host: str, member: str, body: list[bytes]) -> bool:
             self._add(sum(map(len, body)))
-            return send(host, body)
+            return send(host, member, body)
 
-        async def pending_request(host: str, command: Document, seconds: float | None) -> Document:
+        async def pending_request(
+            host: str, command: Document, seconds: float | None, **more
+        ) -> Document:
             self._add(len(command.get("data", b"")))
-            return await request(host, command, seconds)
+            return await request(host, command, seconds, **more)
 
         monkeypatch.setattr(peers, "send", sent)
         monkeypatch.setattr(peers, "request", pending_request)

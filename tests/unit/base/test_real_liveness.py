@@ -78,7 +78,7 @@ def test_unreachable_peers_do_not_block_heartbeats_to_others(
     connect = socket.create_connection
 
     def try_to_connect(address: tuple[str, int], timeout: float) -> socket.socket:
-        if address[0] != "gone":
+        if address[0] != "127.0.0.2":
             return connect(address, timeout)
         done.append("attempt")
         raise TimeoutError
@@ -92,7 +92,7 @@ def test_unreachable_peers_do_not_block_heartbeats_to_others(
     monkeypatch.setattr(liveness.socket, "create_connection", try_to_connect)
     monkeypatch.setattr(liveness, "_send", note_and_send)
     sender = RealLiveness()
-    gone = {("gone", port): b"x" for port in range(1, 6)}
+    gone = {("127.0.0.2", port): b"x" for port in range(1, 6)}
     sender.send({peer.getsockname(): b"x", **gone}, nothing)
     with _connected(peer) as connection:
         while done.count("attempt") < 5:

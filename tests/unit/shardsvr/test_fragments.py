@@ -68,7 +68,7 @@ def test_a_link_sends_one_fragment_at_a_time_and_in_order(monkeypatch: pytest.Mo
         return connection
 
     async def main(world: World) -> list[int]:
-        link, counts = links.Link(world, "peer:1", lambda: None), []
+        link, counts = links.Link(world, "peer:1", None, lambda: None), []
         link.open()
         await asyncio.sleep(0)
         for body in (with_lines(HEAD, LINES), [encode({"n": 1})]):

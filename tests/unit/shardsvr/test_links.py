@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from psdb_shardsvr.replication.links import Link
+from psdb_world.network.resolver import Resolver
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.store_kit import run
@@ -19,6 +20,7 @@ class FailingNetwork:
 
     def __init__(self, errors: list[OSError | None]) -> None:
         self._errors = iter(errors)
+        self.resolver = Resolver()
 
     async def connect(self, *_: Any, **__: Any) -> None:
         error = next(self._errors, None)
@@ -36,7 +38,7 @@ def test_only_a_refusal_is_reported(errors: list[OSError | None], reports: int) 
     async def main(world: World) -> int:
         downs: list[None] = []
         world = replace(world, network=FailingNetwork(errors))
-        link = Link(world, "peer:1", lambda: downs.append(None))
+        link = Link(world, "127.0.0.1:1", None, lambda: downs.append(None))
         link.open()
         await asyncio.sleep(30)
         link.close()

@@ -9,6 +9,7 @@ import shutil
 import stat
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 from typing import Any
@@ -150,6 +151,32 @@ def test_an_abrupt_exit_loses_nothing(tmp_path: Path) -> None:
     real_run(body)
 
 
+@pytest.fixture
+def patient(monkeypatch):
+    """Let the event loop wait for a flush however busy the machine is."""
+    monkeypatch.setattr("psdb_world.worker.WAIT_SECONDS_MAX", 60)
+
+
+def test_a_fast_disk_that_stalls_does_not_block_the_event_loop(tmp_path, monkeypatch):
+    async def body(world):
+        engine = await Engine.open(world, str(tmp_path / "db"), options=OPTIONS)
+        c = await engine.create_collection("shop", "orders", {})
+        await engine.journal.settle()
+        world.disk.is_fast, resumed = lambda _: not resumed.is_set(), threading.Event()
+        monkeypatch.setattr("psdb_world.real.system.sync_data", lambda _: resumed.wait(20))
+        with engine.unit() as unit:
+            unit.insert(c, encode({"_id": 1}))
+            index = unit.commit()
+        engine.journal.flush_inline()
+        assert engine.journal.durable.index < index
+        resumed.set()
+        await engine.committed(index)
+        await engine.close()
+
+    real_run(body)
+
+
+@pytest.mark.usefixtures("patient")
 def test_a_single_writer_syncs_without_a_loop_iteration(tmp_path: Path) -> None:
     """This applies once the disk has proved fast. Other writes are batched per loop iteration."""
 
@@ -191,6 +218,7 @@ def test_a_long_fast_streak_tolerates_few_slow_operations(late: list[int], quick
     assert (worker.fast_streak >= FAST_STREAK_MIN) == quick
 
 
+@pytest.mark.usefixtures("patient")
 def test_a_disk_counts_as_fast_after_a_streak_of_fast_operations(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         disk = world.disk

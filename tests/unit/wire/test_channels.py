@@ -288,6 +288,8 @@ def test_a_request_waits_when_the_system_has_no_descriptor_left(world):
         network, left = pool._network, 1
 
         class Full:
+            resolver = network.resolver
+
             async def connect(self, *arguments, **options):
                 nonlocal left
                 if left:

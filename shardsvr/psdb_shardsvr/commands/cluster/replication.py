@@ -9,6 +9,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.filters.operands import is_true
 from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import CHECKS, Field, is_number
+from psdb_server.diagnostics.findings import documents
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import (
@@ -62,7 +63,7 @@ async def raft(request: Request[Member]) -> Reply:
 
 
 def _take(request: Request[Member], body: Document) -> None:
-    replica_set_of(request).transport.take(body)
+    replica_set_of(request).transport.take(body, request.connection)
 
 
 async def part(request: Request[Member]) -> Reply:
@@ -162,6 +163,7 @@ async def get_status(request: Request[Member]) -> Reply:
         raise MongoError(
             Code.INVALID_REPLICA_SET_CONFIG,
             "Our replica set config is invalid or we are not a member of it",
+            extra={"findings": documents(request.node.findings())},
         )
     return status.status(replica_set)
 
@@ -232,8 +234,6 @@ async def resize_oplog(request: Request[Member]) -> Reply:
         if not (value := to_double(request.args.get(name, least))) >= least:
             reason = f"BSON field '{name}' value must be >= {least}, actual value '{value:g}'"
             raise MongoError(Code.BAD_VALUE, reason)
-    if engine.is_witness:
-        raise MongoError(Code.NAMESPACE_NOT_FOUND, "oplog does not exist")
     size_bytes = None if size is None else int(min(to_double(size), _OPLOG_MEGABYTES_MAX) * 2**20)
     if size_bytes is not None:
         await engine.member.mark(OPLOG_BYTES, size_bytes)

@@ -13,6 +13,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import in_background
 from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
 from psdb_store.engine import Engine
+from psdb_store.errors import StorageDamagedError
 from psdb_world.background import BackgroundTasks
 from psdb_world.log import Logger
 
@@ -91,7 +92,7 @@ class ApplyLoop:
     def _due(self, index: int) -> int:
         """Return the last position up to `index` whose entry need not wait for a delay."""
         engine = self._driver.engine
-        seconds, after = engine.state.delay_of(engine.member.id)
+        seconds, after = engine.state.delay_of(engine.member.id, engine.member.marks)
         if not seconds:
             return index
         written_ms = engine.world.clock.now_ms() - seconds * 1000
@@ -152,10 +153,12 @@ class ApplyLoop:
         try:
             if self._ahead_in == term:
                 await engine.state.applier.precompute(engine.options.slice_documents)
+            if self._ahead_in == term:
+                engine.state.apply_to(index)
+        except StorageDamagedError as error:
+            engine.writer.fail(error.copy())
         finally:
             self._preparing = None
-        if self._ahead_in == term:
-            engine.state.apply_to(index)
         driver.schedule()
 
     async def _build(self, index: int) -> None:

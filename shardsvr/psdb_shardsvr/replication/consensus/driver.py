@@ -33,7 +33,8 @@ from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS, raft_c
 from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
 from psdb_shardsvr.replication.states import not_primary, stepped_down
 from psdb_store.engine import Engine
-from psdb_store.errors import DiskFullError
+from psdb_store.errors import DiskFullError, StorageDamagedError
+from psdb_store.log.hard_state import THREAD
 from psdb_world.background import BackgroundTasks
 from psdb_world.ports import World
 
@@ -83,6 +84,7 @@ class Driver:
         self._timer: asyncio.TimerHandle | None = None
         self._reads: dict[int, asyncio.Future[int | None]] = {}
         self._read_number = 0
+        self._syncs = 0
         self._elected: RoleChange | None = None
         self.is_closed = False
         self.core = self._make_core(group)
@@ -160,6 +162,9 @@ class Driver:
         if self._world.liveness is not None:
             self._world.liveness.alive()
         self._report_appended()
+        if (syncs := self._world.disk.syncs(THREAD)) != self._syncs:
+            self._syncs = syncs
+            self.core.disk_progressed()
         self.core.tick()
         self.engine.journal.is_sole_copy = self.is_serving and self.core.is_sole_voter
         if not self.storage.is_busy:
@@ -265,8 +270,11 @@ class Driver:
                 break
             self._process_ready(ready)
         if self._elected is not None and not self.storage.is_busy and self.core.priority > 0:
-            if self._apply_loop.catch_up(self._elected.term):
-                self._begin_term()
+            try:
+                if self._apply_loop.catch_up(self._elected.term):
+                    self._begin_term()
+            except StorageDamagedError as error:  # an entry changes a damaged collection
+                self.engine.writer.fail(error.copy())
 
     def _process_ready(self, ready: Ready) -> None:
         if ready.hard_state is not None:
@@ -288,6 +296,14 @@ class Driver:
                 waiter.set_result(read.index)
         for snapshot in ready.snapshots:
             self.on_snapshot(snapshot.to)
+        for member_id, index in ready.set_back:
+            row = ReplSetConfig.parse(self.core.config.data).by_member_id(member_id)
+            self.log.warning(
+                7200092,
+                "A member runs on an older copy of its data directory, and is catching up",
+                member=member_id if row is None else row.host,
+                acknowledged=index,
+            )
         if ready.progressed:
             self.on_progress()
 

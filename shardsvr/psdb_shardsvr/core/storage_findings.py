@@ -1,0 +1,35 @@
+"""The findings about a member's own files and disk."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from psdb_server.diagnostics.findings import ERROR, Finding
+from psdb_store.engine import Engine
+from psdb_store.errors import DiskFullError, StorageDamagedError
+
+
+def of_storage(engine: Engine, host: str, obstacle: str) -> Iterator[Finding]:
+    """Yield the findings. `obstacle` is why damaged files cannot be replaced by a copy, or ""."""
+    failure = engine.writer.failure
+    is_stopped = isinstance(failure, StorageDamagedError)
+    damage = failure if is_stopped else next(iter(engine.damage.errors.values()), None)
+    if damage is not None and obstacle:
+        remedy = (
+            "Start a member that has sound files. If there is none, restore a backup, or stop the "
+            f"server and run psdb repair --dbpath {engine.dbpath}"
+        )
+        finding = Finding("damageWithoutSource", host, f"{damage.message}; {obstacle}", remedy)
+        yield finding.with_severity(stops_writes=is_stopped)
+    elif damage is not None:
+        remedy = "Wait while it copies another member's data, and check its disk"
+        yield Finding("healing", host, damage.message, remedy).with_severity(
+            stops_writes=is_stopped
+        )
+    if isinstance(failure, DiskFullError):
+        remedy = f"Free space on the volume of {engine.dbpath}; writes then resume"
+        yield Finding("fullDisk", host, failure.message, remedy, ERROR)
+    elif failure is not None and not is_stopped:
+        yield Finding(
+            "failedDisk", host, failure.message, "Check the disk, and restart the server", ERROR
+        )

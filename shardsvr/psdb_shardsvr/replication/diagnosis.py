@@ -1,0 +1,213 @@
+"""The findings about a replica set, as one member sees it.
+
+Each member diagnoses itself and sends the result with its heartbeats, so any member can report on
+all that it reaches. What stops one member is an error only if the set has no majority without it.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from typing import Final
+
+from psdb_server.diagnostics.findings import ERROR, WARNING, Finding, of_connection
+from psdb_shardsvr.core.storage_findings import of_storage
+from psdb_shardsvr.replication import placement, states, witness
+from psdb_shardsvr.replication.config import ReplSetConfig
+from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
+from psdb_shardsvr.replication.member_config import MemberConfig
+from psdb_shardsvr.replication.peer_view import PeerView
+from psdb_shardsvr.replication.set_state import ReplicaSetState
+
+FORCE: Final = "rs.reconfig(rs.conf(), {force: true})"
+_WARNING_SHARE: Final = 0.7
+"""The share of a journal's size from which its use is reported."""
+_OPLOG_MEGABYTES_MIN: Final = 990
+
+
+def findings(replica_set: ReplicaSetState) -> list[Finding]:
+    config, host = replica_set.config, replica_set.own_host
+    if config is None:
+        remedy = "Add it to a set, or wait for its set's primary. Only for a new set, initiate it"
+        cause = "it has no replica set configuration"
+        return [Finding("notInitiated", host, cause, remedy, ERROR, "rs.initiate()", host)]
+    if replica_set.is_detached:  # it sends no heartbeats, so it knows nothing of the others
+        return own_findings(replica_set)
+    by_row = {row.id: list(_of_member(replica_set, config, row)) for row in config.members}
+    absent = [row for row in config.voters if any(f.severity == ERROR for f in by_row[row.id])]
+    lacks_majority = len(config.voters) - len(absent) < config.majority
+    needed = [replica_set.leader, *(absent if lacks_majority else ())]
+    found = [
+        finding if row in needed else finding.with_severity(stops_writes=False)
+        for row in config.members
+        for finding in by_row[row.id]
+    ]
+    if replica_set.own is None:
+        found += own_findings(replica_set)
+    if replica_set.is_primary:
+        found += _lagging(replica_set, config)
+    elif replica_set.leader is None:
+        explain = _no_majority if lacks_majority else _no_primary
+        found.insert(0, explain(replica_set, config, absent))
+    return found
+
+
+def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
+    """Return this member's own problems. Here, an error means that it acknowledges no writes."""
+    engine, host = replica_set.storage.engine, replica_set.own_host
+    config, driver = replica_set.config, replica_set.driver
+    is_alone = config is None or config.data_members == [replica_set.own]
+    obstacle = "no other member has data" if is_alone else replica_set.healing_obstacle
+    found = list(of_storage(engine, host, obstacle))
+    if replica_set.has_standalone_writes:
+        cause, _, remedy = states.STANDALONE_WRITES.partition(". ")
+        found.append(Finding("standaloneWrites", host, cause, remedy, ERROR, FORCE, host))
+    elif replica_set.state == states.REMOVED:
+        cause = "its data directory is not in the set's current configuration"
+        remedy = "Add it again on the primary. If the set has none, force the configuration"
+        found.append(Finding("removed", host, cause, remedy, ERROR, FORCE, host))
+    if driver is not None and driver.core.stalled >= driver.core.settings.disk_ticks:
+        cause = f"its disk has finished no write for {driver.core.stalled * TICK_SECONDS:.0f} s"
+        found.append(Finding("stalledDisk", host, cause, "Check the disk or its volume", ERROR))
+    share = witness.retained_bytes(engine) / max(1, engine.options.oplog_bytes)
+    if replica_set.is_full or share >= _WARNING_SHARE:
+        kind, severity = (
+            ("fullArbiter", ERROR) if replica_set.is_full else ("fillingArbiter", WARNING)
+        )
+        cause, _, remedy = witness.FULL.partition(". ")
+        if not replica_set.is_full:
+            cause = f"entries that a voting member lacks fill {share:.0%} of the arbiter's journal"
+        remedy += ", or enlarge the journal"
+        found.append(Finding(kind, host, cause, remedy, severity, _resize(replica_set), host))
+    return found
+
+
+def _resize(replica_set: ReplicaSetState) -> str:
+    size = max(_OPLOG_MEGABYTES_MIN, 2 * replica_set.storage.engine.options.oplog_bytes >> 20)
+    return f"db.adminCommand({{replSetResizeOplog: 1, size: {size}}})"
+
+
+def _of_member(
+    replica_set: ReplicaSetState, config: ReplSetConfig, row: MemberConfig
+) -> Iterator[Finding]:
+    view = replica_set.peer_views.get(row.host, PeerView())
+    if row is replica_set.own:
+        yield from own_findings(replica_set)
+        if view.healthy and view.member_id != row.member_id and placement.is_in_doubt(replica_set):
+            finding = _other_directory(config, row.host, view)
+            yield finding.with_severity(stops_writes=not replica_set.is_primary)
+    elif view.failure is not None:
+        finding = of_connection(replica_set.world.network, row.host, view.failure)
+        yield finding.with_severity(stops_writes=not replica_set.hears_from(row.member_id))
+    elif view.member_id == row.member_id:
+        yield from view.findings
+    elif view.healthy:
+        finding = _other_directory(config, row.host, view)
+        yield finding.with_severity(stops_writes=not replica_set.hears_from(row.member_id))
+
+
+def _other_directory(config: ReplSetConfig, host: str, view: PeerView) -> Finding:
+    if (owner := config.by_member_id(view.member_id)) is not None:
+        cause = f"it has the data directory of {owner.host}, or a copy of it"
+        remedy = "Correct its DNS record, or restart it on its own directory or an empty one"
+        return Finding("misplacedDirectory", host, cause, remedy)
+    if view.has_foreign_data:
+        cause = "its data directory has writes that are not this set's"
+        return Finding("foreignData", host, cause, "Restart it on an empty directory")
+    if view.is_too_old:
+        return Finding("oldVersion", host, "its version cannot read this set's log", "Upgrade it")
+    cause = "its data directory is new, emptied or a copy, so it has no vote yet"
+    remedy = "Restart it on its own directory if that still exists; otherwise a primary admits it"
+    return Finding("replacedDirectory", host, cause, remedy)
+
+
+def _no_majority(
+    replica_set: ReplicaSetState, config: ReplSetConfig, absent: list[MemberConfig]
+) -> Finding:
+    views = {row.host: replica_set.peer_views.get(row.host, PeerView()) for row in absent}
+    lost = [
+        r.host for r in absent if views[r.host].healthy and views[r.host].member_id != r.member_id
+    ]
+    voters = len(config.voters)
+    cause = f"an election needs {config.majority} of {voters} voters, and lacks {', '.join(views)}"
+    if lost:
+        cause += f"; the data directory that voted is no longer at {', '.join(lost)}"
+    kind, remedy = "lostVoters", "Bring those directories back"
+    if voters - len(lost) >= config.majority:
+        kind, remedy = "noMajority", f"Bring back {', '.join(h for h in views if h not in lost)}"
+    remedy += (
+        ". If that is impossible, force the configuration, which loses any write that only the "
+        "absent voters had"
+    )
+    return Finding(
+        kind, config.name, cause, remedy, ERROR, FORCE, _most_recent(replica_set, config)
+    )
+
+
+def _most_recent(replica_set: ReplicaSetState, config: ReplSetConfig) -> str:
+    """Return the address of the reachable data member with the most up-to-date log."""
+    positions = {
+        row.host: view.log_position
+        for row in config.data_members
+        if (view := replica_set.peer_views.get(row.host)) and view.healthy
+        if view.lineage == replica_set.lineage and not view.has_foreign_data and not view.is_witness
+    }
+    if (own := replica_set.own) is not None and not own.is_arbiter:
+        positions.setdefault(own.host, replica_set.log_position)
+    return max(sorted(positions), key=positions.__getitem__, default=replica_set.own_host)
+
+
+def _no_primary(
+    replica_set: ReplicaSetState, config: ReplSetConfig, absent: list[MemberConfig]
+) -> Finding:
+    """Explain why a majority that is reachable has no primary."""
+    views = replica_set.peer_views
+    own = PeerView(frozen=replica_set.is_frozen, state=replica_set.state)
+    electable = {
+        row.host: own if row is replica_set.own else views.get(row.host, PeerView())
+        for row in config.voters
+        if row.priority > 0 and row not in absent
+    }
+    host = command = ""
+    if not electable:
+        cause = "no reachable voter has a priority above 0"
+        remedy = "Start one that has, or force a configuration that gives a data member a priority"
+    elif all(view.frozen for view in electable.values()):
+        cause = "every electable member is frozen, has just stepped down, or is in maintenance"
+        remedy, host = "Make one of them electable", next(iter(electable))
+        is_withdrawn = electable[host].state == states.RECOVERING
+        command = "db.adminCommand({replSetMaintenance: false})" if is_withdrawn else "rs.freeze(0)"
+    else:
+        cause = "a majority answers, but no primary is known"
+        remedy = "Wait for the election. If none succeeds, start any absent member, and check that "
+        remedy += "the members reach each other in both directions"
+    return Finding("noPrimary", config.name, cause, remedy, ERROR, command, host)
+
+
+def _lagging(replica_set: ReplicaSetState, config: ReplSetConfig) -> Iterator[Finding]:
+    """On the primary, report the members that the journal will soon have left behind."""
+    assert replica_set.driver is not None
+    core, engine = replica_set.driver.core, replica_set.storage.engine
+    segments = engine.journal.segments
+    size = max(1, engine.options.oplog_bytes, engine.journal.size_bytes)
+    for row in config.data_members:
+        peer, view = core.progress.get(row.member_id), replica_set.peer_views.get(row.host)
+        if peer is None or view is None or not (at := peer.match or view.log_position[1]):
+            continue
+        # Whole segments are trimmed, and the last one never is.
+        needed = segments[bisect_right(segments, at, key=lambda one: one.before.index) - 1 :]
+        share = sum(one.size for one in needed) / size
+        if at < segments[0].before.index:
+            cause = "the primary's journal no longer has the entries that it lacks"
+            yield Finding(
+                "needsSync", row.host, cause, "Keep it running until it has copied all data"
+            )
+        elif len(needed) > 1 and at < core.commit and share >= _WARNING_SHARE:
+            cause = (
+                f"it lags by {share:.0%} of the primary's journal, and will soon need a full copy"
+            )
+            remedy = "Start it, relieve its disk or link, or enlarge the journal"
+            command = _resize(replica_set)
+            yield Finding(
+                "lagNearJournalEnd", row.host, cause, remedy, WARNING, command, replica_set.own_host
+            )
