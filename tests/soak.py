@@ -256,6 +256,7 @@ PARTS: dict[str, Part] = {
     "query-language": Part("statements", 200_000, 25_000, statements),
     "query-laws": Part("examples", 150_000, 150_000, query_laws),
     "replica-sets": Part("seeds", 2000, 10, partial(replayed, "replica-sets")),
+    "hosts": Part("seeds", 500, 10, partial(replayed, "hosts")),
     "reshardings": Part("seeds", 500, 10, partial(replayed, "reshardings")),
     "sharded": Part("seeds", 500, 10, partial(replayed, "sharded")),
     "sharded-spec": Part("runs", 1, 1, sharded_spec),

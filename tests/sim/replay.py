@@ -19,6 +19,7 @@ from typing import Any
 
 from sim import replica_scenario, resharding, sharded
 from sim.ambushed_commits import AmbushedCommits
+from sim.hosts import scenario as hosts
 from sim.interleavings.scenario import InterleavingScenario
 from sim.loop import START_SECONDS
 from sim.operations import scenario as operations
@@ -58,6 +59,7 @@ SHARDED: Counters = {
     "scans": lambda result: result.scans,
 }
 OPERATIONS: Counters = {**SHARDED, "commands accepted": lambda result: sum(result.changes.values())}
+HOSTS: Counters = {**FAULTS, "remedies": lambda result: result.remedies.total()}
 STREAMS: Counters = {**FAULTS, **MIGRATIONS, "events": lambda result: result.events}
 RESHARDINGS: Counters = {
     **SHARDED,
@@ -89,6 +91,7 @@ class Replayable:
 
 
 SCENARIOS = {
+    "hosts": Replayable(hosts.HostsScenario, HOSTS, hosts.SECONDS),
     "interleavings": Replayable(InterleavingScenario, {}),
     "operations": Replayable(operations.OperationsScenario, OPERATIONS, operations.SECONDS),
     "power-cut": Replayable(Scenario, POWER_CUT),

@@ -27,6 +27,7 @@ STORMS_MAX = 400
 SIM_SEEDS_MAX = 40
 INTERLEAVING_SEEDS_MAX = 300
 OPERATIONS_SEEDS_MAX = 200
+HOSTS_SEEDS_MAX = 200
 
 
 def by_scripts(fault: Fault) -> str:
@@ -107,9 +108,20 @@ def by_operations(fault: Fault) -> str:
     """Run the operations scenario until a seed fails."""
     from sim.operations.scenario import OperationsScenario
 
-    for seed in range(OPERATIONS_SEEDS_MAX):
+    return _first_failure(OperationsScenario, OPERATIONS_SEEDS_MAX)
+
+
+def by_hosts(fault: Fault) -> str:
+    """Run the hosts scenario until a seed fails."""
+    from sim.hosts.scenario import HostsScenario
+
+    return _first_failure(HostsScenario, HOSTS_SEEDS_MAX)
+
+
+def _first_failure(scenario, seeds: int) -> str:
+    for seed in range(seeds):
         try:
-            OperationsScenario(seed).run()
+            scenario(seed).run()
         except Exception as error:
             return f"seed {seed}: {type(error).__name__} {str(error)[:200]}"
     return ""
@@ -133,6 +145,7 @@ def by_reads(fault: Fault) -> str:
 
 
 FINDERS = {
+    "hosts": by_hosts,
     "interleavings": by_interleavings,
     "operations": by_operations,
     "reads": by_reads,

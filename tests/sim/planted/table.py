@@ -7,7 +7,7 @@ fault: `scripts` are the Raft scripts in tests/unit/raft, `storm` its randomized
 
 from __future__ import annotations
 
-from sim.planted import answers, operations, storage, transactions
+from sim.planted import answers, hosts, operations, storage, transactions
 from sim.planted.fault import Fault
 
 DRIVER = "psdb_shardsvr.replication.consensus.driver"
@@ -142,13 +142,7 @@ FAULTS: tuple[Fault, ...] = (
     ),
     Fault(
         "a leader whose disk hangs does not step down",
-        (
-            (
-                LEADER,
-                "    return state.stalled >= state.settings.disk_ticks\n",
-                "    return False\n",
-            ),
-        ),
+        ((LEADER, "    if _disk_hangs(state):\n", "    if False:\n"),),
         finders=("scripts",),
         script="disk",
     ),
@@ -670,4 +664,5 @@ FAULTS: tuple[Fault, ...] = (
     *answers.FAULTS,
     *storage.FAULTS,
     *operations.FAULTS,
+    *hosts.FAULTS,
 )

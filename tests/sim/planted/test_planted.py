@@ -22,7 +22,9 @@ SEED = int(os.environ.get("PSDB_PLANTED_SEED", "0"))
 QUICK = [
     fault.name
     for fault in FAULTS
-    if {"interleavings", "operations", "reads", "sim", "topologies"}.isdisjoint(fault.finders)
+    if {"hosts", "interleavings", "operations", "reads", "sim", "topologies"}.isdisjoint(
+        fault.finders
+    )
     and fault.finders != ("transactions",)
 ]
 SAMPLE = random.Random(SEED).sample(QUICK, SAMPLE_SIZE)
