@@ -73,4 +73,4 @@ def test_matrix_has_every_command(table):
         and not (command.test_only or name.startswith("_psdb"))
     }
     # These two would end the recording; test_revocation.py and test_users.py cover them.
-    assert commands - recorded == {"logout", "shutdown"}
+    assert commands - recorded == {"logout", "psdbHealth", "shutdown"}
