@@ -59,10 +59,12 @@ class Connection:
         is_balanced: Whether it arrived on a port shared by several routers, so that the client's
             next connection may reach a different one.
         on_lost: Called when the connection is closed.
+        on_progress: Called periodically while a message keeps arriving.
         in_transaction: Its latest command on the general path was a part of a transaction.
         queued_seconds: How long admission control has delayed the current request.
     """
 
+    on_progress: Callable[[Connection], None] | None = None
     in_transaction = False
     queued_seconds = 0.0
     certificate: Certificate | None = None

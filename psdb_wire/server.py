@@ -59,6 +59,7 @@ QUEUED_MESSAGES_MAX: Final = 16
 _PIECE_BYTES: Final = 256 * 1024
 """A larger reply is written in pieces, because a transport with TLS hides what it has buffered."""
 _NOTHING: Final = memoryview(b"")
+_PROGRESS_SECONDS: Final = 0.1
 _FLAGS_AT: Final = 16
 _COMPRESSED_LOW_BYTE: Final = OP_COMPRESSED & 0xFF
 _WITHOUT_FLAGS: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
@@ -106,6 +107,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._is_exempt = False
         self._reply_ticket: Ticket | None = None
         self._unsent = _NOTHING
+        self._progress_due = 0.0
 
     # -- handler interface --------------------------------------------------------------------
 
@@ -201,6 +203,10 @@ class ServerConnection(Connection, asyncio.Protocol):
                 self._queue.append(reader.error)
         if self._queue or reader.buffered:
             self._pump()
+            if self.on_progress is not None:
+                if (now := asyncio.get_running_loop().time()) >= self._progress_due:
+                    self._progress_due = now + _PROGRESS_SECONDS
+                    self.on_progress(self)
 
     def eof_received(self) -> bool:
         """Finish any unacknowledged writes before closing, and drop all other messages.

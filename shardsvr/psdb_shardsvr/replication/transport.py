@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 from bson.timestamp import Timestamp
@@ -106,6 +107,10 @@ class Transport:
             ):
                 self._addresses[message.sender] = sender
                 self.keep_links()
+        if type(message) is Heartbeat and message.round:
+            # On a slow link, heartbeats wait behind long entries. The leader is alive for as long
+            # as those keep arriving, and Raft tolerates a repeated message.
+            connection.on_progress = partial(self.receive, body, sender)
         driver.step(message)
 
     def _configured(self, member_id: str) -> str | None:

@@ -69,3 +69,14 @@ def test_an_initial_sync_resumes_after_broken_connections(monkeypatch):
 
     monkeypatch.setattr("psdb_shardsvr.replication.snapshots.PIECE_BYTES", 20_000)
     play(script, Shape({"rs0": THREE}, short_logs=True))
+
+
+@pytest.mark.workload
+def test_a_long_entry_on_a_slow_link_deposes_no_primary():
+    async def script(trial, cluster, one, two):
+        term = set_of(one).term
+        trial.fabric.bytes_per_second[two.name] = 1e5
+        await insert(one, pad="x" * 500_000)
+        assert (one.member.is_primary, set_of(one).term) == (True, term)
+
+    play(script, [{}, {}])
