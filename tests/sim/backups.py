@@ -83,6 +83,12 @@ def _has_data(node):
     return node.machine.disk.exists("/data/journal")
 
 
+def load_restored(node, disk, dbpath):
+    """Give a machine a restored directory as its own."""
+    files = {path: data for path, data in disk.files().items() if path.startswith(f"{dbpath}/")}
+    node.machine.disk.load({f"/data{path.removeprefix(dbpath)}": files[path] for path in files})
+
+
 class RestoredCluster:
     """The result of `psdb restore` on machines of its own, whose sets nobody initiates.
 
@@ -109,17 +115,10 @@ class RestoredCluster:
         await work.prepare(sources, limit)
         work.place(Placement([set_address(self.host_of(name)) for name in work.members]))
         restored = await work.write("/new")
-        files = machine.disk.files()
         for name, member in restored.items():
             make = self.trial.groups[name][0].make
             group = [SimNode(self._machine(f"{name}-{n}"), PORT, make) for n in range(self.members)]
-            group[0].machine.disk.load(
-                {
-                    f"/data{path.removeprefix(member.dbpath)}": data
-                    for path, data in files.items()
-                    if path.startswith(f"{member.dbpath}/")
-                }
-            )
+            load_restored(group[0], machine.disk, member.dbpath)
             self.groups[name] = group
 
     def _machine(self, name):

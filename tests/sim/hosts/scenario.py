@@ -16,6 +16,7 @@ from functools import partial
 
 from sim import replica_workload
 from sim.hosts import remedies
+from sim.hosts.backups import Archivist
 from sim.hosts.deployment import DELAY_SECONDS, Cluster, Shape, admin
 from sim.hosts.faults import FAULTS
 from sim.loop import OWNER, START_SECONDS, SimLoop, run
@@ -164,6 +165,7 @@ class HostsScenario(Trial):
     def workers(self, cluster):
         books, name = self.books, cluster.name
         return [
+            Archivist(self, cluster),
             Inserter(books, f"{name}-ins", cluster.client()),
             replica_workload.Counter(books, f"{name}-count", cluster.client()),
             *(Registers(books, f"{name}-reg{n}", cluster.client(), [name]) for n in range(2)),
@@ -234,6 +236,7 @@ class HostsScenario(Trial):
     # -- final checks ------------------------------------------------------------------------------
 
     async def check(self, cluster, workers):
+        await workers[0].check_restore()
         client, state = cluster.client(), {}
         for name in ("counters", "docs", "registers"):
             find = {"find": name, "batchSize": 10**6, "readConcern": {"level": "majority"}}
