@@ -6,6 +6,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_configsvr.catalog import settings, sharding_catalog
+from psdb_configsvr.commands import security
 from psdb_configsvr.commands.table import CONFIG_COMMANDS
 from psdb_configsvr.ddl import (
     alter_collection,
@@ -20,7 +21,7 @@ from psdb_configsvr.ddl import (
 from psdb_configsvr.foreign.move import FOREIGN_MOVE
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.resharding.coordinator import RESHARD
-from psdb_configsvr.shards import leftovers, security
+from psdb_configsvr.shards import leftovers
 from psdb_world.ports import World
 
 COORDINATED: Final = (

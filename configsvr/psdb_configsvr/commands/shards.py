@@ -7,11 +7,10 @@ from bson.int64 import Int64
 from psdb_base.identifiers.namespaces import check_database_name
 from psdb_configsvr.catalog import engines
 from psdb_configsvr.catalog.sharding_catalog import CONFIG_SHARD, create_database, register
-from psdb_configsvr.commands import key_analysis
+from psdb_configsvr.commands import key_analysis, security
 from psdb_configsvr.ddl.add_shard import add
 from psdb_configsvr.ddl.remove_shard import TOPOLOGY
 from psdb_configsvr.member import ConfigMember
-from psdb_configsvr.shards import security
 from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.auth import time_key

@@ -67,7 +67,7 @@ async def set_identity(request: Request[Member]) -> Reply:
 
 
 async def set_security(request: Request[Member]) -> Reply:
-    """Adopt what `psdb_configsvr.shards.security` announces."""
+    """Adopt what `psdb_configsvr.commands.security` announces."""
     member = request.node
     await member.catalog.for_write("admin", VERSION_COLLECTION)
     if request.args["twoShards"] and not member.identity.has_had_two_shards:
