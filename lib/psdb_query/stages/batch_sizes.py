@@ -75,7 +75,15 @@ class BatchSizer:
     """Chooses the `count` of documents that one execution of a stage handles at a time."""
 
     def __init__(self) -> None:
-        self.count = _FIRST_DOCUMENTS
+        self._count = _FIRST_DOCUMENTS
+        self._unmeasured: list[Any] = []
+
+    @property
+    def count(self) -> int:
+        if results := self._unmeasured:  # most small reads never ask again
+            self._unmeasured = []
+            self.adapt(len(results), memory_of(list(results)))
+        return self._count
 
     def split(self, batch: Batch) -> Iterator[Batch]:
         """Yield the consecutive parts of a batch. Call `observe` with the results of each."""
@@ -87,9 +95,9 @@ class BatchSizer:
 
     def observe(self, results: list[Any]) -> None:
         """Adapt to the results of some documents, one for each."""
-        self.adapt(len(results), memory_of(list(results)))
+        self._unmeasured = results
 
     def adapt(self, documents: int, size: int) -> None:
         """Adapt to the memory that the results of some documents take."""
         fitting = documents * BATCH_BYTES // max(size, 1)
-        self.count = max(1, min(fitting, max(self.count, _GROWTH * documents)))
+        self._count = max(1, min(fitting, max(self._count, _GROWTH * documents)))

@@ -213,8 +213,9 @@ def lookup_key(
 
 
 def sort_order(sorter: Sorter | None) -> Order:
-    parts = () if sorter is None else sorter.parts
-    return tuple([(part.path, 1 if part.ascending else -1) for part in parts])
+    if sorter is None:
+        return ()
+    return tuple([(part.path, 1 if part.ascending else -1) for part in sorter.parts])
 
 
 def has_lookups(collection: Collection) -> bool:

@@ -21,10 +21,13 @@ from psdb_store.indexes.keys import is_descending
 
 def may_read_keys(source: Source, read: Read) -> bool:
     """Return whether a distinct scan or a group scan may choose the values or their order."""
+    path = read.options.get("distinct")
+    if path is None and (read.pipeline is None or read.sort is not None):
+        return False
     indexes = source.state.indexes.values()
-    if (path := read.options.get("distinct")) is not None:
+    if path is not None:
         return any(path in index.key_pattern for index in indexes)
-    if read.sort is not None or (needs := _needs_of(read)) is None:
+    if (needs := _needs_of(read)) is None:
         return False
     return bool(_distinct_path(source, read)) or any(_sort_of(index, *needs) for index in indexes)
 

@@ -42,9 +42,9 @@ class Source(Struct):
         self, spec: Any, order: Order, hint: Any, collation: Collation | None
     ) -> Lookup | None:
         """Return the lookup for a filter, or None if it must be planned, as an invalid one must."""
-        if type(hint) is QuerySettingsHint or is_large_request() or not self.shows_all:
+        if type(hint) is QuerySettingsHint or (self.scope is not None and not self.shows_all):
             return None
-        if not has_lookups(self.state.collection):
+        if is_large_request() or not has_lookups(self.state.collection):
             return None
         return bind_lookup(self.op, self.state, spec, order, hint, collation)
 

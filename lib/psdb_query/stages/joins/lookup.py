@@ -275,6 +275,8 @@ class LookupStage(Stage):
 
     def bind(self, doc: Document, env: Env) -> Env:
         """Return the sub-pipeline's environment for one local document."""
+        if not self.let:
+            return dict(env)
         values = {name: expr.evaluate(doc, env) for name, expr in paced(self.let.items())}
         return {**env, **values}
 

@@ -157,14 +157,14 @@ async def plan_join(stage: JoinStage, run: Run) -> Join:
         ):
             return RandomViewJoin(stage, run)
     pipeline, uses = stage.pipeline, stage.context.expressions.uses
-    spec = () if pipeline is None else pipeline.spec
-    at = next((at for at, each in enumerate(spec) if _varies(each, stage)), None)
-    if stage.equality is None and at is None and uses("uncorrelatedCache"):
-        return UncorrelatedJoin(stage, run)
-    if pipeline is not None and pipeline.is_search:
+    is_search = pipeline is not None and pipeline.is_search
+    if pipeline is not None and stage.equality is None:
+        at = next((at for at, each in enumerate(pipeline.spec) if _varies(each, stage)), None)
+        if at is None and uses("uncorrelatedCache"):
+            return UncorrelatedJoin(stage, run)
+        return Join(stage, run) if at is None or is_search else CorrelatedJoin(stage, run, at)
+    if is_search or not uses("hashJoin"):
         return Join(stage, run)
-    if stage.equality is None or not uses("hashJoin"):
-        return Join(stage, run) if at is None or stage.equality else CorrelatedJoin(stage, run, at)
     if not stage.collection:
         return DocumentsJoin(stage, run)
     return (EqualityPipelineJoin if pipeline and pipeline.stages else EqualityJoin)(stage, run)
@@ -231,7 +231,9 @@ class EqualityJoin(Join):
             column = column_of(batch, self._parts[0], None)
             if list not in set(map(type, column)):
                 return self._table.find_each(keys_of(column, self._collation))
-        values = [local_values(doc, self._parts) for doc in batch]
+        return await self._matches_of([local_values(doc, self._parts) for doc in batch])
+
+    async def _matches_of(self, values: list[list[Any]]) -> list[Batch]:
         wanted = [
             [key_of(value, self._collation) for value in paced(doc_values)] for doc_values in values
         ]
@@ -341,7 +343,7 @@ class EqualityPipelineJoin(EqualityJoin):
         values = [local_values(doc, self._parts) for doc in batch]
         if await has_many_matches(self._foreign, self._pipeline, self._path, values):
             return await Join.matches(self, batch, envs)
-        found = await super().matches(batch, envs)
+        found = await self._matches_of(values)
         self.builds_results = self.block_documents == 1
         return [
             await run_over(self._pipeline, documents, self._run, self._stage.bind(doc, env))

@@ -54,9 +54,10 @@ async def has_many_matches(
     ):
         return False
     collation = pipeline.context.expressions.collation
-    taken = [each[:_SAMPLED_VALUES] for each in values[:: len(values) // _SAMPLED_DOCUMENTS + 1]]
-    sample = {order.key(each, collation): each for each in taken}  # a router counts a value once
-    wanted = [value for each in sample.values() for value in each]
+    sample = [each[:_SAMPLED_VALUES] for each in values[:: len(values) // _SAMPLED_DOCUMENTS + 1]]
+    if foreign.query_cost > 1:  # a router counts by a query, and so each value once
+        sample = [*{order.key(each, collation): each for each in sample}.values()]
+    wanted = [value for each in sample for value in each]
     entries = await foreign.index_entries(path, wanted, collation)
     if entries is None or entries < MATCHES_MIN * foreign.query_cost * len(sample):
         return False

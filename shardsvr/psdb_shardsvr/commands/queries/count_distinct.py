@@ -49,12 +49,12 @@ def query_plan(request: Request[Member], collection: Collection) -> ReadPlan:
     context = member.contexts.context(collation, scripts=True)
     if collection.is_timeseries:
         reject_near(args.get("query"))
-    env = member.contexts.env(op=request.op)
+    env = member.contexts.env(op=request.op) if args.get("query") else {}
     # As in MongoDB, `$$CLUSTER_TIME` is unavailable here, and so is `$$NOW` in `distinct`.
     env.pop("CLUSTER_TIME", None)
     read = Read(context, env, args.get("query", {}), hint=args.get("hint"))
     if request.command.name == "distinct":
-        del env["NOW"]
+        env.pop("NOW", None)
         read.options["distinct"] = args["key"]
     else:
         read.options["count"], read.needed = True, NOTHING
@@ -127,7 +127,7 @@ async def _distinct_values(plan: ReadPlan, key: str) -> dict[bytes, Any]:
     """Return the distinct values by their keys."""
     found, op, collation = dict[bytes, Any](), plan.source.op, plan.read.context.collation
     as_keys = plan.access is not None and reads_index_keys(plan.access.winner)
-    if not as_keys and await (columns := ColumnSource(plan)).is_large(op):
+    if plan.access and not as_keys and await (columns := ColumnSource(plan)).is_large(op):
         await _collect_columns(found, columns, key, collation, op)
     async for records in plan.batches(lambda: op):
         _collect(found, documents_of(records), key, collation, as_keys=as_keys)
