@@ -334,6 +334,12 @@ def test_client_documents_are_stored_only_by_the_write_path() -> None:
 MAINTAINS_INDEXES = re.compile(r"\.(conflict|note_paths)\(|\bIndexChange\(")
 
 
+def test_only_the_source_of_a_read_calls_the_planner() -> None:
+    calls = re.compile(r"\b(?:plan_query|bind_lookup)\(")
+    callers = [name for name, text in sources() if calls.search(text) and "/planning/" not in name]
+    assert callers == ["shardsvr/psdb_shardsvr/reads/source.py"]
+
+
 def test_only_changes_maintain_indexes() -> None:
     """Builds and loading fill an index, staging checks a snapshot, and `validate` only reads."""
     assert sorted(name for name, text in sources() if MAINTAINS_INDEXES.search(text)) == [

@@ -19,7 +19,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_query.context import CompileContext, Env
-from psdb_query.sizes import check_expanded
+from psdb_query.sizes import check_expanded, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.meta import MetaBatch, cut, per_document
 from psdb_query.stages.ports import Batch, PipelinePorts
@@ -252,6 +252,20 @@ async def close(source: AsyncIterator[object]) -> None:
     closer = getattr(source, "aclose", None)
     if closer is not None:
         await closer()
+
+
+async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
+    """Collect all documents of a stream. Return None if they exceed `limit_bytes`."""
+    found: Batch = []
+    size = 0
+    try:
+        async for batch in source:
+            found += batch
+            if limit_bytes is not None and (size := size + sizes_of(batch)) > limit_bytes:
+                return None
+    finally:
+        await close(source)
+    return found
 
 
 async def empty() -> AsyncIterator[Batch]:

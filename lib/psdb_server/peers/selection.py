@@ -7,6 +7,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
+from psdb_query.stages.table import row_of
 from psdb_server.peers.topology import PRIMARY, SECONDARY, ReplicaSet, Server
 from psdb_server.sessions.transactions import ENDING
 
@@ -142,9 +143,7 @@ def preference_of(body: Document) -> Preference:
 def _writes(body: Document) -> bool:
     """Return whether a pipeline ends with `$out` or `$merge` and so needs the primary."""
     pipeline: Any = body.get("pipeline")
-    if type(pipeline) is not list or not pipeline or type(pipeline[-1]) is not dict:
-        return False
-    return next(iter(pipeline[-1]), "") in ("$merge", "$out")
+    return type(pipeline) is list and bool(pipeline) and row_of(pipeline[-1]).writes
 
 
 def only_reads(body: Document) -> bool:

@@ -15,6 +15,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from itertools import accumulate
 from typing import Any, Final, Protocol
 
+from msgspec import Struct, field
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
@@ -126,7 +128,7 @@ class EndedSource(ListSource):
     """An empty source, which replaces that of an invalidated cursor."""
 
 
-class Cursor:
+class Cursor(Struct, eq=False):
     """An open cursor.
 
     Attributes:
@@ -142,52 +144,27 @@ class Cursor:
             does.
     """
 
-    __slots__ = (
-        "await_data",
-        "command",
-        "committed",
-        "created_ms",
-        "failure",
-        "id",
-        "interrupt",
-        "last_use",
-        "lsid",
-        "no_timeout",
-        "ns",
-        "operands",
-        "outlives",
-        "pending",
-        "returned",
-        "seconds_left",
-        "snapshot",
-        "source",
-        "tailable",
-        "txn_number",
-        "user",
-    )
-
-    def __init__(self, ns: str, source: Source, lsid: SessionId | None) -> None:
-        self.id = 0
-        self.ns = ns
-        self.source = source
-        self.lsid = lsid
-        self.txn_number: int | None = None
-        self.snapshot: Any = None
-        self.pending: list[bytes] = []
-        self.user: Operation | None = None
-        self.failure: MongoError | None = None
-        self.interrupt: Callable[[], Awaitable[None]] | None = None
-        self.last_use = 0.0
-        self.no_timeout = False
-        self.outlives = False
-        self.tailable = False
-        self.await_data = False
-        self.command: Document = {}
-        self.committed = False
-        self.created_ms = 0
-        self.returned = 0
-        self.operands: list[Any] | None = None
-        self.seconds_left: float | None = None
+    ns: str
+    source: Source
+    lsid: SessionId | None
+    id: int = 0
+    txn_number: int | None = None
+    snapshot: Any = None
+    pending: list[bytes] = field(default_factory=list)
+    user: Operation | None = None
+    failure: MongoError | None = None
+    interrupt: Callable[[], Awaitable[None]] | None = None
+    last_use: float = 0.0
+    no_timeout: bool = False
+    outlives: bool = False
+    tailable: bool = False
+    await_data: bool = False
+    command: Document = field(default_factory=dict)
+    committed: bool = False
+    created_ms: int = 0
+    returned: int = 0
+    operands: list[Any] | None = None
+    seconds_left: float | None = None
 
     @property
     def in_use(self) -> bool:

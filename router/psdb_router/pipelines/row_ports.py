@@ -9,7 +9,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.errors import Code, MongoError
 from psdb_query.context import Env
-from psdb_query.stages.model import Run
+from psdb_query.stages.model import Run, collect, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
 from psdb_world.ports import Random
@@ -80,12 +80,4 @@ def _refused(feature: str) -> MongoError:
 
 
 async def run_over_rows(random: Random, pipeline: Pipeline, rows: Batch, env: Env) -> Batch:
-    result: Batch = []
-    async for batch in pipeline.run(_once(rows), Run(RowPorts(random), env)):
-        result += batch
-    return result
-
-
-async def _once(rows: Batch) -> AsyncIterator[Batch]:
-    if rows:
-        yield rows
+    return await collect(pipeline.run(rechunk(rows), Run(RowPorts(random), env))) or []

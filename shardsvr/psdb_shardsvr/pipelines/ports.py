@@ -109,8 +109,6 @@ class Ports:
         self,
         runner: PipelineRunner,
         op: Operation,
-        db: str,
-        collection: str | None,
         scope: Scope | None,
         source_rows: SourceRows,
         open_search: OpenSearch,
@@ -120,8 +118,6 @@ class Ports:
     ) -> None:
         self.runner = runner
         self.op = op
-        self.db = db
-        self.collection = collection
         self.scripts: Scripts | None = None
         self.scope = scope
         self.validates = validates

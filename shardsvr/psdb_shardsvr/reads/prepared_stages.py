@@ -6,7 +6,6 @@ excess leaves the request to a running pipeline.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from typing import Any, Final, cast
 
 from msgspec import Struct
@@ -19,7 +18,7 @@ from psdb_query import steps
 from psdb_query.context import Collation, Env
 from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.sizes import GUARDED_STAGES, check_results
-from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, Transform
+from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, Transform, collect, rechunk
 from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.ports import Batch, PipelinePorts
@@ -88,7 +87,7 @@ def _applied(stage: Stage, batch: Batch, env: Env, most: int) -> Batch:
     if not isinstance(stage, Transform):
         run = Run(cast("PipelinePorts", _NoPorts), env, allow_disk_use=False)
         try:
-            _collected(stage.run(_stream_of(batch), run)).send(None)
+            collect(stage.run(rechunk(batch), run)).send(None)
         except StopIteration as end:
             return cast("Batch", end.value)
         raise AssertionError("a stage without ports has nothing to wait for")
@@ -106,14 +105,6 @@ class _NoPorts:
     @staticmethod
     async def yield_point(documents: int | None = None) -> None:
         """Do nothing: the input is too small to need a yield."""
-
-
-async def _stream_of(batch: Batch) -> AsyncIterator[Batch]:
-    yield batch
-
-
-async def _collected(batches: AsyncIterator[Batch]) -> Batch:
-    return [document async for batch in batches for document in batch]
 
 
 def prepare_pipeline(

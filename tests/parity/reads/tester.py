@@ -55,7 +55,13 @@ def compare(seed, uses, mongodb=None):
         for at, answer in enumerate(actual)
         for name, expected in references.items()
         if not _agree(scenario, at, expected[at], answer)
+        and not (name == "MongoDB" and _meets_bug_of_mongodb(scenario, scenario.queries[at]))
     ]
+
+
+def _meets_bug_of_mongodb(scenario, query):
+    """Recognize the `$in` that ignores a collation; see docs/reference/differences-appendix.md."""
+    return scenario.is_caseless(query) and "{'$expr': {'$in'" in repr(query.command)
 
 
 def _reference(scenario):

@@ -23,14 +23,7 @@ from psdb_query.stages.foreign import parse_from
 from psdb_query.stages.joins.hash_join import HashTable
 from psdb_query.stages.joins.lookup_plans import LOOKUP_VALUES
 from psdb_query.stages.meta import MetaBatch, envs
-from psdb_query.stages.model import (
-    ModifiedPaths,
-    Run,
-    Stage,
-    StageContext,
-    close,
-    modified_by_setting,
-)
+from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.streaming.match import make_match
 from psdb_query.stages.streaming.unwind import set_at
@@ -207,21 +200,8 @@ class _Graph:
     async def _build(self, wanted: set[Any] | None) -> HashTable | None:
         """Scan for the documents with these keys, or for all. Return None if they do not fit."""
         table = HashTable(self.stage.connect_to, self.collation)
-        size = 0
         source = self.foreign.run(self.stage.pipeline, self.run)
-        try:
-            async for batch in source:
-                await self.run.ports.yield_point(len(batch))
-                kept = self._connectable(batch)
-                if wanted is not None:
-                    kept = [doc for doc in kept if not wanted.isdisjoint(table.keys_of(doc))]
-                table.add(kept)
-                size += sizes_of(kept)
-                if size > self.run.memory_bytes:
-                    return None
-        finally:
-            await close(source)
-        return table
+        return await table.load(source, self.run, wanted, self.run.memory_bytes, self._connectable)
 
 
 def _parse_graph_lookup(spec: Any, context: StageContext) -> list[Stage]:

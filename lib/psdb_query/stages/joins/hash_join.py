@@ -6,7 +6,7 @@ a filter on null matches both.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
 from psdb_base.documents import paths
@@ -14,6 +14,8 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import Collation
+from psdb_query.sizes import sizes_of
+from psdb_query.stages.model import Run, close
 from psdb_query.stages.ports import Batch
 
 
@@ -89,6 +91,28 @@ class HashTable:
                 else:
                     found.append(at)
         self.documents += batch
+
+    async def load(
+        self,
+        source: AsyncIterator[Batch],
+        run: Run,
+        keys: set[Any] | None,
+        bytes_max: float,
+        select: Callable[[Batch], Batch] = list,
+    ) -> HashTable | None:
+        """Add a scan's documents, or those with some keys. Return None if they do not fit."""
+        try:
+            async for batch in source:
+                await run.ports.yield_point(len(batch))
+                kept = select(batch)
+                if keys is not None:
+                    kept = [doc for doc in kept if not keys.isdisjoint(self.keys_of(doc))]
+                self.add(kept)
+                if (bytes_max := bytes_max - sizes_of(kept)) < 0:
+                    return None
+        finally:
+            await close(source)
+        return self
 
     def find_one(self, key: Any) -> Batch:
         """Return the documents with a key. The list is shared and must not be modified."""

@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from functools import cached_property
 from itertools import islice
+from math import inf
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
@@ -39,7 +40,7 @@ from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.joins.hash_join import HashTable, local_values
 from psdb_query.stages.joins.subqueries import equals_any, has_many_matches, restricted
-from psdb_query.stages.model import Run, StageContext, close, empty, rechunk
+from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 
@@ -201,20 +202,6 @@ def compile_slice(stage: JoinStage, spec: list[Document]) -> Pipeline:
     return part
 
 
-async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
-    """Collect all documents of a stream. Return None if they exceed `limit_bytes`."""
-    found: Batch = []
-    size = 0
-    try:
-        async for batch in source:
-            found += batch
-            if limit_bytes is not None and (size := size + sizes_of(batch)) > limit_bytes:
-                return None
-    finally:
-        await close(source)
-    return found
-
-
 class EqualityJoin(Join):
     """Joins on `localField` and `foreignField`."""
 
@@ -243,14 +230,12 @@ class EqualityJoin(Join):
                 return found
             self._mode, self.builds_results = "hash", False
         if self._mode == "hash":
+            self._table = self._table or await self._scan(None, self._run.memory_bytes)
             if self._table is None:
-                self._table = await self._build()
-            if self._table is not None:
-                table = self._table
-                return [table.find(keys) for keys in wanted]
-            self._mode = "scan"
-            self.block_documents = _SCAN_BLOCK
-        return await self._by_scan(wanted)
+                self._mode, self.block_documents = "scan", _SCAN_BLOCK
+        table = self._table or await self._scan({key for keys in wanted for key in keys}, inf)
+        assert table is not None
+        return [table.find(keys) for keys in wanted]
 
     async def _by_index(
         self, values: list[list[Any]], wanted: list[list[Any]]
@@ -292,36 +277,9 @@ class EqualityJoin(Join):
             found += self._cache[keys[at]]
         return _deduplicate(found)
 
-    async def _build(self) -> HashTable | None:
-        """Build a hash table of the foreign collection. Return None if it exceeds the limit."""
+    async def _scan(self, keys: set[Any] | None, bytes_max: float) -> HashTable | None:
         source = self._read(self._full_scan, self._run.env)
-        table = HashTable(self._path, self._collation)
-        size = 0
-        try:
-            async for batch in source:
-                await self._run.ports.yield_point(len(batch))
-                table.add(batch)
-                size += sizes_of(batch)
-                if size > self._run.memory_bytes:
-                    return None
-        finally:
-            await close(source)
-        return table
-
-    async def _by_scan(self, wanted: list[list[Any]]) -> list[Batch]:
-        """Scan the foreign collection, keeping only the documents that match this block."""
-        needed = {key: None for keys in wanted for key in keys}
-        kept = HashTable(self._path, self._collation)
-        source = self._read(self._full_scan, self._run.env)
-        try:
-            async for batch in source:
-                await self._run.ports.yield_point(len(batch))
-                table = HashTable(self._path, self._collation)
-                table.add(batch)
-                kept.add(table.find(list(needed)))
-        finally:
-            await close(source)
-        return [kept.find(keys) for keys in wanted]
+        return await HashTable(self._path, self._collation).load(source, self._run, keys, bytes_max)
 
 
 def _deduplicate(documents: Batch) -> Batch:

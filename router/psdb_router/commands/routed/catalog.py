@@ -379,24 +379,23 @@ async def explain(request: Request[Router]) -> Any:
     name = next(iter(inner.values()), None) if type(inner) is dict else None
     placement = await router.routing.find(db, name if type(name) is str else "")
     verbosity = body.get("verbosity", "allPlansExecution")
+    if type(name) is str and "aggregate" in inner and type(stages := inner.get("pipeline")) is list:
+        if isinstance(placement, ChunkMap) or await needs_router(
+            router.routing, db, stages, placement
+        ):
+            passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
+            return await routed.split_pipelines.explain(router, passthrough, placement, verbosity)
     if isinstance(placement, ChunkMap) and type(inner) is dict:
         kind = next(iter(inner))
         if placement.collation and not inner.get("collation") and kind not in STATEMENT_FIELDS:
             inner = {**inner, "collation": placement.collation}
-        passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
-        if kind == "aggregate" and type(inner.get("pipeline")) is list:
-            return await routed.split_pipelines.explain(router, passthrough, placement, verbosity)
-        shards = shards_for(router.contexts, placement, _filter_of(inner), passthrough.body)
+        shards = shards_for(router.contexts, placement, _filter_of(inner), body | inner)
         command = Passthrough.of(request).command_fields()
         command["explain"] = for_shards(inner) if len(shards) > 1 else inner
         parts = await run_on_shards(request, placement, command, shards)
         hosts = {shard: router.routing.host_of(shard) for shard in shards}
         return merged(parts, hosts, router.host, inner)
     assert not isinstance(placement, ChunkMap)
-    if type(name) is str and "aggregate" in inner and type(inner.get("pipeline")) is list:
-        if await needs_router(router.routing, db, inner["pipeline"], placement):
-            passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
-            return await routed.split_pipelines.explain(router, passthrough, placement, verbosity)
     if placement.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
         return await router.forwarder.forward(request, placement.channel, placement.routed)
     return await router.forwarder.forward_and_rewrite(

@@ -117,7 +117,7 @@ class Aggregation:
             check_no_text(match.filter, f"{request.db}.{name}")
         scope = member.versions.scope(request, name) if name is not None else None
         self.ports = ports_for(
-            request, name, scope, validates=not args.get("bypassDocumentValidation", False)
+            request, scope, validates=not args.get("bypassDocumentValidation", False)
         )
 
     @pausable

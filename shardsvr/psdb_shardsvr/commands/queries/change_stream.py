@@ -41,7 +41,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
     if "routerStages" in args:
         whole = [*args["pipeline"], *args["routerStages"]]
         prefilter = EventPipeline(whole, context, request.db, name).prefilter
-    ports = ports_for(request, name)
+    ports = ports_for(request)
     try:
         is_part = bool(args.get("fromRouter"))
         start = await member.change_streams.begin(op, pipeline.wanted, is_part=is_part)

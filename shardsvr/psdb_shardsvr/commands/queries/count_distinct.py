@@ -114,7 +114,7 @@ async def distinct(request: Request[Member]) -> Reply:
     if collection.is_view or is_log(collection):
         return await _on_view(request, collection)
     found = await _distinct_values(query_plan(request, collection).open(), key)
-    raw = bson_codec.encode({"values": _in_order(found)})
+    raw = bson_codec.encode({"values": [found[each] for each in paced(paced_sorted(found))]})
     pace(len(raw) // BYTES_PER_STEP)
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise MongoError(17217, "distinct too big, 16mb cap")
@@ -132,11 +132,6 @@ async def _distinct_values(plan: ReadPlan, key: str) -> dict[bytes, Any]:
     async for records in plan.batches(lambda: op):
         _collect(found, documents_of(records), key, collation, as_keys=as_keys)
     return found
-
-
-@pausable
-def _in_order(found: dict[bytes, Any]) -> list[Any]:
-    return [found[key] for key in paced(paced_sorted(found))]
 
 
 @pausable

@@ -103,10 +103,7 @@ async def _execution(request: Request[Member], plan: Any, verbosity: str) -> Any
         return None
     execution = plan.open()
     while not execution.done:
-        if isinstance(execution, explain_writes.DryRun):
-            await execution.fetch(request.op, YIELD_DOCUMENTS)
-        else:
-            await next_records(execution, request.op, YIELD_DOCUMENTS)
+        await next_records(execution, request.op, YIELD_DOCUMENTS)
         await request.op.yield_point()
     return execution
 

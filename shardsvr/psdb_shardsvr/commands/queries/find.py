@@ -238,7 +238,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         and key_of is None
         and _may_spill(request)
     ):
-        spilled = SpilledSort(ports_for(request, collection.name), opened)
+        spilled = SpilledSort(ports_for(request), opened)
     is_scripted = scripts is not None and scripts.used
     return FindSource(execution, project, step, spilled, scripts if is_scripted else None)
 

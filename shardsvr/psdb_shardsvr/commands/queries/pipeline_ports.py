@@ -15,20 +15,13 @@ from psdb_store.records.collection import Collection
 
 
 def ports_for(
-    request: Request[Member],
-    name: str | None,
-    scope: Scope | None = None,
-    *,
-    validates: bool = True,
+    request: Request[Member], scope: Scope | None = None, *, validates: bool = True
 ) -> Ports:
-    """Return the ports of a pipeline over the collection `name`, or over the database if None."""
     member = request.node
     rows = partial(source_rows, member)
     return Ports(
         member.pipelines,
         request.op,
-        request.db,
-        name,
         scope,
         rows,
         partial(_open_search, member),
