@@ -14,6 +14,7 @@ from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.sizes import check_results, may_multiply
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch, EncodedBatch
+from psdb_query.stages.statistics import Work
 from psdb_query.stages.table import STAGES
 
 
@@ -101,7 +102,9 @@ class Pipeline(Struct, frozen=True):
         The source and all stages are closed when the result is exhausted, fails or is closed.
         """
         streams, multiplies = [source], self.multiplies
-        stages = self.stages[skip_stages : -1 if run.report is not None and self.writes else None]
+        stages = self.stages[skip_stages:]
+        if run.report is not None and self.writes:
+            stages, run.report[self.writes] = stages[:-1], Work()
         try:
             if stages and stages[0].binds_variables:
                 output, run = await stages[0].begin(source, run)
