@@ -33,6 +33,9 @@ def set_write_block(deployment: Deployment, *, blocked: bool) -> None:
 
 def bypassing_users(deployment: Deployment) -> list[str] | None:
     """Return the users whose writes the block does not stop, or None if they cannot be listed."""
+    is_anonymous = not deployment.admin("connectionStatus")["authInfo"]["authenticatedUsers"]
+    if is_anonymous and "psdb" in deployment.admin("buildInfo"):
+        return []  # without access control, nobody has the privilege
     try:
         names = [
             {"user": user["user"], "db": user["db"]}

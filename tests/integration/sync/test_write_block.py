@@ -9,7 +9,7 @@ from support.errors import code_of
 
 
 @pytest.mark.workload
-def test_psdb_blocks_every_user(make_pair):
+def test_psdb_without_access_control_blocks_every_user(make_pair):
     pair = make_pair("psdb-psdb")
     pair.source.command("createUser", "boss", pwd="pw", roles=[{"role": "root", "db": "admin"}])
     pair.source.c.insert_one({})
