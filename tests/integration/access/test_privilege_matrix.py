@@ -72,5 +72,6 @@ def test_matrix_has_every_command(table):
         and rule_of(command) is not INTERNAL
         and not (command.test_only or name.startswith("_psdb"))
     }
-    # These two would end the recording; test_revocation.py and test_users.py cover them.
+    # Two would end the recording; test_revocation.py and test_users.py cover them. MongoDB lacks
+    # `psdbHealth`, which test_status_check.py covers.
     assert commands - recorded == {"logout", "psdbHealth", "shutdown"}
