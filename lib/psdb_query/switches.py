@@ -38,6 +38,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "idLookup": "Finds a document by its `_id` without comparing plans",
     "indexScans": "Considers indexes that neither a hint nor an operator requires",
     "trustedBounds": "Does not check the conditions that index bounds enforce",
+    "orphanMask": "Recognizes orphans by their record ids, without decoding them",
     # Joins, in `stages.joins`
     "hashJoin": "Joins by equality for many local documents at once",
     "indexJoin": "Fetches the foreign documents for those through an index",

@@ -19,6 +19,7 @@ DISABLED: Final = "disabledOptimizations"
 Name: TypeAlias = Literal[
     "bulkInsert",
     "fastPath",
+    "orphanMask",
     "plainMerges",
     "preparedStatements",
     "requestTemplates",

@@ -181,7 +181,12 @@ class Member(Node):
         world = self.world
         log = world.log.bind(component="SHARDING")
         self.sharding = ShardingState(
-            self.storage, Records(self.storage, self.catalog), self.identity, self.peers, log
+            self.storage,
+            Records(self.storage, self.catalog),
+            self.identity,
+            self.peers,
+            log,
+            self.optimizations,
         )
         self.versions = ShardVersionCheck(
             self.sharding, self.storage, self.replication, self.identity

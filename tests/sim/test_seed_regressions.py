@@ -176,6 +176,3 @@ class _Everything:
 
     def matches(self, _document: Any) -> bool:
         return True
-
-    def select(self, documents: list[Any]) -> list[Any]:
-        return documents

@@ -33,7 +33,7 @@ from psdb_query.columnar.column import (
 )
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, truth
 from psdb_query.columnar.fallback import count_kernel
-from psdb_query.columnar.nested import distinct_values, pruned
+from psdb_query.columnar.nested import distinct_values
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Ints, Mask, owners_of
 from psdb_query.context import Collation, CompileContext, Env
@@ -68,19 +68,10 @@ class ColumnFilter:
         self.is_selective = count > 0
         rest = tree.And(tuple(parts[count:]))
         self.rest = Filter(filter_.spec, rest, context) if rest.children else None
-        self._guard = filter_.guard
 
     def select(self, documents: Column, env: Env) -> Column:
         """Return the documents that satisfy the vectorized conditions."""
         return documents.take(self._matches(documents, env))
-
-    def visible(self, documents: Column) -> Column:
-        """Return the documents that pass the guard."""
-        if self._guard is None or not len(documents) or self._guard.passes_all():
-            return documents
-        keys = pruned(documents, self._guard.paths)[0].values()
-        passed = set(map(id, self._guard.select(keys)))
-        return documents.take(np.fromiter(map(passed.__contains__, map(id, keys)), bool))
 
 
 def _is_supported(root: tree.Node) -> bool:

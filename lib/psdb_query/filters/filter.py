@@ -127,7 +127,7 @@ class Filter:
             self._conditions = [compile_match(part, self._ctx) for part in conjuncts(self.tree)]
         for match in self._conditions:
             documents = [document for document in paced(documents) if match(document, env)]
-        return list(documents) if self.guard is None else self.guard.select(documents)
+        return list(documents if self.guard is None else filter(self.guard.matches, documents))
 
     def match_position(self, document: Document, env: Env) -> str | None:
         """Return the array index for the positional operator `$` of an update or projection.
@@ -197,11 +197,10 @@ class Filter:
         self.is_trivial, self.cached_bytes = False, 0
         self._paths = self._fields = self._position = None
 
-    def for_now(self) -> Filter:
-        """Return an equivalent for the documents read so far: without a guard that hides none."""
-        if self._unguarded is not None and self.guard is not None and self.guard.passes_all():
-            return self._unguarded
-        return self
+    @property
+    def after_guard(self) -> Filter:
+        """An equivalent for documents that have passed the guard."""
+        return self._unguarded or self
 
     def explain_failure(self, document: Document, env: Env) -> Document:
         """Return the `errInfo` of a document that fails this filter as a validator."""

@@ -227,12 +227,16 @@ class GuardRule(Protocol):
         """Return whether a document is visible."""
         ...
 
-    def select(self, documents: list[Any]) -> list[Any]:
-        """Return the visible documents, in order."""
+    def visible(self, state: Any, records: list[Any]) -> list[Any]:
+        """Return the visible ones among some stored records of a collection's state, in order."""
+        ...
+
+    def flags(self, state: Any) -> bytearray | None:
+        """Return what is known about the visibility of each record id, if anything."""
         ...
 
     def passes_all(self) -> bool:
-        """Return whether `select` would currently return all documents, whatever they are."""
+        """Return whether all documents are currently visible, whatever they are."""
         ...
 
     def verify(self) -> None:

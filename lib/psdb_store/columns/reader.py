@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final
@@ -11,6 +12,7 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode_all_plain, decode_plain, encode
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.columnar.bson_projection import project
 from psdb_query.columnar.bson_reader import BsonValues
 from psdb_query.columnar.column import IN_HEAP, OBJECT, Column, Heap, Names, batch_of
@@ -25,6 +27,7 @@ from psdb_store.columns.packing import Into, Packed, Path
 from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE, NOT_PLAIN, Record, documents_of
+from psdb_store.records.record_mask import UNKNOWN, VISIBLE
 from psdb_store.records.states import State, sees_latest
 
 _ENCODED_ROWS_MIN: Final = 64
@@ -293,3 +296,17 @@ def records_of(documents: Column) -> Array:
     assert isinstance(documents.heap, RecordHeap)
     records: Array = documents.heap.chunk.records[documents.data]
     return records
+
+
+@pausable
+def masked(
+    documents: Column, flags: bytearray | None, visible: Callable[[list[Record]], list[Record]]
+) -> Column:
+    """Return the visible rows of such a batch. `visible` decides where a `RecordMask` does not."""
+    assert isinstance(documents.heap, RecordHeap)
+    rids = documents.heap.chunk.rids[documents.data]
+    known = np.full(len(rids), UNKNOWN) if flags is None else np.frombuffer(flags, np.uint8)[rids]
+    if len(rows := np.flatnonzero(known == UNKNOWN)):
+        shown = visible(records_of(documents.take(rows)).tolist())
+        known[rows] = np.isin(rids[rows], [record.rid for record in shown])
+    return documents.take(known == VISIBLE)

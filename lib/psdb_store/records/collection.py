@@ -16,6 +16,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, MutableMapping, Sequence
 from contextlib import contextmanager
+from functools import cached_property
 from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -33,6 +34,7 @@ from psdb_store.pages.store import PageStore
 from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.pages.tree import PagedTree
 from psdb_store.records.record import DOCUMENT_CACHE, Record
+from psdb_store.records.record_mask import RecordMask
 
 if TYPE_CHECKING:
     from psdb_store.columns.cache import ColumnCache
@@ -333,6 +335,13 @@ class Collection:
         return sorted({*saved, *rids}, reverse=reverse)[:size] if rids else saved
 
     # -- changing records ------------------------------------------------------------------------
+
+    @cached_property
+    def mask(self) -> RecordMask:
+        """The mask with which a shard hides orphans. It observes the records from its first use."""
+        mask = RecordMask()
+        self.observers += (mask.changed,)
+        return mask
 
     def unobserve(self, observer: Observer) -> None:
         self.observers = tuple(known for known in self.observers if known != observer)

@@ -35,7 +35,7 @@ from psdb_shardsvr.middleware.no_op import DeclaredStack
 from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.replicated_writes import CommitWait
-from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.transactions.sessions import Transactions
@@ -248,11 +248,11 @@ class CollectionCommand(FastPathCommand):
     collection in memory.
 
     Attributes:
-        ownership: The ranges of a sharded collection that a routed request may read and write.
+        scope: Has the ranges of a sharded collection that a routed request may read and write.
     """
 
     writes: ClassVar[bool]
-    ownership: Ownership | None = None
+    scope: Scope
 
     def execute(
         self, state: State, template: RequestTemplate, transaction: Transaction | None
@@ -268,7 +268,17 @@ class CollectionCommand(FastPathCommand):
         collection = context.storage.engine.collection(template.db, template.target)
         if not super().begin_epoch(template) or collection is None or not has_lookups(collection):
             return False
-        self.ownership = None if self.routed is None else context.sharding.ownership(template.ns)
+        owned = None if self.routed is None else context.sharding.ownership(template.ns)
+        # The attempt in `self.routed` is that of the template's first request.
+        routed = None if owned is None else RoutingMetadata(owned.version)
+        self.scope = Scope(
+            context.sharding,
+            context.versions,
+            template.ns,
+            routed,
+            owned,
+            in_past=self.in_transaction,
+        )
         self.adopt(collection, template)
         return True
 

@@ -17,6 +17,7 @@ from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
 from psdb_shardsvr.reads.prepared_reads import PreparedRead, prepare_find, prepare_stages, stage_of
 from psdb_shardsvr.reads.prepared_stages import SUPPORTED_STAGES
+from psdb_shardsvr.reads.source import Source
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import State
 from psdb_store.transactions.transaction import Transaction
@@ -37,6 +38,7 @@ class _Read(CollectionCommand):
     """A command that replies with an exhausted cursor."""
 
     writes = False
+    _has_orphans = False
 
     def __init__(
         self, context: FastPathContext, template: RequestTemplate, routed: RoutingMetadata | None
@@ -47,13 +49,12 @@ class _Read(CollectionCommand):
         self.op.committed = is_majority and not self.in_transaction
 
     def adopt(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
-        owned = self.ownership
-        if owned is not None and self.context.sharding.is_clean(owned, in_past=self.in_transaction):
-            self.ownership = None  # there are no orphans to hide
+        self._has_orphans = self.scope.orphan_filter() is not None
 
     def run(self, read: PreparedRead | None, state: State, spec: Any) -> bytes | None:
         """Return the reply to a read, or None if it needs the general path."""
-        raws = None if read is None else read.run(self.op, state, spec, self.ownership)
+        source = Source(self.op, state, self.scope if self._has_orphans else None)
+        raws = None if read is None else read.run(source, spec)
         if raws is None:
             return None
         if len(raws) == 1:
@@ -90,7 +91,7 @@ class Find(_Read):
             and read.returns_matches
             and read.projector is None
             and read.stages is None
-            and self.ownership is None
+            and not self._has_orphans
         )
 
     def execute(

@@ -18,7 +18,6 @@ from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import MODIFY_FIELDS, RequestTemplate
 from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
-from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes import results
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.inserts import insert_reply
@@ -65,7 +64,6 @@ class _Write(CollectionCommand):
     writes = True
     result: Document = _NOTHING
     written: Sequence[int] = (0,)
-    scope: Scope
     _unsharded = False
 
     def __init__(
@@ -83,19 +81,8 @@ class _Write(CollectionCommand):
         )
         self.is_retryable = self.compiler.command.is_retryable
 
-    def adopt(self, collection: Collection, template: RequestTemplate) -> None:
-        context, owned = self.context, self.ownership
-        self._unsharded = context.sharding.shard_key(collection) is None
-        # The attempt in `self.routed` is that of the template's first request.
-        routed = None if owned is None else RoutingMetadata(owned.version)
-        self.scope = Scope(
-            context.sharding,
-            context.versions,
-            template.ns,
-            routed,
-            owned,
-            in_past=self.in_transaction,
-        )
+    def adopt(self, collection: Collection, template: RequestTemplate) -> None:  # noqa: ARG002
+        self._unsharded = self.context.sharding.shard_key(collection) is None
 
     def decode(self, template: RequestTemplate) -> Any:
         """Return a request's statement. If it returns None or raises, the parser must decide."""
@@ -211,7 +198,9 @@ class Insert(_Write):
         return raws, decoded
 
     def write(self, unit: Unit, state: State, source: _Documents) -> bytes | None:
-        target = Target(state.collection, self.compiler.command.validators, None, self.ownership)
+        target = Target(
+            state.collection, self.compiler.command.validators, None, self.scope.ownership
+        )
         count = self.statements
         if count == 1:
             if store_one(unit, target, self._batch, source) is None:

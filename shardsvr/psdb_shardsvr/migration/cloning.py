@@ -11,23 +11,10 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_base.sharding.shard_keys import KeyPattern, Ranges
+from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_shardsvr.writes import units
-from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-
-
-def shard_index(collection: Collection, pattern: KeyPattern) -> Index | None:
-    """Return an index that orders documents by the shard key, or None."""
-    for index in collection.indexes.values():
-        if (
-            pattern.is_supported_by(index.spec)
-            and "collation" not in collection.options
-            and all(index.key_pattern[name] != -1 for name in pattern.names)
-            and not index.multikey
-        ):
-            return index
-    return None
 
 
 async def records_in(

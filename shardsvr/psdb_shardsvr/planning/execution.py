@@ -145,7 +145,7 @@ class Execution:
         current = query.state.get(record.rid)
         if current is record or self._keeps_versions():
             return record
-        if current is None or not Selector(query.filter, query.env).matches(current):
+        if current is None or not Selector(query, query.filter).matches(current):
             return None
         if query.sort is None:
             return current

@@ -161,7 +161,7 @@ class _GroupScan(Stage):
         self.docs_examined += len(records)
         if self._node.filter is None and not self._node.scan.index.multikey:
             return records
-        return Selector(query.filter, query.env).select(records)
+        return Selector(query, query.filter).select(records)
 
     def _prefix(self, key: bytes) -> bytes:
         return key[: keys.component_ends(key, self._descending)[-1]] if self._descending else b""

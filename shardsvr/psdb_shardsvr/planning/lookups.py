@@ -20,6 +20,7 @@ from psdb_query.context import Collation
 from psdb_query.filters import Filter
 from psdb_query.filters.build import Match, compile_match
 from psdb_query.filters.shapes import EQUALITY, FilterShape, parameterize, simple_tree
+from psdb_query.filters.tree import GuardRule
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning.cheap_filters import cheap_filter, context_of
 from psdb_shardsvr.planning.lookup_plans import (
@@ -34,6 +35,7 @@ from psdb_shardsvr.planning.lookup_plans import (
 from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
+from psdb_store.records.record_mask import UNKNOWN, VISIBLE
 from psdb_store.records.states import State, sees_latest
 from psdb_store.transactions.snapshot import Snapshot
 
@@ -43,6 +45,9 @@ _SKIPPED_AFTER_GIVING_UP: Final = 16
 """A lookup that gave up is not tried for this many queries, which would likely waste work too."""
 _ENTRIES_PER_RECORD: Final = 4
 """A lookup also gives up if its scans meet the same records much more often than this."""
+_FIRST_BATCH: Final = 32
+_MASKED_KEYS_MAX: Final = 32_768
+"""A count looks this many index entries up in the orphan mask, which takes a few milliseconds."""
 _NO_ENV: Final[dict[str, Any]] = {}
 
 
@@ -50,13 +55,14 @@ class Lookup:
     """A lookup plan with the constants of one filter. It is valid until the next yield.
 
     Attributes:
+        guard: Hides orphans, if the source has any.
         others: The compiled conditions that are not simple, if there are any.
         keys_examined, docs_examined: The work done by `records` or `count`.
     """
 
     __slots__ = (
         "_is_exact", "_is_incomplete", "_scans", "_spec", "_state", "docs_examined",
-        "keys_examined", "others", "plan",
+        "guard", "keys_examined", "others", "plan",
     )  # fmt: skip
 
     def __init__(
@@ -75,6 +81,7 @@ class Lookup:
         self._scans = scans
         self._is_exact = is_exact
         self._is_incomplete = False
+        self.guard: GuardRule | None = None
         self.keys_examined = self.docs_examined = 0
 
     def records(self, limit: int | None = None) -> list[Record] | None:
@@ -152,6 +159,23 @@ class Lookup:
 
     def _candidates(self, limit: int) -> Iterator[Record]:
         """Iterate over the records within the ranges, of which the caller takes at most `limit`."""
+        records = self._in_ranges(limit)
+        if self.guard is None:
+            return records
+        return chain.from_iterable(self._visible(self.guard, records, min(limit, _FIRST_BATCH)))
+
+    def _visible(
+        self, guard: GuardRule, records: Iterator[Record], size: int
+    ) -> Iterator[list[Record]]:
+        """Yield growing batches of records without their orphans."""
+        while batch := list(islice(records, size)):
+            yield guard.visible(self._state, batch)
+            size *= 2
+            if size > KEYS_MAX * _ENTRIES_PER_RECORD:
+                self._is_incomplete = True
+                return
+
+    def _in_ranges(self, limit: int) -> Iterator[Record]:
         state, scans = self._state, self._scans
         if not scans:
             return _scanned(state, limit)
@@ -178,9 +202,24 @@ class Lookup:
             index, ranges, _ = scans[0]
             if not index.multikey and index is not state.collection.id_index:
                 self.keys_examined = sum([index.count(low, high) for low, high in ranges])
-                return self.keys_examined
+                if self.guard is None:
+                    return self.keys_examined
+                if (count := self._count_visible(self.guard, scans[0])) is not None:
+                    return count
         records = self.records()
         return None if records is None else len(records)
+
+    def _count_visible(self, guard: GuardRule, scan: Scan) -> int | None:
+        """Count by the flags of the entries' records, unless too many of those are unknown."""
+        state, (index, ranges, _) = self._state, scan
+        if self.keys_examined > _MASKED_KEYS_MAX or (flags := guard.flags(state)) is None:
+            return None
+        rids = list(chain.from_iterable(starmap(index.rids, ranges)))
+        known = bytes(map(flags.__getitem__, rids))
+        if (missing := known.count(UNKNOWN)) > KEYS_MAX:
+            return None
+        unknown = [rid for rid in rids if flags[rid] == UNKNOWN] if missing else []
+        return known.count(VISIBLE) + len(guard.visible(state, state.get_all(unknown)))
 
     def give_up(self) -> None:
         """Note that the query needs the planner, as the next ones of its shape likely do."""

@@ -74,7 +74,7 @@ class Node:
 def _selector(query: Query, *, needed: bool = True) -> Selector | None:
     if not needed or query.filter.is_trivial:
         return None
-    return Selector(query.filter, query.env)
+    return Selector(query, query.filter)
 
 
 @pausable

@@ -72,10 +72,10 @@ def _metadata(source: Source, read: Read) -> ReadPlan | None:
 def _stored_count(source: Source, read: Read) -> ReadPlan | None:
     if read.spec or "count" not in read.options or read.hint not in (None, {}):
         return None
-    if not source.shows_all:
+    if (count := source.count()) is None:
         return None
     source.op.counted = True
-    return ReadPlan(source, read, None, 0, range(source.state.count))
+    return ReadPlan(source, read, None, 0, range(count))
 
 
 def _cached_lookup(source: Source, read: Read) -> ReadPlan | None:

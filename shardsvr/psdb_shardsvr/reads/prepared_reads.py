@@ -39,9 +39,8 @@ from psdb_shardsvr.reads.prepared_stages import (
 )
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.source import Source
-from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record, documents_of
+from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
 FIND_OPTIONS: Final = frozenset(
@@ -78,32 +77,26 @@ class PreparedRead(Struct):
     counted: str | None = None
     others: Document = field(default_factory=dict)
 
-    def run(
-        self, op: Operation, state: State, spec: Any, ownership: Ownership | None = None
-    ) -> list[bytes] | None:
-        """Return the whole result for a filter, or None if the query must be planned.
-
-        `ownership` must be given if the collection may contain orphans.
-        """
+    def run(self, source: Source, spec: Any) -> list[bytes] | None:
+        """Return the whole result for a filter, or None if the query must be planned."""
+        op, state = source.op, source.state
         try:
             key = id_key(spec, self.collation)
             if key and self.returns_matches and self.collation == state.collection.collation:
-                record = state.by_id(key)
-                raws = self._output(None, [] if record is None else [record], ownership)
+                records = source.by_id(key)
+                raws = self._output(None, records)
                 if raws is not None:
-                    op.looked_up(found=record is not None)
+                    op.looked_up(found=bool(records))
                 return raws
-            lookup = Source(op, state).look_up(spec, self.order, self.hint, self.collation)
+            lookup = source.look_up(spec, self.order, self.hint, self.collation)
             if lookup is None or self.skip > KEYS_MAX:
                 return None
             if self.stages is not None and not self.stages.is_one_to_one:
-                return self._aggregated(op, lookup, spec, ownership)
+                return self._aggregated(op, lookup, spec)
             if self.counted:
-                raws = self._counted(lookup, ownership)
+                raws = self._counted(lookup)
             else:
-                raws = self._listed(
-                    state if op.optimizations.vectorizes else None, lookup, ownership
-                )
+                raws = self._listed(state if op.optimizations.vectorizes else None, lookup)
         except MongoError as error:
             without_traceback(error)
             return None
@@ -124,20 +117,14 @@ class PreparedRead(Struct):
             and (self.stages is None or self.stages.is_one_to_one)
         )
 
-    def _counted(self, lookup: Lookup, ownership: Ownership | None) -> list[bytes] | None:
-        if ownership is None:
-            count = lookup.count()
-        else:
-            records = lookup.records()
-            count = len(records) if records is not None and _are_owned(records, ownership) else None
+    def _counted(self, lookup: Lookup) -> list[bytes] | None:
+        count = lookup.count()
         if count is None or self.batch_size <= 1:
             return None
         count = count - self.skip if self.limit is None else min(count - self.skip, self.limit)
         return [bson_codec.encode({**self.others, self.counted or "": count})] if count > 0 else []
 
-    def _aggregated(
-        self, op: Operation, lookup: Lookup, spec: Document, ownership: Ownership | None
-    ) -> list[bytes] | None:
+    def _aggregated(self, op: Operation, lookup: Lookup, spec: Document) -> list[bytes] | None:
         """Run stages that need all matches. If they fail, a running pipeline uses the lookup."""
         assert self.stages is not None
         others = None if lookup.others is None else lookup.others.tree
@@ -146,7 +133,7 @@ class PreparedRead(Struct):
         if not lookup.may_aggregate():
             return None
         records = lookup.records(self.limit and self.skip + self.limit)
-        if records is None or (ownership is not None and not _are_owned(records, ownership)):
+        if records is None:
             return None
         raws = self.stages.output(records[self.skip :])
         if raws is None or len(raws) >= self.batch_size:
@@ -155,29 +142,21 @@ class PreparedRead(Struct):
         lookup.charge(op, self.needed)
         return raws
 
-    def _listed(
-        self, state: State | None, lookup: Lookup, ownership: Ownership | None
-    ) -> list[bytes] | None:
+    def _listed(self, state: State | None, lookup: Lookup) -> list[bytes] | None:
         records = lookup.records(self.skip + min(self.limit or self.batch_size, self.batch_size))
         if records is None or (len(records) - self.skip == self.batch_size and not self.closes):
             return None
-        if self.skip and ownership is not None and not _are_owned(records, ownership):
-            return None
-        return self._output(state, records[self.skip :] if self.skip else records, ownership)
+        return self._output(state, records[self.skip :] if self.skip else records)
 
-    def _output(
-        self, state: State | None, records: list[Record], ownership: Ownership | None
-    ) -> list[bytes] | None:
+    def _output(self, state: State | None, records: list[Record]) -> list[bytes] | None:
         """Return the results for some matches. See `Projector.project` for `state`."""
         raws = [record.raw for record in records]
         is_stored = self.projector is None and self.stages is None
-        if not (is_stored and ownership is None and len(raws) <= 1):
+        if not (is_stored and len(raws) <= 1):
             sizes = list(map(len, raws))
             if sum(sizes) > YIELD_BYTES:
                 return None
             if not is_stored and max(sizes, default=0) >= LARGE_BYTES:
-                return None
-            if ownership is not None and not _are_owned(records, ownership):
                 return None
         if self.projector is not None:
             return _projected(self.projector, state, records)
@@ -197,11 +176,6 @@ def _projected(
     else:
         raws = projector.project(state, records)
     return raws if len(raws) == len(records) else None
-
-
-def _are_owned(records: list[Record], ownership: Ownership) -> bool:
-    """Return whether none of the records is an orphan."""
-    return ownership.owns_all(documents_of(records))
 
 
 def _amount(value: Any, minimum: int) -> int:

@@ -18,6 +18,9 @@ from psdb_shardsvr.planning.query import QuerySettingsHint
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.sharding.shard_filter import ShardFilter
+from psdb_store.records.record import Record
+from psdb_store.records.record_mask import HIDDEN, VISIBLE
 from psdb_store.records.states import State
 
 
@@ -34,19 +37,36 @@ class Source(Struct):
     scope: Scope | None = None
     is_nested: bool = False
 
-    @property
-    def shows_all(self) -> bool:
-        return self.scope is None or self.scope.shows_all
+    def count(self) -> int | None:
+        """Return the number of documents, if it is known without reading any."""
+        if (guard := self._guard()) is None:
+            return self.state.count
+        if (flags := guard.flags(self.state)) is None:
+            return None
+        owned = flags.count(VISIBLE)
+        return owned if owned + flags.count(HIDDEN) == self.state.count else None
+
+    def by_id(self, key: bytes) -> list[Record]:
+        """Return the record with an `_id` key, if there is one."""
+        if (record := self.state.by_id(key)) is None:
+            return []
+        guard = self._guard()
+        return [record] if guard is None else guard.visible(self.state, [record])
 
     def look_up(
         self, spec: Any, order: Order, hint: Any, collation: Collation | None
     ) -> Lookup | None:
         """Return the lookup for a filter, or None if it must be planned, as an invalid one must."""
-        if type(hint) is QuerySettingsHint or (self.scope is not None and not self.shows_all):
+        if type(hint) is QuerySettingsHint:
             return None
         if is_large_request() or not has_lookups(self.state.collection):
             return None
-        return bind_lookup(self.op, self.state, spec, order, hint, collation)
+        if (lookup := bind_lookup(self.op, self.state, spec, order, hint, collation)) is not None:
+            lookup.guard = self._guard()
+        return lookup
+
+    def _guard(self) -> ShardFilter | None:
+        return None if self.scope is None else self.scope.orphan_filter()
 
     @pausable
     def plan(self, read: Read, **parts: Any) -> Plan:

@@ -115,16 +115,14 @@ class Scope:
         if self._op is not None and self._op.has_paused:
             self.check()
 
-    def guarded(self, filter_: Filter, *, writes: bool = False, at_once: bool = False) -> Filter:
+    def guarded(self, filter_: Filter, *, writes: bool = False) -> Filter:
         """Return the filter combined with a shard filter that hides orphans.
 
         Args:
             filter_: The statement's own filter.
             writes: Recheck the versions before each effect.
-            at_once: The statement runs to completion without yielding.
         """
-        self._check_after_pause()
-        guard = None if at_once and self.shows_all else self.shard_filter(writes=writes)
+        guard = self.shard_filter(writes=writes)
         return filter_ if guard is None else filter_.guarded(guard)
 
     def shard_filter(self, *, writes: bool = False) -> ShardFilter | None:
@@ -143,11 +141,15 @@ class Scope:
         )
 
     @property
-    def shows_all(self) -> bool:
-        """Whether every document of the collection is currently visible to the statement."""
-        own = self.ownership
-        return own is None or (
-            self.routed is not None
-            and self.routed.ranges is None
-            and self._state.is_clean(own, in_past=self._in_past)
-        )
+    def is_current(self) -> bool:
+        """Whether the shard's ownership is still that of the statement."""
+        return self.ownership is None or self._state.ownership(self._ns) is self.ownership
+
+    def orphan_filter(self) -> ShardFilter | None:
+        """Like `shard_filter` for work that does not yield: None if there is nothing to hide."""
+        own, routed = self.ownership, self.routed
+        if own is None or routed is None:
+            return None
+        if routed.ranges is None and self._state.is_clean(own, in_past=self._in_past):
+            return None
+        return self.shard_filter()

@@ -2,6 +2,7 @@
 
 Invariant: every document of a sharded collection lies in an owned range or in a range listed in
 `config.rangeDeletions`. A collection without range deletions therefore needs no filtering.
+Otherwise `orphan_mask` tells most records apart by their ids.
 
 A migrated range is deleted after a delay, once it has no readers on the primary. Secondaries may
 still have some. The range is therefore recorded in `config.cache.deletions` before its first
@@ -11,17 +12,25 @@ document is deleted, and an affected cursor fails with QueryPlanKilled (175) on 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from itertools import compress
+from typing import Final
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, without_traceback
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_base.sharding.shard_keys import KeyPattern, Ranges
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding import orphan_mask
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.state import ShardingState
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+from psdb_store.records.record_mask import UNKNOWN
+from psdb_store.records.states import State, sees_latest
 
 DELETED_MAX: Final = 16
 """The number of deletions recorded per collection. A cursor that missed as many is killed."""
+_DECODING_STEPS: Final = 5
 
 
 class ShardFilter:
@@ -110,19 +119,55 @@ class ShardFilter:
         return self.hides_nothing
 
     def matches(self, document: Document) -> bool:
-        if self.passes_all():
-            return True
-        return self._own.contains(self.ownership.pattern.key(document)) and all(
-            ranges.contains(pattern.key(document)) for pattern, ranges in self._former
-        )
+        return self.passes_all() or self._shows(document)
 
-    def select(self, documents: list[Any]) -> list[Any]:
-        """Return the visible documents, in order."""
-        if not documents or self.passes_all():
-            return documents
-        for pattern, ranges in self._former:
-            documents = [
-                document for document in documents if ranges.contains(pattern.key(document))
-            ]
-        key, contains = self.ownership.pattern.key, self._own.contains
-        return [document for document in documents if contains(key(document))]
+    def flags(self, state: State) -> bytearray | None:
+        """Return a flag of `record_mask` for each record id, until the next yield.
+
+        The result is None if there is nothing to hide, or if no mask describes this state.
+        """
+        if self.passes_all() or not sees_latest(state):
+            return None
+        return self._latest_flags(state.collection)
+
+    @pausable
+    def visible(self, state: State, records: list[Record]) -> list[Record]:
+        """Return the visible records in order. Only those that the mask lacks are decoded."""
+        if not records or self.passes_all():
+            return records
+        collection = state.collection
+        if (flags := self._latest_flags(collection)) is None:
+            return list(compress(records, self._decide(collection, records)))
+        known = orphan_mask.flags_for(collection, flags, records)
+        if UNKNOWN in known:
+            unknown = [r for r, flag in zip(records, known, strict=True) if flag == UNKNOWN]
+            are_owned = self._decide(collection, unknown)
+            orphan_mask.learn(collection, self.ownership, unknown, are_owned)
+            decided = iter(are_owned)
+            known = [next(decided) if flag == UNKNOWN else flag for flag in known]
+        return list(compress(records, known))
+
+    def _latest_flags(self, collection: Collection) -> bytearray | None:
+        """Return the mask's flags, unless this filter has other ranges than the current ones."""
+        own, optimizations = self.ownership, self._state.optimizations
+        if self._own is not own.ranges or self._state.ownership(own.ns) is not own:
+            return None
+        if not optimizations.allows("orphanMask"):
+            return None
+        optimizations.count("orphanMask")
+        return orphan_mask.flags_of(collection, own)
+
+    @pausable
+    def _decide(self, collection: Collection, records: list[Record]) -> list[bool]:
+        collection.warm(records)
+        fields = {path.partition(".")[0] for path in self.paths}
+        return [self._shows(record.excerpt(fields)) for record in paced(records, _DECODING_STEPS)]
+
+    def _shows(self, document: Document) -> bool:
+        try:
+            return self._own.contains(self.ownership.pattern.key(document)) and all(
+                ranges.contains(pattern.key(document)) for pattern, ranges in self._former
+            )
+        except MongoError as error:  # a direct client stored an array, which is in no range
+            without_traceback(error)
+            return False

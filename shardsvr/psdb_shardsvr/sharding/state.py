@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from psdb_base.documents.values import Document
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.core.peers import ClusterPeers
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
@@ -40,7 +41,9 @@ class ShardingState:
         identity: ShardIdentity,
         peers: ClusterPeers,
         log: Logger,
+        optimizations: Optimizations,
     ) -> None:
+        self.optimizations = optimizations
         self._storage = storage
         self.records = records
         self._identity = identity

@@ -209,13 +209,6 @@ class ShardVersionCheck:
         in_past = request.op.snapshot is not None
         return Scope(self._state, self, ns, routed, own, in_past=in_past, op=request.op)
 
-    def shows_all(self, request: Request) -> bool:
-        """Return whether every document of the command's collection is currently visible."""
-        routed: RoutingMetadata | None = request.message.routed or request.generic.routed
-        if routed is None or (routed.shard is UNSHARDED and routed.sources is None):
-            return True
-        return self.scope(request, request.target).shows_all
-
     def check_snapshot_time(self, collection: Collection, at: int) -> None:
         """Raise SnapshotUnavailable (246) if a snapshot predates the last ownership change.
 

@@ -161,15 +161,15 @@ class Statement(Struct):
             self.sorter,
             self.context.collation,
         )
-        if not (self.scope.shows_all and has_lookups(c)):
+        if not (self.scope.is_current and has_lookups(c)):
             return None
+        source = Source(self.command.op, state, self.scope)
         if self.id_key is not None and collation == c.collation:
-            record = state.by_id(self.id_key)
-            self._uncharged = record is not None
-            return [] if record is None else [record]
+            found = source.by_id(self.id_key)
+            self._uncharged = bool(found)
+            return found
         if sorter is not None and sorter.needs_meta:
             return None
-        source = Source(self.command.op, state)
         lookup = source.look_up(spec, sort_order(sorter), self.hint, collation)
         if lookup is None:
             return None

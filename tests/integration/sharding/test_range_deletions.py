@@ -42,7 +42,7 @@ def test_tasks_are_read_again_when_one_changes_in_place_or_is_undone() -> None:
         storage = Storage("")
         storage.install(engine)
         unused: Any = None
-        state = ShardingState(storage, Records(storage, unused), unused, unused, world.log)
+        state = ShardingState(storage, Records(storage, unused), unused, unused, world.log, unused)
 
         async def put(identifier: int, ns: str, **fields: Any) -> int:
             with engine.unit() as unit:

@@ -16,8 +16,9 @@ from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.migration.cloning import shard_index, size_of
+from psdb_shardsvr.migration.cloning import size_of
 from psdb_shardsvr.search.registry import SearchIndexes
+from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_store.maintenance import disk_space
 from psdb_store.records.collection import Collection
 from psdb_store.statistics import storage_size

@@ -20,7 +20,7 @@ from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSour
 from psdb_shardsvr.commands.queries.change_stream import open_stream
 from psdb_shardsvr.commands.queries.explain import explain_aggregate
 from psdb_shardsvr.commands.queries.find import first_batch
-from psdb_shardsvr.commands.queries.sources import prepared_state
+from psdb_shardsvr.commands.queries.sources import prepared_source
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads.prepared_reads import prepare_stages, stage_of
@@ -83,12 +83,12 @@ def _prepared(request: Request[Member], name: str) -> list[bytes] | None:
     (first, spec), rest = stage_of(args["pipeline"][0]), args["pipeline"][1:]
     if first != "$match" or not SUPPORTED_STAGES.issuperset([stage_of(each)[0] for each in rest]):
         return None
-    state = prepared_state(request, member.collections.get(request.op, request.db, name))
-    if state is None:
+    source = prepared_source(request, member.collections.get(request.op, request.db, name))
+    if source is None:
         return None
-    source = bson_codec.encode({"": rest})
-    read = prepare_stages(member.contexts, state.collection, rest, source, args)
-    return None if read is None else read.run(request.op, state, spec)
+    encoded = bson_codec.encode({"": rest})
+    read = prepare_stages(member.contexts, source.state.collection, rest, encoded, args)
+    return None if read is None else read.run(source, spec)
 
 
 _LOCAL_STAGES: Final = ("$currentOp", "$listLocalSessions", "$planCacheStats")

@@ -19,7 +19,7 @@ from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import views
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
-from psdb_shardsvr.commands.queries.sources import prepared_state, source_of
+from psdb_shardsvr.commands.queries.sources import prepared_source, source_of
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.spilled_sort import SpilledSort
@@ -159,14 +159,18 @@ async def find(request: Request[Member]) -> Reply:
 def _prepared(request: Request[Member], collection: Collection | None) -> list[bytes] | None:
     """Return the whole result if a lookup finds it, or None."""
     args = request.args
-    if not FIND_OPTIONS.issuperset(args) or (state := prepared_state(request, collection)) is None:
+    if (
+        not FIND_OPTIONS.issuperset(args)
+        or (source := prepared_source(request, collection)) is None
+    ):
         return None
+    state = source.state
     spec = args.get("collation")
     collation = (
         request.node.contexts.context(spec).collation if spec else state.collection.collation
     )
     read = prepare_find(request.node.contexts, state.collection, args, collation)
-    return None if read is None else read.run(request.op, state, args.get("filter", {}))
+    return None if read is None else read.run(source, args.get("filter", {}))
 
 
 @pausable

@@ -8,7 +8,6 @@ from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.reads.source import Source
 from psdb_store.records.collection import Collection
-from psdb_store.records.states import State
 
 
 def source_of(request: Request[Member], collection: Collection) -> Source:
@@ -16,12 +15,12 @@ def source_of(request: Request[Member], collection: Collection) -> Source:
     return Source(request.op, state, request.node.versions.scope(request, request.target))
 
 
-def prepared_state(request: Request[Member], collection: Collection | None) -> State | None:
-    """Return the state for a prepared read, unless orphans or query settings rule one out."""
+def prepared_source(request: Request[Member], collection: Collection | None) -> Source | None:
+    """Return the source for a prepared read, unless query settings rule one out."""
     member = request.node
     if collection is None or not has_lookups(collection) or is_large_request():
         return None
-    if member.settings.query_settings() or not member.versions.shows_all(request):
+    if member.settings.query_settings():
         return None
     is_allowed = member.optimizations.allows("preparedStatements")
-    return member.collections.state_of(request.op, collection) if is_allowed else None
+    return source_of(request, collection) if is_allowed else None

@@ -53,7 +53,7 @@ class ClusteredScan(Node, Struct, frozen=True):
         if self.bounds is None:
             note_scan(query)
         scan = scanning.IndexScan(query.state, self.index, self.ranges, reverse=self.reverse)
-        selector = None if query.filter.is_trivial else Selector(query.filter, query.env)
+        selector = None if query.filter.is_trivial else Selector(query, query.filter)
         return scanning.Fetch(scan, query.state, selector)
 
 

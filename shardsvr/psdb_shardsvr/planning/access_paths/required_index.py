@@ -125,7 +125,7 @@ def _open_near(found: Access, query: Query) -> Stage:
     )
     if type(query.filter.tree) is tree.Near:
         return Nearest(query.state, target, None)
-    return Nearest(query.state, target, Selector(query.filter.answered_by_index(), query.env))
+    return Nearest(query.state, target, Selector(query, query.filter.answered_by_index()))
 
 
 @pausable

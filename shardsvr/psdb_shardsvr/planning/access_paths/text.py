@@ -124,7 +124,7 @@ class ScoredText(Node, Struct, frozen=True):
 def selector_of(query: Query, *, is_plain: bool) -> Selector | None:
     """Return the filter for fetched documents. A plain search needs no `$text` recheck."""
     filter_ = query.filter.answered_by_index() if is_plain else query.filter
-    return None if filter_.is_trivial else Selector(filter_, query.env)
+    return None if filter_.is_trivial else Selector(query, filter_)
 
 
 @pausable

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import cached_property
+from functools import cached_property, partial
 from types import NoneType
 from typing import TYPE_CHECKING, Final
 
@@ -105,7 +105,7 @@ class ColumnScan(CollectionScan):
         records: list[Record] = columns.reader.records_of(batch).tolist()
         self._collection.warm(records)
         if rest is not None:
-            records = Selector(rest, self._query.env).select(records)
+            records = Selector(self._query, rest).select(records)
         self.advanced += len(records)
         return records
 
@@ -138,7 +138,7 @@ class ColumnScan(CollectionScan):
             self.done = True
             return self.reader.batch_of([])
         matches = columnar.fallback.attempt(
-            self._column_filter.select, found.documents, self._query.env
+            self._column_filter.select, self._visible(found.documents), self._query.env
         )
         if matches is None:
             self._rows_until = found.last
@@ -148,7 +148,15 @@ class ColumnScan(CollectionScan):
         self.works += examined
         self.docs_examined += examined
         self.vectorized += examined
-        return self._column_filter.visible(matches)
+        return matches
+
+    @pausable
+    def _visible(self, documents: Column) -> Column:
+        """Drop the orphans from a slice that has just been read."""
+        guard, state = self._query.filter.guard, self._collection
+        if guard is None or guard.passes_all():
+            return documents
+        return columns.reader.masked(documents, guard.flags(state), partial(guard.visible, state))
 
     def counters(self) -> Document:
         extra = {"vectorizedDocs": self.vectorized} if self.vectorized else {}
@@ -159,7 +167,7 @@ def fetch_selector(query: Query, filter_: Filter) -> Selector:
     """Return the selector for the records that an index scan has found."""
     if may_vectorize(query) and not filter_.is_costly:
         return _ColumnSelector(query, filter_)
-    return Selector(filter_, query.env)
+    return Selector(query, filter_)
 
 
 class _ColumnSelector(Selector):
@@ -171,21 +179,21 @@ class _ColumnSelector(Selector):
     __slots__ = ("_columns", "_query", "_undecoded")
 
     def __init__(self, query: Query, filter_: Filter) -> None:
-        super().__init__(filter_, query.env)
+        super().__init__(query, filter_)
         self._query = query
         self._columns: ColumnFilter | None = None
         self._undecoded = 0
 
     @pausable
-    def _select(self, chosen: Filter, records: list[Record]) -> list[Record]:
+    def _select(self, records: list[Record]) -> list[Record]:
         undecoded = [type(record.doc) for record in records].count(NoneType)
         self._undecoded += undecoded
         is_large = undecoded >= _FETCHED_MIN and self._undecoded > _DECODED_MAX
         if not is_large or "" in self._filter.paths or not has_numpy():
-            return super()._select(chosen, records)
+            return super()._select(records)
         batch = columns.reader.ColumnReader(self._query.state).batch_of(records)
         matches = columnar.fallback.attempt(self._select_columns, batch)
-        return super()._select(chosen, records) if matches is None else matches
+        return super()._select(records) if matches is None else matches
 
     @pausable
     def _select_columns(self, batch: Column) -> list[Record]:
@@ -194,7 +202,7 @@ class _ColumnSelector(Selector):
             self._columns = columnar.filters.ColumnFilter(_short_part(chosen))
         batch = self._columns.select(batch, self._env)
         if self._columns.rest is None and not chosen.is_long:
-            matches: list[Record] = columns.reader.records_of(self._columns.visible(batch)).tolist()
+            matches: list[Record] = columns.reader.records_of(batch).tolist()
             return matches
         if not len(batch):
             return []

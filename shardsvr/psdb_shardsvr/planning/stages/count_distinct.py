@@ -111,9 +111,10 @@ class DistinctKeys(Stage):
     def _represents_key(self, record: Record) -> bool:
         if self._guard is None:
             return True
-        document = record.document()
-        has_value = self._fetched is None or values_at(document, self._fetched, as_keys=False)
-        return bool(has_value) and self._guard.matches(document)
+        if not self._guard.visible(self._collection, [record]):
+            return False
+        path = self._fetched
+        return path is None or bool(values_at(record.document(), path, as_keys=False))
 
     def _first(self, low: bytes, high: bytes) -> tuple[bytes, int] | None:
         """Seek within the latest chunk of keys, or read one. Chunks grow while runs are short."""

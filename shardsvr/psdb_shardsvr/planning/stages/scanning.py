@@ -22,8 +22,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES, LargeDocuments, paced, pausable
 from psdb_query.bounds.ranges import PREFIX_END, KeyRanges, Range, is_point
-from psdb_query.context import Env
 from psdb_query.filters import Filter
+from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.states import State, sees_latest
@@ -179,35 +179,48 @@ class CollectionScan(Stage):
 
 
 class Selector:
-    """Applies a filter to records, in batches where that is faster."""
+    """Applies a filter to a query's records: first its guard, and then the rest in batches."""
 
-    __slots__ = ("_env", "_filter")
+    __slots__ = ("_env", "_filter", "_guard", "_state")
 
-    def __init__(self, filter_: Filter, env: Env) -> None:
-        self._env = env
-        self._filter = filter_
+    def __init__(self, query: Query, filter_: Filter) -> None:
+        self._env = query.env
+        self._state = query.state
+        self._guard = filter_.guard
+        self._filter = filter_.after_guard
+
+    def candidates(self, rids: list[int]) -> list[int]:
+        """Drop the ids of known orphans, whose records then need not be read."""
+        flags = None if self._guard is None else self._guard.flags(self._state)
+        return rids if flags is None else list(filter(flags.__getitem__, rids))
 
     @pausable
     def matches(self, record: Record) -> bool:
+        if self._guard is not None and not self._guard.visible(self._state, [record]):
+            return False
+        return self._passes(record)
+
+    @pausable
+    def select(self, records: list[Record]) -> list[Record]:
+        """Return the matching records in order."""
+        if self._guard is not None:
+            records = self._guard.visible(self._state, records)
+        return records if self._filter.is_trivial else self._select(records)
+
+    @pausable
+    def _passes(self, record: Record) -> bool:
         if type(document := record.doc) is not dict:
             document = record.excerpt(self._filter.fields)
         return self._filter.matches(document, self._env)
 
     @pausable
-    def select(self, records: list[Record]) -> list[Record]:
-        """Return the matching records in order."""
-        if (chosen := self._filter.for_now()).is_trivial:
-            return records
-        return self._select(chosen, records)
-
-    @pausable
-    def _select(self, chosen: Filter, records: list[Record]) -> list[Record]:
+    def _select(self, records: list[Record]) -> list[Record]:
         if len(records) < 4:
-            return [record for record in records if self.matches(record)]
+            return [record for record in records if self._passes(record)]
         if LargeDocuments.seen and any(len(record.raw) >= LARGE_BYTES for record in records):
-            return [record for record in paced(records) if self.matches(record)]
+            return [record for record in paced(records) if self._passes(record)]
         docs = documents_of(records)
-        kept = chosen.batch(docs, self._env)
+        kept = self._filter.batch(docs, self._env)
         if len(kept) == len(docs):
             return records
         if not kept:
@@ -501,11 +514,13 @@ class Fetch(Stage):
     def pull(self, want: int) -> list[Record]:
         found = self._child.pull(want)
         self.done = self._child.done
-        state = self._state
-        records = state.get_all(list(map(rid_of_entry, found)))
+        state, rids = self._state, list(map(rid_of_entry, found))
+        if self._filter is not None:
+            rids = self._filter.candidates(rids)
+        records = state.get_all(rids)
         state.warm(records)
         self.works += len(found)
-        self.docs_examined += len(records)
+        self.docs_examined += len(records) + len(found) - len(rids)  # MongoDB fetches orphans
         if records and (selector := self._selector()) is not None:
             records = selector.select(records)
         self.advanced += len(records)
