@@ -84,7 +84,7 @@ def mongodb(
     """Run MongoDB with its default cache size, durability and write concern."""
     directory.mkdir()
     with ExitStack() as stack:
-        servers = _MongoServers(mongod, directory, stack, _key_file(directory) if auth else None)
+        servers = MongoServers(mongod, directory, stack, _key_file(directory) if auth else None)
         members = 3 if topology.endswith("replicated") else 1
         if topology.startswith("sharded"):
             uri = servers.sharded_cluster(members)
@@ -109,7 +109,7 @@ def _with_user(uri: str) -> str:
     return uri.replace("://", f"://{_USER}:{password}@")
 
 
-class _MongoServers:
+class MongoServers:
     """Starts MongoDB processes, which are killed when `stack` closes."""
 
     def __init__(self, mongod: Path, directory: Path, stack: ExitStack, key: Path | None) -> None:
@@ -125,7 +125,7 @@ class _MongoServers:
         for number in range(size):
             dbpath = self._directory / f"{name}-{number}"
             dbpath.mkdir()
-            hosts.append(self._start(self._mongod, "--replSet", name, "--dbpath", dbpath, *flags))
+            hosts.append(self.start(self._mongod, "--replSet", name, "--dbpath", dbpath, *flags))
         members = [{"_id": number, "host": host} for number, host in enumerate(hosts)]
         with MongoClient(hosts[0], directConnection=True) as client:
             client.admin.command("replSetInitiate", {"_id": name, "members": members})
@@ -138,7 +138,7 @@ class _MongoServers:
     def sharded_cluster(self, members: int) -> str:
         """Start a config server, two shards and a router, and return the URI."""
         config = self.replica_set("config", 1, "--configsvr")
-        router = self._start(self._mongod.with_name("mongos"), "--configdb", f"config/{config}")
+        router = self.start(self._mongod.with_name("mongos"), "--configdb", f"config/{config}")
         uri = _with_user(f"mongodb://{router}/") if self._auth_flags else f"mongodb://{router}/"
         with MongoClient(uri) as client:
             for name in ("shard0", "shard1"):
@@ -146,7 +146,7 @@ class _MongoServers:
                 client.admin.command("addShard", f"{name}/{hosts}")
         return uri
 
-    def _start(self, *command: str | Path) -> str:
+    def start(self, *command: str | Path) -> str:
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
         process = subprocess.Popen(

@@ -1,12 +1,14 @@
 """Splitting a pipeline into a shard part and a merge part for a sharded collection.
 
 The shards run the longest prefix that each can evaluate on its own documents. The router merges
-their results and runs the remaining stages. Stages that access other collections always run on the
-router, because shards do not route requests. Shards omit the fields that the router does not read.
+their results and runs the remaining stages. Stages that access other collections belong to the
+router's part, because shards do not route requests; but see `split_join`. Shards omit the fields
+that the router does not read.
 
 | Split point | On the shards | First step on the router |
 |---|---|---|
 | `$group` | partial aggregation | merge the accumulator states |
+| `$group` by the shard key | all of it, up to the next split point | |
 | `$sort` | sort (and limit) | merge by sort key (and limit) |
 | `$sort`, `$group` of `$first` | the first of each group, sorted | merge by sort key |
 | `$limit` | limit | limit |
@@ -26,6 +28,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base.documents.paths import overlaps
 from psdb_base.documents.values import Document
 from psdb_query.accumulators.core import Ranking, cannot_fail
 from psdb_query.context import DEFAULT_CONTEXT, Env
@@ -34,9 +37,10 @@ from psdb_query.stages.emulation import sbe
 from psdb_query.stages.geo_near import GeoNearStage, RestoreDistanceStage
 from psdb_query.stages.grouping.facet import FacetStage
 from psdb_query.stages.grouping.facet_split import split_facet
-from psdb_query.stages.grouping.group import GroupStage, make_group
+from psdb_query.stages.grouping.group import GroupKey, GroupStage, make_group
+from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.meta import SCORE_FIELD, asks_for, asks_for_score
-from psdb_query.stages.model import Stage, close
+from psdb_query.stages.model import Stage, Transform, close
 from psdb_query.stages.pipeline import Pipeline, pipeline_of
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.search import SearchStage
@@ -74,7 +78,7 @@ class SplitPipeline(Struct, frozen=True):
         """Return the split for a `$facet` whose pages are too large for a shard to hold."""
         if self.whole is None or FacetStage not in map(type, self.shard_stages):
             return None
-        return _split(self.whole, "splitFacet")
+        return _split(self.whole, (), "splitFacet")
 
     @property
     def shard_pipeline(self) -> list[Document]:
@@ -101,18 +105,18 @@ class SplitPipeline(Struct, frozen=True):
         }
 
 
-def split_pipeline(pipeline: Pipeline) -> SplitPipeline:
-    """Split a compiled, optimized pipeline for a sharded collection.
+def split_pipeline(pipeline: Pipeline, shard_key: tuple[str, ...] = ()) -> SplitPipeline:
+    """Split a compiled, optimized pipeline for a collection with the given shard key paths.
 
     A cached pipeline is split once. Its copies differ only in `$match` stages, which are replaced.
     """
     if pipeline.source_stage is not None:  # the router completes a search stage with its synonyms
-        return _split(pipeline)
-    if "split" not in pipeline.derived:
-        split = _split(pipeline)
+        return _split(pipeline, ())
+    if (name := f"split {shard_key}") not in pipeline.derived:
+        split = _split(pipeline, shard_key)
         specs = tuple([stage.wire() for stage in split.shard_stages])
-        pipeline.derived["split"] = pipeline.stages, replace(split, shard_specs=specs)
-    first, split = pipeline.derived["split"]
+        pipeline.derived[name] = pipeline.stages, replace(split, shard_specs=specs)
+    first, split = pipeline.derived[name]
     pairs = zip(first, pipeline.stages, strict=True)
     split = _with_stages(split, {id(old): new for old, new in pairs if old is not new})
     return replace(split, whole=pipeline)
@@ -130,7 +134,7 @@ def _with_stages(split: SplitPipeline, replacements: dict[int, Stage]) -> SplitP
     return SplitPipeline(tuple(stages), merger, split.sort, tuple(specs), split.is_plain)
 
 
-def _split(pipeline: Pipeline, *excluded: str) -> SplitPipeline:
+def _split(pipeline: Pipeline, shard_key: tuple[str, ...], *excluded: str) -> SplitPipeline:
     stages, context = list(pipeline.stages), pipeline.context.expressions
     if isinstance(search := pipeline.source_stage, SearchStage):
         on_shards, merging = split_search(search)
@@ -142,6 +146,9 @@ def _split(pipeline: Pipeline, *excluded: str) -> SplitPipeline:
         )
         return _make_split(pipeline, [stages[0], *score_stages], stages[1:], None)
     for at, stage in enumerate(stages):
+        is_local, shard_key = _has_local_groups(stage, shard_key), _paths_after(stage, shard_key)
+        if is_local and context.uses("groupOnShards"):
+            continue
         rules = [(name, rule) for name, kinds, rule in _RULES if isinstance(stage, kinds)]
         for name, rule in rules:
             if name not in context.disabled + excluded and (split := rule(pipeline, at, stage)):
@@ -159,8 +166,50 @@ def _split(pipeline: Pipeline, *excluded: str) -> SplitPipeline:
     return _make_split(pipeline, stages, [], None)
 
 
+def _has_local_groups(stage: Stage, shard_key: tuple[str, ...]) -> bool:
+    """Return whether a stage is a `$group` whose every group lies on one shard.
+
+    A missing field and null have the same shard key. Strings that a collation equates do not.
+    """
+    if type(stage) is not GroupStage or type(stage.key) is not GroupKey:
+        return False
+    grouped = {expression.path for expression in stage.key.expressions}
+    return bool(shard_key) and stage.collation is None and grouped.issuperset(shard_key)
+
+
+def _paths_after(stage: Stage, paths: tuple[str, ...]) -> tuple[str, ...]:
+    """Return some paths if a stage leaves all of their values in place, or else none."""
+    effect = stage.modified()
+    for path in paths:
+        is_kept = not effect.everything or bool({path, path.partition(".")[0]} & effect.kept)
+        if not is_kept or overlaps(path, {*effect.paths, *effect.renames}):
+            return ()
+    return paths
+
+
+def split_join(merger: Pipeline) -> tuple[Pipeline, Pipeline] | None:
+    """Split a router's part that joins by equality and then groups, or return None.
+
+    The first result ends with a partial `$group`. It can run on any subset of the documents, and
+    so on the server that has the joined collections. The second merges those partial groups.
+    """
+    stages = merger.stages
+    if not stages or not stages[0].foreign or merger.may_read_meta or merger.calls_scripts:
+        return None
+    for at, stage in enumerate(stages):
+        if type(stage) is GroupStage:
+            split = _split_in_two(merger, at, stage)
+            return pipeline_of(split.shard_stages, merger.context), split.merger
+        is_join = type(stage) is LookupStage and stage.pipeline is None
+        if not (is_join or (isinstance(stage, Transform) and STAGES[stage.name].on_shard)):
+            return None
+    return None
+
+
 def _split_in_two(pipeline: Pipeline, at: int, stage: GroupStage | SampleStage) -> SplitPipeline:
     stages, (shard, merge) = pipeline.stages, stage.split_for_shards()
+    if isinstance(merge, GroupStage):
+        merge.merges_batches = pipeline.context.expressions.uses("batchedMerge")
     return _make_split(pipeline, [*stages[:at], shard], [merge, *stages[at + 1 :]], None)
 
 

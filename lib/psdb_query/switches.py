@@ -49,6 +49,9 @@ QUERY_OPTIMIZATIONS: Final = {
     # Splits, in `pipeline_split` and the router
     "splitFacet": "Has the shards send only a page or a count to a `$facet`",
     "splitGroup": "Has the shards aggregate partially",
+    "groupOnShards": "Has the shards finish a `$group` whose key contains the shard key",
+    "joinOnShard": "Has the shard of an unsharded collection join and group batches of documents",
+    "batchedMerge": "Merges the partial states of a `$group` a column at a time",
     "splitSample": "Has the shards sample",
     "splitSort": "Has the shards sort",
     "splitLimit": "Has the shards apply a `$limit`",

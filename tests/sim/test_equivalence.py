@@ -15,6 +15,7 @@ from support.sources import ROOT
 pytestmark = pytest.mark.slow
 WITHOUT_COMMAND = {
     *("dbStats", "dropDatabase", "getMore", "listCollections"),  # they name no collection to place
+    "splitVector",  # it refuses a sharded collection; see test_partitioned_reads
     "mapReduce",  # the simulator has no JavaScript; see integration/sharding
     *("createSearchIndexes", "dropSearchIndex", "listSearchIndexes", "updateSearchIndex"),
 }

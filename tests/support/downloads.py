@@ -47,3 +47,18 @@ def use_mongosh(monkeypatch):
     monkeypatch.setenv("PATH", str(ROOT / "node_modules" / ".bin"), prepend=":")
     monkeypatch.setenv("MONGOSH_FORCE_DISABLE_TELEMETRY_FOR_TESTING", "1")
     require("mongosh")
+
+
+def java_packages(group, artifact, version):
+    """Return a directory with the jars of a Maven artifact and its dependencies."""
+
+    def command(directory):
+        (directory / "pom.xml").write_text(
+            "<project><modelVersion>4.0.0</modelVersion><groupId>test</groupId>"
+            "<artifactId>test</artifactId><version>1</version><dependencies><dependency>"
+            f"<groupId>{group}</groupId><artifactId>{artifact}</artifactId>"
+            f"<version>{version}</version></dependency></dependencies></project>"
+        )
+        return [require("mvn"), "--quiet", "dependency:copy-dependencies", "-DoutputDirectory=."]
+
+    return installed(f"{artifact}-{version}", command)

@@ -62,6 +62,11 @@ class Column(ABC):
     def merge(self, slot: int, partial: Any) -> None:
         """Merge in a state that `partial` exported, possibly on another node."""
 
+    def merge_all(self, slots: Sequence[int], partials: list[Any]) -> None:
+        """Merge in one state for each of some slots."""
+        for slot, partial in zip(slots, partials, strict=True):
+            self.merge(slot, partial)
+
     def bytes_kept(self) -> int:
         """Estimate the memory that the states use beyond `bytes_per_slot`."""
         return 0

@@ -11,6 +11,7 @@ from __future__ import annotations
 import decimal
 import math
 from collections.abc import Sequence
+from itertools import compress
 from typing import Any, Final
 
 from bson.decimal128 import Decimal128
@@ -272,10 +273,28 @@ class SumColumn(Column):
         return None if self._doubles is None or is_mixed else self._doubles[slot]
 
     def partial(self, slot: int) -> Any:
+        total = self._integers[slot]
+        if self._doubles is None and not self._others and abs(total) < 1 << 63:
+            return [LONG if slot in self._longs else INT, Int64(total), 0.0, 0.0, None]
         return self.total(slot).partial()
 
     def merge(self, slot: int, partial: Any) -> None:
         self._other(slot).merge(partial)
+
+    def merge_all(self, slots: Sequence[int], partials: list[Any]) -> None:
+        """Add each component of the states as one column, unless some have decimals."""
+        ranks, integers, highs, lows, *_ = zip(*partials, strict=True)
+        if DECIMAL in ranks:
+            for slot, partial in zip(slots, partials, strict=True):
+                self._other(slot).merge(partial[:5])
+            return
+        self._add_integers(slots, list(map(int, integers)))
+        self._longs.update(dict.fromkeys(compress(slots, map(LONG.__eq__, ranks)), True))
+        are_doubles = list(map(DOUBLE.__eq__, ranks))
+        for parts in (highs, lows) if DOUBLE in ranks else ():
+            self._add_doubles(
+                list(compress(slots, are_doubles)), list(compress(parts, are_doubles))
+            )
 
 
 class CountColumn(Column):
@@ -319,6 +338,9 @@ class CountColumn(Column):
 
     def merge(self, slot: int, partial: Any) -> None:
         self._counts[slot] += int(partial)
+
+    def merge_all(self, slots: Sequence[int], partials: list[Any]) -> None:
+        self.add_counts(slots, partials)
 
 
 class AvgColumn(SumColumn):
@@ -365,11 +387,15 @@ class AvgColumn(SumColumn):
         return self.total(slot).average(count) if count else None
 
     def partial(self, slot: int) -> Any:
-        return [*self.total(slot).partial(), Int64(self._counts[slot])]
+        return [*super().partial(slot), Int64(self._counts[slot])]
 
     def merge(self, slot: int, partial: Any) -> None:
         super().merge(slot, partial[:5])
         self._counts[slot] += int(partial[5])
+
+    def merge_all(self, slots: Sequence[int], partials: list[Any]) -> None:
+        super().merge_all(slots, partials)
+        self.add_counts(slots, [partial[5] for partial in partials])
 
 
 def _add_counts(totals: list[int], slots: Sequence[int], counts: Sequence[int]) -> None:

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 SEGMENT_RECORDS: Final = 8192
 SEGMENT_BYTES: Final = 4 * 1024 * 1024
 """A segment is processed without yielding, so it stops growing at either limit."""
+_IDS_PER_RECORD: Final = 8
+"""Each segment has a fixed cost, so a large delete must leave fewer segments, not emptier ones."""
 _GROWTH_RECORDS: Final = 64
 _GROWTH_IDS: Final = 512
 _CHANGES_MIN: Final = 64
@@ -32,6 +34,7 @@ class Segment:
     Attributes:
         chunk: The latest versions of its records, except for those in `changed`.
         changed: The ids that were written since `chunk` was made.
+        count: The number of records with which it was built.
         span: The number of ids, including those of deleted records.
         data_bytes: An estimate of the records' size.
         changes, changed_bytes: The number and the size of the changes that were applied to `chunk`.
@@ -41,18 +44,19 @@ class Segment:
         self.after = self.last = after
         self.chunk = Chunk.of([])
         self.changed: set[int] = set()
-        self.span = self.data_bytes = self.changes = self.changed_bytes = 0
+        self.count = self.span = self.data_bytes = self.changes = self.changed_bytes = 0
         self._next_stamp = 1
 
     @property
     def is_full(self) -> bool:
-        return self.span >= SEGMENT_RECORDS or self.data_bytes >= SEGMENT_BYTES
+        weight = max(self.count, self.span // _IDS_PER_RECORD)
+        return weight >= SEGMENT_RECORDS or self.data_bytes >= SEGMENT_BYTES
 
     @property
     def is_worn(self) -> bool:
         """Whether to rebuild it. This bounds its stamps, its size and the old versions it holds."""
         changes = self.changes + len(self.changed)
-        return changes > max(self.span // 2, _CHANGES_MIN) or self.changed_bytes > SEGMENT_BYTES
+        return changes > max(self.count // 2, _CHANGES_MIN) or self.changed_bytes > SEGMENT_BYTES
 
     def update(self, collection: Collection, removed: list[int], added: list[Any]) -> None:
         """Make the next version of the chunk; see `Chunk.revised`. `added` is from `_existing`."""
@@ -142,6 +146,7 @@ class ColumnCache:
             records = _existing(collection, rids)
             added += records
             segment.data_bytes += _bytes_of(collection, records)
+            segment.count += len(records)
             segment.span += len(rids)
             segment.last = rids[-1]
         segment.update(collection, [], added)

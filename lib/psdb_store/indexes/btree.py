@@ -175,14 +175,19 @@ class BTree:
         part = leaf[bisect_left(leaf, low) : None if high is None else bisect_left(leaf, high)]
         return part[::-1] if reverse else part
 
-    def update(self, entries: Iterable[bytes]) -> None:
-        """Add entries, ignoring those already present."""
-        fences, leaves, sizes = self._fences, self._leaves, self._sizes
+    def update(self, entries: Iterable[bytes], *, repacks: bool = False) -> None:
+        """Add entries, ignoring those already present.
+
+        `repacks` closes a leaf at once, while it is in the processor's cache. That is cheaper if
+        the leaf would not be written again before it is closed anyway.
+        """
+        fences, leaves, sizes, last = self._fences, self._leaves, self._sizes, -1
         for entry in entries:
             number = bisect_right(fences, entry)
             leaf = leaves[number]
             if not isinstance(leaf, list):
-                leaf = self._open(number)
+                stays_closed = repacks and number != last and sizes[number] < 2 * LEAF_ENTRIES - 1
+                leaf, last = _decode(leaf) if stays_closed else self._open(number), number
             at = bisect_right(leaf, entry)
             if at and leaf[at - 1] == entry:
                 continue
@@ -190,7 +195,9 @@ class BTree:
             self.count += 1
             self.size_bytes += len(entry)
             sizes[number] = len(leaf)
-            if len(leaf) == 2 * LEAF_ENTRIES:
+            if leaf is not leaves[number]:
+                leaves[number] = _packed(leaf)
+            elif len(leaf) == 2 * LEAF_ENTRIES:
                 # The upper half stays unpacked, because most keys are inserted in ascending order.
                 leaves.insert(number, _packed(leaf[:LEAF_ENTRIES]))
                 del leaf[:LEAF_ENTRIES]
@@ -200,6 +207,7 @@ class BTree:
     def merge(self, ordered: list[bytes]) -> None:
         """Add sorted entries like `update`, rebuilding a leaf that receives many in one step."""
         fences, at = self._fences, 0
+        is_scattered = len(ordered) > LEAF_ENTRIES and len(fences) > max(len(ordered), OPEN_LEAVES)
         while at < len(ordered):
             number = bisect_right(fences, ordered[at])
             end = bisect_left(ordered, fences[number], at) if number < len(fences) else len(ordered)
@@ -207,7 +215,7 @@ class BTree:
                 self._replace(number, sorted(self._read(number) + ordered[at:end]))
             else:
                 end = at + LEAF_ENTRIES
-                self.update(ordered[at:end])
+                self.update(ordered[at:end], repacks=is_scattered)
             at = end
 
     def difference_update(self, entries: Iterable[bytes]) -> None:

@@ -13,7 +13,6 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from psdb_base.documents.values import MISSING, Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
@@ -26,7 +25,7 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.joins.subqueries import equals_any, may_serve
-from psdb_query.stages.meta import SEARCH_META, with_scores
+from psdb_query.stages.meta import SEARCH_META
 from psdb_query.stages.model import Run, empty
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
@@ -41,6 +40,8 @@ from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.output import PipelineOutput
 from psdb_router.pipelines.row_ports import RowPorts
+from psdb_router.pipelines.shard_batches import BATCH_DOCUMENTS, documents_of
+from psdb_router.pipelines.shard_joins import ShardJoin
 from psdb_router.query_context import QueryContexts
 from psdb_router.reads.collection_options import options_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
@@ -57,7 +58,6 @@ from psdb_world.ports import World
 
 T = TypeVar("T")
 
-_BATCH_DOCUMENTS: Final = 1000
 _TOO_LARGE: Final = (10334, 13548, 4031700)
 """The errors of a shard whose part of a `$facet` exceeds a limit on sizes."""
 
@@ -369,25 +369,12 @@ async def _run_split(
     async def attempt() -> AsyncIterator[Batch]:
         placement = await ports.routing.find(db, name)
         shards = target_shards(ports.contexts, placement, compiled, body)
-        return await open_pipeline(ports, body, placement, shards, split_pipeline(compiled), run)
+        return await open_pipeline(
+            ports, body, placement, shards, split_for(placement, compiled), run
+        )
 
     async for batch in await retry_on_stale(ports.routing, f"{db}.{name}", attempt):
         yield batch
-
-
-async def documents_of(stream: ShardCursor, ports: RouterPorts) -> AsyncIterator[Batch]:
-    """Yield the decoded batches of a shard cursor, prefetching the next one."""
-    while True:
-        if not stream.batch and not stream.at_end:
-            await stream.fill()
-        if not stream.batch:
-            return
-        raws = list(stream.batch)
-        stream.batch.clear()
-        stream.prefetch()
-        for start in range(0, len(raws), _BATCH_DOCUMENTS):
-            yield with_scores(bson_codec.decode_all(raws[start : start + _BATCH_DOCUMENTS]))
-            await ports.yield_point(min(_BATCH_DOCUMENTS, len(raws) - start))
 
 
 class RoutedSource(BatchSource):
@@ -400,6 +387,12 @@ class RoutedSource(BatchSource):
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         self._ports.passthrough.attach(op)
         return await super().fetch(op, count)
+
+
+def split_for(placement: ChunkMap | Target, compiled: Pipeline) -> SplitPipeline:
+    return split_pipeline(
+        compiled, placement.pattern.names if isinstance(placement, ChunkMap) else ()
+    )
 
 
 def target_shards(
@@ -432,6 +425,7 @@ async def open_pipeline(
     first = next(iter(split.shard_stages), None)
     if isinstance(first, ShardSearch) and uses_synonyms(first.serialize()):
         first.synonyms = await _read_synonyms(ports, body, first.search.query.index)
+    join = await ShardJoin.of(ports, body, split, run)
     command = shard_command(body, split, shape_hash) | ports.passthrough.for_read()
     try:
         streams = await _open_on(ports, placement, shards, body["$db"], command, run.work)
@@ -444,6 +438,8 @@ async def open_pipeline(
             raise
         return await open_pipeline(ports, body, placement, shards, plain, run, shape_hash)
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, run.env)
+    if join is not None:
+        return join.run(_closing(merged, streams))
     if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
         from psdb_query.columnar.stages.model import as_columns
 
@@ -458,7 +454,7 @@ def shard_command(body: Document, split: SplitPipeline, shape_hash: str | None) 
     return {
         "aggregate": body["aggregate"],
         "pipeline": split.shard_pipeline,
-        "cursor": {"batchSize": _BATCH_DOCUMENTS},
+        "cursor": {"batchSize": BATCH_DOCUMENTS},
         "fromRouter": True,
         **({} if shape_hash is None else {ORIGINAL_SHAPE_HASH: shape_hash}),
     } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from itertools import compress
+from operator import not_
 from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
@@ -13,9 +15,12 @@ from psdb_shardsvr.migration.cloning import size_of
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.large_copies import compute_copy
 from psdb_shardsvr.sharding.documents import DELETIONS
+from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.writes import units
+from psdb_store.indexes.index import indexed_fields
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.records.rows import Rows, deletes
 
 if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
@@ -46,14 +51,26 @@ async def delete_orphans(
             return
         own = sharding.ownership(collection.ns)
         with engine.unit(by) as unit:
-            for latest in filter(None, [collection.get(record.rid) for record in records[span]]):
-                copy = large if large is not None and large.old is latest else None
-                if own is not None and own.owns(copy.old_document if copy else latest.document()):
-                    continue
-                if copy is None or not copy.apply(unit, latest):
-                    unit.delete(collection, latest)
+            latest = collection.get_all([record.rid for record in records[span]])
+            if large is not None and latest and large.old is latest[0]:
+                if (own and own.owns(large.old_document)) or large.apply(unit, latest[0]):
+                    del latest[0]
+            if (rows := _deletes_of_orphans(collection, latest, own)).rids:
+                unit.write(rows)
             unit.commit()
         await yield_point()
+
+
+def _deletes_of_orphans(c: Collection, records: list[Record], own: Ownership | None) -> Rows:
+    """Return the rows that delete the orphans. The check and the indexes share one decoding."""
+    rows = deletes(c, records)
+    if own is None or not records:
+        return rows
+    fields = indexed_fields(c.secondary)
+    of_key = [name.partition(".")[0] for name in own.pattern.names]
+    rows.decode(None if fields is None else ["_id", *of_key, *fields])
+    are_owned = list(map(own.ranges.contains, own.pattern.keys(rows.old_docs)))
+    return deletes(c, list(compress(records, map(not_, are_owned)))) if any(are_owned) else rows
 
 
 async def delete_now(migrations: Migrations, tasks: list[Document]) -> None:

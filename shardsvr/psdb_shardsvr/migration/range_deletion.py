@@ -49,7 +49,7 @@ _NON_READERS: Final = frozenset(
     }
 )
 """Commands that deletion does not wait for, as they may wait for it or for a topology change."""
-_DELETE_DOCUMENTS: Final = 128
+_DELETE_DOCUMENTS: Final = 512
 _BATCH_DOCUMENTS_DEFAULT: Final = 2**31 - 1
 _IDLE_SECONDS: Final = 1.0
 _WAITING_SECONDS: Final = 0.1

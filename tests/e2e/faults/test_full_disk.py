@@ -38,7 +38,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     if mounted.returncode:
         pytest.skip(f"no file system can be mounted here: {mounted.stderr.strip()}")
     yield where
-    subprocess.run(["umount", "-l", str(where)], check=True)
+    subprocess.run(["umount", "--lazy", "--no-canonicalize", "--no-mtab", str(where)], check=True)
 
 
 def refusal(write: Callable[[], Any]) -> tuple[int | None, str]:

@@ -14,7 +14,7 @@ from bson import Binary
 from pymongo import MongoClient
 from pymongo.synchronous.pool import Connection
 
-from support.downloads import installed, require
+from support.downloads import installed, java_packages, require
 from support.servers import Server
 from support.wire_kit import build_op_query
 
@@ -135,16 +135,7 @@ def test_node(server, version):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("version", ["3.12.14", "4.0.6", "4.2.3", "4.11.5", "5.5.1"])
 def test_java(server, version):
-    def command(directory):
-        (directory / "pom.xml").write_text(
-            "<project><modelVersion>4.0.0</modelVersion><groupId>test</groupId>"
-            "<artifactId>test</artifactId><version>1</version><dependencies><dependency>"
-            "<groupId>org.mongodb</groupId><artifactId>mongodb-driver-sync</artifactId>"
-            f"<version>{version}</version></dependency></dependencies></project>"
-        )
-        return [require("mvn"), "--quiet", "dependency:copy-dependencies", "-DoutputDirectory=."]
-
-    jars = installed(f"java-{version}", command) / "*"
+    jars = java_packages("org.mongodb", "mongodb-driver-sync", version) / "*"
     check(server, require("java"), "--class-path", jars, PROGRAMS / "Client.java")
 
 

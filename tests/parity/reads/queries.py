@@ -234,6 +234,14 @@ class Pipeline:
         elif self.chance(0.3) or self.rows * inner.rows > 500:
             self.add({"$set": {"n": {"$size": f"${name}"}, name: f"${name}._id"}})
 
+    def join_and_group(self):
+        foreign = self.query.collection()
+        if self._nested(foreign, self.rows) is not None:
+            equality = {"localField": ("k", "t", "o.x"), "foreignField": "_id"}
+            self.add({"$lookup": {"from": foreign, **equality, "as": "j"}})
+            self.add({"$set": {"t": {"$first": "$j.t"}}})
+            self.group()
+
     def graph_lookup(self):
         foreign = self.query.collection()
         if (inner := self._nested(foreign, 2 * self.rows)) is not None:
@@ -280,6 +288,7 @@ STAGES = {
     Pipeline.reshape: 0.5,
     Pipeline.bucket: 0.5,
     Pipeline.lookup: 7,
+    Pipeline.join_and_group: 2,
     Pipeline.graph_lookup: 0.5,
     Pipeline.union: 2,
     Pipeline.facet: 1.5,

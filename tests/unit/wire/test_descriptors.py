@@ -29,7 +29,7 @@ def none_left() -> Iterator[Reserve]:
         reserve = Reserve(2)
         reserve.fill()
         # The limit is above all open descriptors, so a closed one can be reopened.
-        highest = max(map(int, os.listdir("/dev/fd")))
+        highest = max(filter(os.path.exists, range(4096)))
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest + 50, limits[1]))
         stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
         with suppress(OSError):

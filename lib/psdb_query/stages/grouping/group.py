@@ -127,13 +127,14 @@ class GroupStage(Stage):
         accumulators: The accumulator of each output field.
         partial: Whether to output accumulator states instead of results, as a shard does.
         merging: Whether the input consists of such states, as on the router.
+        merges_batches: Whether each accumulator may merge many states at once.
         slot_based: Whether MongoDB would run the stage in its slot-based engine.
         translate_error: Converts an error to the one that this engine raises.
     """
 
     name = "$group"
     reads_exhaustive = True
-    slot_based = False
+    slot_based = merges_batches = False
     translate_error: Callable[[MongoError], MongoError] | None = None
 
     def __init__(
@@ -355,8 +356,8 @@ class GroupTable:
             self._open([ids[at] for at in self._first_positions(slots)])
         for field, column in zip(self.stage.accumulators, self.columns, strict=True):
             pace(len(batch))
-            for slot, doc in zip(slots, batch, strict=True):
-                column.merge(slot, doc[field])
+            merging = type(column) if batch and self.stage.merges_batches else Column
+            merging.merge_all(column, slots, [doc[field] for doc in batch])
 
     def is_full(self) -> bool:
         """Return whether the memory limit is exceeded. The estimate is made only periodically."""

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_query.pipeline_split import split_pipeline
 from psdb_query.query_shapes import hash_of, shape_of_command
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.output import check_output_read_concern
@@ -22,6 +21,7 @@ from psdb_router.pipelines.execution import (
     compile_request,
     open_pipeline,
     shard_command,
+    split_for,
     target_shards,
 )
 from psdb_router.reads.batches import first_batch
@@ -57,7 +57,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     ports = router.pipeline_ports(passthrough)
     if body.get("collation"):
         await check_view_collations(ports, compiled)
-    split = split_pipeline(compiled)
+    split = split_for(placement, compiled)
     run = ports.start(split.merger, env)
     shape_hash = hash_of(shape_of_command(body, body["$db"]))
     batches = await open_pipeline(ports, body, placement, shards, split, run, shape_hash)
@@ -75,7 +75,7 @@ async def explain(
     body = passthrough.body = await with_default_collation(passthrough.body, placement)
     context, env = router.contexts.for_command(body, passthrough.op)
     compiled = compile_request(router.contexts, router.routing, context, body)
-    split = split_pipeline(compiled)
+    split = split_for(placement, compiled)
     shards = target_shards(router.contexts, placement, compiled, body)
     shape_hash = hash_of(shape_of_command(body, body["$db"]))
     inner, report = shard_command(body, split, shape_hash), Report(passthrough.op.elapsed_ms)

@@ -1,0 +1,28 @@
+"""The results of a shard as the input of the router's stages."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+from psdb_base.encoding import bson_codec
+from psdb_query.stages.meta import with_scores
+from psdb_query.stages.ports import Batch, PipelinePorts
+from psdb_router.reads.merged_cursors import ShardCursor
+
+BATCH_DOCUMENTS: Final = 1000
+
+
+async def documents_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterator[Batch]:
+    """Yield the decoded batches of a shard cursor, prefetching the next one."""
+    while True:
+        if not stream.batch and not stream.at_end:
+            await stream.fill()
+        if not stream.batch:
+            return
+        raws = list(stream.batch)
+        stream.batch.clear()
+        stream.prefetch()
+        for start in range(0, len(raws), BATCH_DOCUMENTS):
+            yield with_scores(bson_codec.decode_all(raws[start : start + BATCH_DOCUMENTS]))
+            await ports.yield_point(min(BATCH_DOCUMENTS, len(raws) - start))

@@ -1,0 +1,125 @@
+"""What a second shard saves, as counts of decoded shard keys and of bytes sent to the router."""
+
+import pytest
+from bson import Int64, MaxKey
+
+from parity.reads import scripts
+from parity.simulated import simulated
+from psdb_shardsvr.sharding.shard_filter import ShardFilter
+from psdb_store.columns import cache
+
+EVENTS = [{"_id": n, "user": n % 600, "kind": n % 7, "amount": n} for n in range(2400)]
+JOIN = [
+    {"$lookup": {"from": "users", "localField": "user", "foreignField": "_id", "as": "u"}},
+    {"$group": {"_id": {"$first": "$u.country"}, "n": {"$sum": 1}}},
+    {"$sort": {"_id": 1}},
+]
+
+
+class Cluster:
+    """Two shards, of which the first keeps the other's documents as orphans."""
+
+    def __init__(self, deployment, kind, middle):
+        self.deployment, self.send = deployment, scripts.sender(deployment)
+        self.admin(balancerStop=1)
+        chunks = {"numInitialChunks": 1} if kind == "hashed" else {}
+        self.admin(shardCollection="db.c", key={"user": kind}, **chunks)
+        self.run(createIndexes="c", indexes=[{"key": {"kind": 1}, "name": "kind"}])
+        self.run(insert="c", documents=EVENTS)
+        users = [{"_id": n, "country": n % 2, "name": "x" * 400} for n in range(600)]
+        self.run(insert="users", documents=users)
+        (self.donor,) = [m for m in deployment.primaries if m.storage.engine.collection("db", "c")]
+        (other,) = [m.identity.shard_name for m in deployment.primaries if m is not self.donor]
+        self.admin(moveRange="db.c", min={"user": middle}, max={"user": MaxKey()}, toShard=other)
+        assert self.donor.storage.engine.collection("db", "c").count == len(EVENTS)
+
+    def admin(self, **command):
+        list(scripts.run(self.send, [("admin", command)]))
+
+    def run(self, **command):
+        return next(scripts.run(self.send, [("db", command)]), None)
+
+    def aggregate(self, *stages, **options):
+        return self.run(aggregate="c", pipeline=list(stages), cursor={}, **options)
+
+    def sent(self):
+        return sum(member.server.traffic.bytes_out for member in self.deployment.primaries)
+
+
+@pytest.fixture(params=[(1, 300), pytest.param(("hashed", Int64(0)), marks=pytest.mark.workload)])
+def cluster(request):
+    with simulated(sharded=True, parameters={"orphanCleanupDelaySecs": 3600}) as (deployment, _):
+        yield Cluster(deployment, *request.param)
+
+
+def test_orphans_are_not_decoded(cluster, monkeypatch):
+    total = {"$group": {"_id": None, "n": {"$sum": "$amount"}}}
+    cluster.aggregate(total)
+    decoded, shows = [], ShardFilter._shows
+    monkeypatch.setattr(ShardFilter, "_shows", lambda *a: decoded.append(a[1]) or shows(*a))
+    for _ in range(4):  # planned, then as lookups, then on the fast path
+        assert cluster.aggregate(total) == [{"_id": None, "n": sum(range(2400))}]
+        assert cluster.run(count="c", query={"kind": 3}) == [343]
+        assert cluster.aggregate({"$match": {"kind": 6}}, {"$count": "n"}) == [{"n": 342}]
+        assert cluster.run(find="c", filter={}, sort={"_id": -1}, limit=20) == EVENTS[:-21:-1]
+        assert cluster.run(find="c", filter={"_id": 599}) == [EVENTS[599]]
+        assert sorted(cluster.run(distinct="c", key="kind")) == list(range(7))
+    assert not decoded
+    update = {"q": {"kind": 3}, "u": {"$set": {"kind": 9}}, "multi": True}
+    assert cluster.send("db", {"update": "c", "updates": [update]})["nModified"] == 343
+    assert cluster.run(count="c", query={"kind": 9}) == [343]
+    assert cluster.run(count="c", query={"kind": 3}) == [0]
+
+
+def test_shards_group_and_join(cluster):
+    group = {"$group": {"_id": "$user", "n": {"$sum": "$amount"}}}
+    before = cluster.sent()
+    top = cluster.aggregate(group, {"$sort": {"n": -1}}, {"$limit": 1})
+    assert top == [{"_id": 599, "n": 5996}]
+    assert cluster.sent() - before < 3000
+    assert cluster.aggregate(*JOIN) == [{"_id": 0, "n": 1200}, {"_id": 1, "n": 1200}]
+    assert cluster.sent() - before < 30 * len(EVENTS)  # only the values of `user`
+    for change in ({"$set": {"user": "$kind"}}, {"$replaceWith": {"user": "$kind"}}):
+        assert len(cluster.aggregate(change, group)) == 7
+    assert len(cluster.aggregate({"$unset": "user"}, group)) == 1
+
+
+@pytest.mark.workload
+def test_groups_of_missing_and_collated_keys(cluster):
+    names = [{"user": name} for name in (*"abcdefABCDEF", None)]
+    cluster.run(insert="c", documents=[*names, {}])
+    stages = {"$match": {"kind": None}}, {"$group": {"_id": "$user", "n": {"$sum": 1}}}
+    assert sorted(row["n"] for row in cluster.aggregate(*stages)) == [1] * 12 + [2]
+    caseless = cluster.aggregate(*stages, collation={"locale": "en", "strength": 2})
+    assert [row["n"] for row in caseless] == [2] * 7
+
+
+@pytest.mark.workload
+def test_a_join_follows_its_collection(cluster):
+    expected = cluster.aggregate(*JOIN)
+    cluster.admin(shardCollection="db.users", key={"_id": 1})
+    assert cluster.aggregate(*JOIN) == expected
+
+
+@pytest.mark.workload
+def test_a_single_owner_rejects_an_array_as_shard_key(cluster):
+    cluster.admin(shardCollection="db.one", key={"k": 1})
+    documents = [{"k": 1}, {"k": [1]}, {"k": 2}]
+    reply = cluster.send("db", {"insert": "one", "documents": documents, "ordered": False})
+    assert (reply["n"], [(e["index"], e["code"]) for e in reply["writeErrors"]]) == (2, [(1, 61)])
+
+
+def test_a_large_delete_leaves_fewer_segments(monkeypatch):
+    monkeypatch.setattr(cache, "SEGMENT_RECORDS", 512)
+    with simulated(sharded=False) as (deployment, _):
+        send = scripts.sender(deployment)
+        send("db", {"insert": "c", "documents": [{"_id": n, "a": n % 4} for n in range(4096)]})
+        collection = deployment.primaries[0].storage.engine.collection("db", "c")
+
+        def segments():
+            send("db", {"aggregate": "c", "pipeline": [{"$sortByCount": "$a"}], "cursor": {}})
+            return len(collection.column_cache._segments)
+
+        assert segments() == 8
+        send("db", {"delete": "c", "deletes": [{"q": {"a": {"$gt": 0}}, "limit": 0}]})
+        assert segments() == 2
