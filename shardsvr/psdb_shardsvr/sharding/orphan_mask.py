@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextvars import Context
 from typing import Final
 
-from psdb_base.scheduling.pausing import in_background
+from psdb_base.scheduling.pausing import PAUSE_STEPS, in_background
 from psdb_base.sharding.shard_keys import Ranges
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.shard_index import shard_index
@@ -21,7 +21,7 @@ from psdb_store.records.record_mask import HIDDEN, UNKNOWN, VISIBLE
 
 _ENTRIES_PER_DECODING: Final = 32
 """Decoding and hashing one shard key costs about as much as reading this many index entries."""
-_SLICE_ENTRIES: Final = 16_384
+_MISSES_MIN: Final = 512
 
 
 def flags_of(collection: Collection, ownership: Ownership) -> bytearray | None:
@@ -52,7 +52,7 @@ def learn(
     mask.mark([rid for rid, is_owned in latest if is_owned], VISIBLE)
     mask.mark([rid for rid, is_owned in latest if not is_owned], HIDDEN)
     mask.misses += len(latest)
-    if mask.misses * _ENTRIES_PER_DECODING > max(collection.count, _SLICE_ENTRIES):
+    if mask.misses > max(collection.count // _ENTRIES_PER_DECODING, _MISSES_MIN):
         mask.misses = -collection.count  # readers start no second fill during this one
         slices = _fill(collection, ownership)
         in_background(lambda: next(slices, False), Context())
@@ -70,7 +70,7 @@ def _fill(collection: Collection, ownership: Ownership) -> Iterator[bool]:
                     return
                 if index is None or shard_index(collection, pattern) is not index:
                     return
-                rids, low = index.rids_between(low, high, _SLICE_ENTRIES)
+                rids, low = index.rids_between(low, high, PAUSE_STEPS)
                 mask.mark(rids, flag)
                 yield True
     mask.misses = 0

@@ -7,8 +7,8 @@ import sys
 import pytest
 from pymongo import MongoClient
 
+from psdb.testing import ShardedCluster
 from support.downloads import java_packages, python_packages, require
-from support.servers import Server
 from support.sources import ROOT
 
 
@@ -18,7 +18,7 @@ def test_spark_reads_each_chunk_as_a_partition(tmp_path):
     require("java")
     jars = java_packages("org.mongodb.spark", "mongo-spark-connector_2.12", "10.5.0").glob("*.jar")
     home = python_packages("pyspark==3.5.6") / "pyspark"
-    with Server.up(tmp_path / "data", "--shards", "2") as server, MongoClient(server.uri) as client:
+    with ShardedCluster(shards=2) as server, MongoClient(server.uri) as client:
         command, shop = client.admin.command, client.shop
         command("balancerStop")
         command("shardCollection", "shop.orders", key={"_id": 1})

@@ -32,7 +32,13 @@ from support.thresholds import draw_thresholds, shrunk
 
 SLACK = {"documents": 50, "bytes": 4000}
 """A read may cost twice as much as in the release, plus this."""
-OF_READS = ("psdb_query", "psdb_router.pipelines", "psdb_shardsvr.p", "psdb_shardsvr.reads")
+OF_READS = (
+    "psdb_query",
+    "psdb_router.pipelines",
+    "psdb_shardsvr.p",
+    "psdb_shardsvr.reads",
+    "psdb_shardsvr.sharding.orphan_mask",
+)
 """The prefixes of the thresholds to shrink. Those of storage would only slow the setup down."""
 
 
