@@ -1,7 +1,7 @@
 """What a second shard saves, as counts of decoded shard keys and of bytes sent to the router."""
 
 import pytest
-from bson import Int64, MaxKey
+from bson import Int64, MaxKey, MinKey
 
 from parity.reads import scripts
 from parity.simulated import simulated
@@ -31,6 +31,7 @@ class Cluster:
         (self.donor,) = [m for m in deployment.primaries if m.storage.engine.collection("db", "c")]
         (other,) = [m.identity.shard_name for m in deployment.primaries if m is not self.donor]
         self.admin(moveRange="db.c", min={"user": middle}, max={"user": MaxKey()}, toShard=other)
+        self.other, self.middle = other, middle
         assert self.donor.storage.engine.collection("db", "c").count == len(EVENTS)
 
     def admin(self, **command):
@@ -69,6 +70,23 @@ def test_orphans_are_not_decoded(cluster, monkeypatch):
     assert cluster.send("db", {"update": "c", "updates": [update]})["nModified"] == 343
     assert cluster.run(count="c", query={"kind": 9}) == [343]
     assert cluster.run(count="c", query={"kind": 3}) == [0]
+
+
+def test_columns_follow_the_ownership(cluster):
+    def total():
+        before = cluster.donor.operations.counters.docs
+        (row,) = cluster.aggregate({"$group": {"_id": None, "n": {"$sum": "$amount"}}})
+        return row["n"] - sum(range(2400)), cluster.donor.operations.counters.docs - before
+
+    assert total() == (0, 2400)
+    assert total()[1] < 1400
+    cluster.run(update="c", updates=[{"q": {}, "u": {"$inc": {"amount": 1}}, "multi": True}])
+    assert total()[0] == 2400
+    for shard in (cluster.other, cluster.donor.identity.shard_name):
+        cluster.admin(
+            moveRange="db.c", min={"user": MinKey()}, max={"user": cluster.middle}, toShard=shard
+        )
+        assert total()[0] == total()[0] == 2400
 
 
 def test_shards_group_and_join(cluster):

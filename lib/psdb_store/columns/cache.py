@@ -12,6 +12,7 @@ from psdb_store.columns.chunk import Chunk
 from psdb_store.columns.packing import Path
 from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.record import Record
+from psdb_store.records.record_mask import RecordMask
 
 if TYPE_CHECKING:
     from psdb_store.records.collection import Collection
@@ -71,9 +72,14 @@ class ColumnCache:
     """The segments of a collection that scans have read, in order and possibly with gaps.
 
     It holds no reference to the collection, so that dropping a collection frees both at once.
+
+    Args:
+        mask: Leave out the records that this hides.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, mask: RecordMask | None = None) -> None:
+        self._mask = mask
+        self._narrowed: tuple[int, ColumnCache] | None = None
         self._segments: list[Segment] = []
         self._last_used: dict[Path, int] = {}
         self._idle_passes = 0
@@ -83,8 +89,19 @@ class ColumnCache:
     def size_bytes(self) -> int:
         return sum(segment.chunk.size_bytes for segment in self._segments)
 
+    def narrowed(self, mask: RecordMask) -> ColumnCache:
+        """Return a cache with at least the records that a mask shows, and not too many others."""
+        self._idle_passes = 0
+        if mask.narrowed_to is None:
+            return self
+        if self._narrowed is None or self._narrowed[0] != mask.narrowings:
+            self._narrowed = mask.narrowings, ColumnCache(mask)
+        return self._narrowed[1]
+
     def changed(self, rid: int) -> None:
         """Note that a record was inserted, replaced or deleted."""
+        if self._narrowed is not None:
+            self._narrowed[1].changed(rid)
         segments = self._segments
         at = bisect_left(segments, rid, key=_LAST)
         if at < len(segments) and rid > segments[at].after:
@@ -118,20 +135,18 @@ class ColumnCache:
         end = segments[at + 1].after if at + 1 < len(segments) else None
         self._grow(collection, segments[at], end)
 
-    @staticmethod
-    def _refresh(collection: Collection, segment: Segment) -> bool:
+    def _refresh(self, collection: Collection, segment: Segment) -> bool:
         """Apply the pending changes. Return False if the segment must be rebuilt."""
         if segment.changed:
             rids = sorted(segment.changed)
-            records = _existing(collection, rids)
+            records = _existing(collection, self._kept(rids))
             segment.changed_bytes += _bytes_of(collection, records)
             segment.changes += len(rids)
             segment.changed.clear()
             segment.update(collection, rids, records)
         return not segment.is_worn
 
-    @staticmethod
-    def _grow(collection: Collection, segment: Segment, end: int | None) -> None:
+    def _grow(self, collection: Collection, segment: Segment, end: int | None) -> None:
         """Extend a segment until it is full or reaches the id `end`."""
         added: list[Any] = []
         step = min(
@@ -143,13 +158,16 @@ class ColumnCache:
                 rids = rids[: bisect_right(rids, end)]
             if not rids or segment.is_full:
                 break
-            records = _existing(collection, rids)
+            records = _existing(collection, self._kept(rids))
             added += records
             segment.data_bytes += _bytes_of(collection, records)
             segment.count += len(records)
             segment.span += len(rids)
             segment.last = rids[-1]
         segment.update(collection, [], added)
+
+    def _kept(self, rids: Sequence[int]) -> Sequence[int]:
+        return rids if self._mask is None else self._mask.candidates(rids)
 
     def used(self, path: Path) -> None:
         self._last_used[path] = COLUMN_BUDGET.scans
@@ -167,6 +185,8 @@ class ColumnCache:
 
     def has_expired(self) -> bool:
         """Count a pass of the periodic cleanup; return whether no scan has come for a while."""
+        if self._narrowed is not None and self._narrowed[1].has_expired():
+            self._narrowed = None
         self._idle_passes += 1
         return self._idle_passes > _IDLE_PASSES_MAX
 

@@ -55,6 +55,7 @@ class ColumnReader:
     def __init__(self, state: State) -> None:
         self._state = state
         self._collection = state.collection
+        self._cache: ColumnCache | None = None
         self._opened: tuple[Chunk, BsonValues | Column | ExcerptColumns] | None = None
         self._last_changes: tuple[Chunk, Array, Ints, Chunk] | None = None
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
@@ -63,12 +64,19 @@ class ColumnReader:
         self._last_decoded: dict[Record, Document] = {}
         COLUMN_BUDGET.scans += 1
 
-    def slice_after(self, after: int, limit: int | None = None) -> Slice | None:
-        """Return the next records up to the end of their segment, or None at the end."""
+    def slice_after(
+        self, after: int, limit: int | None = None, *, is_masked: bool = False
+    ) -> Slice | None:
+        """Return the next records up to the end of their segment, or None at the end.
+
+        With `is_masked`, they may lack those that the collection's mask hides.
+        """
         collection = self._collection
         if collection.column_cache is None:
             collection.column_cache = ColumnCache()
-        segment = collection.column_cache.segment_after(collection, after)
+        whole = collection.column_cache
+        self._cache = whole.narrowed(collection.mask) if is_masked else whole
+        segment = self._cache.segment_after(collection, after)
         if segment is None:  # a transaction's own inserts follow the stored records
             records = self._state.scan(after, limit or _UNCACHED_ROWS)
             return Slice(self.batch_of(records), records[-1].rid) if records else None
@@ -102,8 +110,8 @@ class ColumnReader:
 
     def column(self, chunk: Chunk, path: Path) -> Packed:
         """Return a column of a chunk, using and updating the cache."""
-        if self._collection.column_cache is not None:
-            self._collection.column_cache.used(path)
+        if self._cache is not None:
+            self._cache.used(path)
         cached = chunk.columns.get(path)
         if cached is None:
             packed = self._extract(chunk, path)

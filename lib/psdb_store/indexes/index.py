@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import struct
+import sys
+from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, pairwise
 from operator import itemgetter
@@ -43,9 +45,14 @@ _RECENT_ENTRIES_MAX: Final = 16_384
 def _pairs(entries: Iterable[bytes]) -> list[tuple[bytes, int]]:
     """Split entries into their keys and record ids."""
     found = list(entries)
-    return list(
-        zip(map(_key_bytes, found), map(int.from_bytes, map(_rid_bytes, found)), strict=True)
-    )
+    return list(zip(map(_key_bytes, found), _rids(found), strict=True))
+
+
+def _rids(entries: list[bytes]) -> list[int]:
+    rids = array("Q", b"".join(map(_rid_bytes, entries)))
+    if sys.byteorder == "little":
+        rids.byteswap()
+    return rids.tolist()
 
 
 def _key_fields(spec: Document, kind: str, partial: Any) -> tuple[str, ...] | None:
@@ -285,8 +292,7 @@ class Index:
     def rids_between(self, low: bytes, high: bytes, limit: int) -> tuple[list[int], bytes]:
         """Return up to `limit` record ids in the range [low, high), and the next call's `low`."""
         found = list(islice(self._ordered().irange(low, high, (True, False)), limit))
-        rids = [int.from_bytes(entry[-_RID_BYTES:], "big") for entry in found]
-        return rids, found[-1] + b"\0" if found else high
+        return _rids(found), found[-1] + b"\0" if found else high
 
     def count(self, low: bytes, high: bytes) -> int:
         """Count the entries in the range [low, high). Both bounds are key prefixes."""

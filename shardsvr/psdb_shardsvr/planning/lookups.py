@@ -214,7 +214,7 @@ class Lookup:
         state, (index, ranges, _) = self._state, scan
         if self.keys_examined > _MASKED_KEYS_MAX or (flags := guard.flags(state)) is None:
             return None
-        rids = list(chain.from_iterable(starmap(index.rids, ranges)))
+        rids = list(chain(*[index.rids_between(*each, _MASKED_KEYS_MAX)[0] for each in ranges]))
         known = bytes(map(flags.__getitem__, rids))
         if (missing := known.count(UNKNOWN)) > KEYS_MAX:
             return None

@@ -27,8 +27,14 @@ _MISSES_MIN: Final = 512
 def flags_of(collection: Collection, ownership: Ownership) -> bytearray | None:
     """Return the flags for the current ownership, or None if they exceed the memory budget."""
     mask = collection.mask
-    if mask.predicate is not ownership:
-        mask.reset(ownership)
+    if (old := mask.predicate) is not ownership:
+        is_stricter = (
+            isinstance(old, Ownership)
+            and old.version.epoch == ownership.version.epoch
+            and old.pattern.names == ownership.pattern.names
+            and not ownership.ranges.minus(old.ranges)
+        )
+        mask.reset(ownership, is_stricter=is_stricter)
     return mask.flags_below(collection.next_rid)
 
 
@@ -74,3 +80,4 @@ def _fill(collection: Collection, ownership: Ownership) -> Iterator[bool]:
                 mask.mark(rids, flag)
                 yield True
     mask.misses = 0
+    mask.narrow_columns(collection.count)

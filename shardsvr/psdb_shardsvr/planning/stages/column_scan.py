@@ -133,7 +133,9 @@ class ColumnScan(CollectionScan):
         after = self._after or 0
         if after < self._rows_until:
             return None
-        found = self.reader.slice_after(after, limit)
+        guard = self._query.filter.guard
+        is_masked = guard is not None and guard.flags(self._collection) is not None
+        found = self.reader.slice_after(after, limit, is_masked=is_masked)
         if found is None:
             self.done = True
             return self.reader.batch_of([])
