@@ -53,7 +53,11 @@ class Pipeline:
         query.paths.append((collection, self.paths))
 
     def grow(self):
-        if self.chance(0.45):
+        if not self.depth and self.chance(0.5):
+            self.query.favorite(self)
+            if self.chance(0.5):
+                return self
+        elif self.chance(0.45):
             self.match()
         for _ in range(self.expand((0, 1, 1, 2) if self.depth else (1, 1, 2, 3, 4))):
             self.query.source.random.choices(list(STAGES), STAGES.values())[0](self)
@@ -165,6 +169,7 @@ class Pipeline:
         """Group after a sort with ties, and keep only what the tied documents have in common."""
         by = self.paths[-1] if self.paths and self.paths[-1] in SCALAR_PATHS else self.path()
         key, end = self.path(), {("$first", "$first", "$last"): f"${by}"}
+        self.add(Repeat({"$match": {by: {RANGES: STRINGS if by == "s" else 1}}}, 0, 1))
         self.add({"$sort": ({by: (1, -1)}, {key: 1, by: (1, -1)})})
         self._group({"_id": f"${key}", "n": end, "e?": end})
 
@@ -301,13 +306,15 @@ class Query:
     Args:
         sizes: The number of documents in each collection.
         scalars: The paths to prefer. Queries that share them can use each other's indexes.
+        favorite: The stage to prefer first. A rare plan then meets many variants of its query.
 
     Attributes:
         paths: The collection and the paths of each of its pipelines.
         ordered: Whether the order of its results is specified.
     """
 
-    def __init__(self, source, sizes, scalars):
+    def __init__(self, source, sizes, scalars, favorite):
+        self.favorite = favorite
         self.source, self.sizes, self.scalars, self.paths = source, sizes, scalars, []
         self.name = source.expand(tuple(sizes))
         kind = source.expand(

@@ -5,12 +5,22 @@ from __future__ import annotations
 from bson import Int64, MaxKey
 
 from parity.generators.grammar import Source, Weighted
-from parity.reads.queries import CASELESS, OTHER_DATABASE, SCALAR_PATHS, VALUES, Query
+from parity.reads.queries import (
+    CASELESS,
+    OTHER_DATABASE,
+    SCALAR_PATHS,
+    STAGES,
+    VALUES,
+    Pipeline,
+    Query,
+)
 from parity.reads.scripts import DATABASE
 
 SIMPLE = {"locale": "simple"}
 ROUNDS, QUERIES = 8, 25
 """A round replaces the indexes and runs its queries."""
+LEADING = (Pipeline.match, Pipeline.group, Pipeline.group_ends)
+"""The first stages whose plans depend most on the indexes."""
 LARGE = 1100
 """Beyond a shard's first batch, and the sizes from which plans use columns."""
 
@@ -88,7 +98,8 @@ class Scenario:
     def _add_round(self):
         source = self._source
         scalars = tuple(source.random.sample(SCALAR_PATHS, source.expand((2, 3, 5))))
-        queries = [Query(source, self._sizes, scalars) for _ in range(QUERIES)]
+        favorite = source.random.choice([*STAGES, *LEADING * 5])
+        queries = [Query(source, self._sizes, scalars, favorite) for _ in range(QUERIES)]
         indexes = {stored: self._indexes(name, queries) for name, stored in self._stored.items()}
         indexes = {stored: specs for stored, specs in indexes.items() if specs}
         for name, specs in indexes.items():
@@ -104,7 +115,7 @@ class Scenario:
     def _indexes(self, name, queries):
         source, found = self._source, {}
         used = [paths for query in queries for of, paths in query.paths if of == name and paths]
-        for paths in source.random.sample(used, min(len(used), source.expand((1, 3, 6)))):
+        for paths in source.random.sample(used, min(len(used), source.expand((1, 4, 9)))):
             first, *rest = dict.fromkeys(paths)
             rest = [path for path in rest if path in SCALAR_PATHS]  # no parallel arrays
             ordinary = dict.fromkeys([first, *rest[: source.expand((0, 1, 2, 2))]], (1, 1, -1))
@@ -114,6 +125,6 @@ class Scenario:
                 continue  # it could repeat the index on `_id` or on the shard key
             partial = {"partialFilterExpression": {"t": {"$gte": 1}}}
             options = Weighted((10, {}), (1, partial), ("$**" not in key, {"sparse": True}))
-            spec = {"key": key, "...": options, "collation?": (CASELESS, CASELESS, SIMPLE)}
+            spec = {"key": key, "...": options, "collation": (CASELESS, SIMPLE)}
             found[repr(key)] = source.expand(spec)
         return [spec | {"name": f"i{number}"} for number, spec in enumerate(found.values())]
