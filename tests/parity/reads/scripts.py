@@ -15,6 +15,7 @@ import bson
 from parity.simulated import simulated
 
 DATABASE = "reads"
+UNEXPECTED_EXCEPTION = 23000
 READS = ("aggregate", "count", "distinct", "find")
 
 
@@ -45,7 +46,9 @@ def _answer(send, database, command):
 
 
 def sender(deployment):
-    """Return the `send` of a simulated deployment."""
+    """Return the `send` of a simulated deployment. An internal error becomes an answer."""
+    for node in deployment.nodes:
+        node.machine.log.expected |= {UNEXPECTED_EXCEPTION}
     client, complete = deployment.client("reader"), deployment.loop.run_until_complete
     return lambda database, command: bson.decode(complete(client.reply_to(database, command)))
 

@@ -137,14 +137,10 @@ def by_topologies(fault: Fault) -> str:
 def by_reads(fault: Fault) -> str:
     """Run the tester of reads until a seed differs from the reference."""
     from parity.reads.tester import compare
-    from sim.world import UnexpectedLogLine
 
     for seed in range(READS_SEEDS_MAX):
-        try:
-            for difference in compare(seed, Counter())[1]:
-                return f"seed {seed}: {difference}"
-        except UnexpectedLogLine as error:
-            return f"seed {seed}: {str(error)[:200]}"
+        for difference in compare(seed, Counter())[1]:
+            return f"seed {seed}: {difference}"
     return ""
 
 
