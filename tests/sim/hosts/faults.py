@@ -47,10 +47,11 @@ async def reuse_address(trial, cluster, group):
     dead = trial.rng.choice(group.nodes)
     others = [node for node in trial.nodes if node is not dead]
     primaries = [one.primary for _, one in trial.groups if one is not group and one.primary]
-    other = trial.rng.choice(trial.rng.choice([others, primaries or others]))
+    other = trial.rng.choice(primaries if primaries and trial.rng.random() < 0.7 else others)
     dead.cut_power()
     for asker in _askers(trial, cluster):
         trial.fabric.names.stale[asker, name_of(cluster, dead)] = other.name
+    await asyncio.sleep(5)  # for two rounds of heartbeats
 
 
 async def exchange_ips(trial, cluster, group):

@@ -100,6 +100,8 @@ class HostsScenario(Trial):
     def __init__(self, seed, *, keep_log=False, seconds=SECONDS, shapes=None):
         rng = random.Random(f"hosts scenario {seed}")
         drawn = [Shape.draw(rng), Shape.draw(rng, small=rng.random() < 0.8)]
+        if seed % 4:  # different keys would keep the two apart without any check of identity
+            drawn[1].key = drawn[0].key
         shapes = shapes or drawn[: rng.choice([1, 2, 2])]
         weights = {name: rng.choice([0.1, 1, 3]) for name in self.faults}
         plan = Plan(seed, seconds, shapes, rng.choice([1.0, 3.0, 8.0]), weights)

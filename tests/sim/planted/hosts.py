@@ -57,7 +57,10 @@ FAULTS = (
     ),
     Fault(
         "the leader keeps the match index of a member that was set back",
-        (("psdb_raft.leader", "    if is_recent and ", "    if False and "),),
+        (
+            ("psdb_raft.leader", "    if is_recent and ", "    if False and "),
+            ("psdb_raft.follower", "min(message.commit, known)", "message.commit"),
+        ),
         _SCENARIO,
     ),
     Fault(
