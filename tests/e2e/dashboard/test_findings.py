@@ -9,14 +9,29 @@ from support.replication_kit import Replicas
 from support.waiting import wait_until
 
 
-@pytest.mark.workload
-def test_a_lost_majority(browser, tmp_path):
-    with Replicas(tmp_path, 2) as replicas:
+@pytest.fixture(scope="module")
+def without_majority(tmp_path_factory):
+    """Yield the dashboard of a set of two, and the address of its stopped member."""
+    with Replicas(tmp_path_factory.mktemp("set"), 2) as replicas:
         replicas.initiate()
         with Dashboard(replicas.uri) as dashboard:
             replicas.members[1].stop()
             wait_until(lambda: "noMajority" in str(dashboard.ask("news").get("findings")))
-            browser.does("await page.goto(value)", dashboard.url)
-            browser.waits_for(f"[aria-label=Problems] .error:has-text('lacks {replicas.hosts[1]}')")
-            assert browser.text("[aria-label=Problems] code").startswith("rs.reconfig(")
-            browser.does("await page.goto('about:blank')")
+            yield dashboard, replicas.hosts[1]
+
+
+@pytest.mark.workload
+def test_the_state_has_the_cause_and_the_remedy(without_majority):
+    dashboard, lost = without_majority
+    first, second = dashboard.ask("news")["findings"]
+    assert first["remedy"].startswith(f"Bring back {lost}")
+    assert (second["kind"], second["member"]) == ("unreachable", lost)
+
+
+@pytest.mark.workload
+def test_the_page_shows_them(browser, without_majority):
+    dashboard, lost = without_majority
+    browser.does("await page.goto(value)", dashboard.url)
+    browser.waits_for(f"[aria-label=Problems] .error:has-text('lacks {lost}')")
+    assert browser.text("[aria-label=Problems] code").startswith("rs.reconfig(")
+    browser.does("await page.goto('about:blank')")
