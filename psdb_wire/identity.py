@@ -85,9 +85,10 @@ class Expected(msgspec.Struct):
             return
         self.check(found)
         origin = found.set_id or found.member
+        has_data = hello.get("isWritablePrimary") or hello.get("secondary") or not self.set_name
         if found.shard:
             self.confirmed = origin
-        elif self.shard and hello.get("isWritablePrimary"):
+        elif self.shard and has_data:
             # Arbiters and new members do not know their shard. A shard that was just removed has
             # forgotten it, but must still tell a router that its routing table is stale.
             if not origin or origin != self.confirmed:

@@ -179,3 +179,17 @@ def test_a_copy_of_a_running_shard_cannot_take_its_place():
             await admin(cluster.router, {"addShard": f"rs0/{cluster.host(copy)}"})
 
     play(script, Shape({"rs0": [{}], "config": [{}]}), Shape({"spare": None}))
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("members", [[{}], None], ids=["set", "standalone"])
+def test_an_unsharded_sets_secondary_is_not_taken_for_a_shard(members):
+    async def script(trial, cluster, shard):
+        await insert(cluster.router)
+        trial.fabric.names.stale["", name_of(cluster, shard)] = trial.clusters[1].nodes[1].name
+        await restart(cluster.router)
+        with pytest.raises(MongoError):
+            await count_on(cluster.router)
+        await finding(trial, cluster.router, "wrongServer")
+
+    play(script, Shape({"rs0": members, "config": [{}]}), [{}, {}])
