@@ -201,7 +201,7 @@ CASES: list[Case] = [
     ("encrypt", [Binary(bytes(20), 6), Binary(bytes(20), 5), "x"], {"encrypt": {}}, [0]),
     (
         "encrypt",
-        [Binary(bytes(17) + b"\x02", 6), Binary(bytes(17) + b"\x10", 6)],
+        [Binary(b"\x01" + bytes(16) + b"\x02", 6), Binary(b"\x01" + bytes(16) + b"\x10", 6)],
         {"encrypt": {"bsonType": "string"}},
         [0],
     ),

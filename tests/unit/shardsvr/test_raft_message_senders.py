@@ -52,7 +52,7 @@ def test_raft_messages_are_accepted_only_from_valid_senders(
     member = Member(world, MEMBER_COMMANDS, options, str(tmp_path))
     assert member.replica_set is not None
     taken: list[Any] = []
-    monkeypatch.setattr(member.replica_set.transport, "take", taken.append)
+    monkeypatch.setattr(member.replica_set.transport, "take", lambda body, _: taken.append(body))
     monkeypatch.setattr(member.replica_set, "admits", lambda _request: True)
     # these two access the store as well
     monkeypatch.setattr(member, "reply_times", lambda _op=None: b"")
