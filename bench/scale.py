@@ -1,4 +1,4 @@
-"""Sharding benchmark: routing overhead, chunk count, scatter-gather queries and saturation.
+"""Sharding benchmark: the gain from more shards, routing overhead, and the number of chunks.
 
 Servers and clients are separate processes that share one machine, so compare figures only within a
 run. Writes `bench/scale.json`, `docs/reference/scale.md` and its charts.
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import multiprocessing
 import os
 import statistics
 import sys
@@ -28,6 +27,7 @@ sys.path.insert(0, str(ROOT / "tests"))
 sys.path.insert(0, str(ROOT / "bench"))
 
 import charts  # noqa: E402
+import growth  # noqa: E402
 
 from psdb_base.version import PSDB_VERSION  # noqa: E402
 from support.servers import Server  # noqa: E402
@@ -35,7 +35,7 @@ from support.servers import Server  # noqa: E402
 DOCUMENTS = 10_000
 MOVES = 9
 PAD = "x" * 100
-GROUP = [{"$group": {"_id": "$v", "n": {"$sum": 1}}}]
+GROWTH_DOCUMENTS = 200_000
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
@@ -72,10 +72,6 @@ class Cluster:
         self.client.close()
         for server in (*self.routers, *self.shards, self.config):
             server.stop()
-
-    @property
-    def ports(self) -> list[int]:
-        return [router.port for router in self.routers]
 
     def cpu_seconds(self) -> dict[str, float]:
         """Return the total CPU time of the routers and of the shards."""
@@ -205,80 +201,6 @@ def _change(deployment: Cluster, name: str, round_number: int) -> tuple[float, .
     return tuple((end - begin) * 1000 for begin, end in pairwise(times))
 
 
-def scatter_gather(counts: tuple[int, ...]) -> dict[str, dict[str, float]]:
-    """Time queries that every shard has to answer, by the number of shards."""
-    figures: dict[str, dict[str, float]] = {}
-    for count in counts:
-        with cluster(count) as deployment:
-            c = deployment.fill("all", {"_id": "hashed"})
-            c.create_index("v")
-            before = deployment.cpu_seconds()
-            found = mean_us(lambda n, c=c: list(c.find({"v": n % 100})), 20)
-            after = deployment.cpu_seconds()
-            figures[str(count)] = {
-                "find_100_us": found,
-                "sorted_top_10_us": mean_us(
-                    lambda _, c=c: list(c.find({}, {"pad": 0}).sort("_id", -1).limit(10)), 20
-                ),
-                "group_us": mean_us(lambda _, c=c: list(c.aggregate(GROUP)), 5),
-                "router_cpu_us": (after["router"] - before["router"]) / 101 * 1e6,
-                "shard_cpu_us": (after["shards"] - before["shards"]) / 101 * 1e6,
-            }
-    return figures
-
-
-def _client(port: int, seconds: float, number: int, results: Any) -> None:
-    """Alternate single-document reads and writes, and report their latencies."""
-    collection = MongoClient("127.0.0.1", port).scale.load
-    latencies: list[float] = []
-    end = time.perf_counter() + seconds
-    n = number * 7919
-    while (begin := time.perf_counter()) < end:
-        n += 1
-        if n % 2:
-            collection.find_one({"_id": n % DOCUMENTS})
-        else:
-            collection.update_one({"_id": n % DOCUMENTS}, {"$inc": {"v": 1}})
-        latencies.append(time.perf_counter() - begin)
-    results.put(latencies)
-
-
-def load(ports: list[int], clients: int, seconds: float) -> dict[str, float]:
-    """Run clients as processes; return throughput and latency percentiles."""
-    context = multiprocessing.get_context("spawn")
-    results = context.Queue()
-    workers = [
-        context.Process(target=_client, args=(ports[n % len(ports)], seconds, n, results))
-        for n in range(clients)
-    ]
-    for worker in workers:
-        worker.start()
-    latencies = sorted(value for _ in workers for value in results.get(timeout=seconds + 60))
-    for worker in workers:
-        worker.join()
-    at = lambda part: latencies[min(len(latencies) - 1, int(len(latencies) * part))] * 1000  # noqa: E731
-    return {
-        "operations_per_second": len(latencies) / seconds,
-        "p50_ms": at(0.5),
-        "p95_ms": at(0.95),
-        "p99_ms": at(0.99),
-    }
-
-
-def rising_load(
-    shards: tuple[int, ...], clients: tuple[int, ...], seconds: float
-) -> dict[str, dict[str, dict[str, float]]]:
-    """Throughput and latency by clients, for clusters of several sizes."""
-    figures: dict[str, dict[str, dict[str, float]]] = {}
-    for count in shards:
-        with cluster(count, routers=2) as deployment:
-            deployment.fill("load", {"_id": "hashed"})
-            figures[str(count)] = {
-                str(number): load(deployment.ports, number, seconds) for number in clients
-            }
-    return figures
-
-
 def _table(heads: list[str], rows: list[list[str]]) -> str:
     lines = ["| " + " | ".join(heads) + " |", "|" + "---|" * len(heads)]
     lines += ["| " + " | ".join(row) + " |" for row in rows]
@@ -288,41 +210,14 @@ def _table(heads: list[str], rows: list[list[str]]) -> str:
 def write_page(results: dict[str, Any]) -> None:
     """Write `docs/reference/scale.md` and its charts."""
     pictures = ROOT / "docs/pictures"
-    rising = results["rising_load"]
-    for figure, name in (
-        ("operations_per_second", "operations per second"),
-        ("p50_ms", "median, ms"),
-        ("p99_ms", "99th percentile, ms"),
-    ):
-        svg = charts.line_chart(
-            f"Half reads, half writes: {name}",
-            "clients",
-            name,
-            {
-                f"{count} shard{'s' * (count != '1')}": [
-                    (float(clients), row[figure]) for clients, row in rows.items()
-                ]
-                for count, rows in rising.items()
-            },
-            log_x=True,
-        )
-        charts.write(pictures / f"scale-{figure.replace('_', '-')}.svg", svg)
-    scatter = results["scatter_gather"]
+    counts = list(results["settled"]["PSDB"]["requests"])
+    lines = {"Limit": [(float(count), float(count)) for count in counts]}
+    for state, suffix in (("settled", ""), ("moved", ", orphans")):
+        for system, figures in results[state].items():
+            lines[system + suffix] = [(float(n), growth.gain(figures, n)) for n in counts]
     charts.write(
-        pictures / "scale-scatter.svg",
-        charts.line_chart(
-            "Scatter-gather queries",
-            "shards",
-            "ms",
-            {
-                name: [(float(count), row[key] / 1000) for count, row in scatter.items()]
-                for name, key in (
-                    ("find, 100 documents", "find_100_us"),
-                    ("top 10", "sorted_top_10_us"),
-                    ("$group", "group_us"),
-                )
-            },
-        ),
+        pictures / "scale-gain.svg",
+        charts.line_chart("Gain of the busiest shard", "shards", "gain", lines),
     )
     charts.write(
         pictures / "scale-chunks.svg",
@@ -343,6 +238,75 @@ def write_page(results: dict[str, Any]) -> None:
         ),
     )
     (ROOT / "docs/reference/scale.md").write_text(_page(results), encoding="utf-8")
+
+
+def _growth_sections(settled: dict[str, Any], moved: dict[str, Any]) -> str:
+    ours, theirs = settled["PSDB"], settled["MongoDB"]
+    most = list(ours["requests"])[-1]
+    gains = _table(
+        [
+            "request",
+            "one shard",
+            "gain",
+            "MongoDB's",
+            "with orphans",
+            "MongoDB's",
+            "router",
+            "mongos",
+        ],
+        [
+            [
+                name,
+                f"{row['shard']:.1f} ms",
+                *(
+                    f"{growth.gain(each, most, [name]):.1f}"
+                    for each in (ours, theirs, *moved.values())
+                ),
+                *(f"{each['requests'][most][name]['router']:.1f} ms" for each in (ours, theirs)),
+            ]
+            for name, row in ours["requests"]["1"].items()
+        ],
+    )
+    costs = _table(
+        ["system", "load", "moves", "moves and deletion", "p99 at rest", "p99 in a migration"],
+        [
+            [
+                system,
+                *(f"{cpu:.1f} s" for cpu in (each["load"], moved[system]["moves"], each["moves"])),
+                *(f"{ms:.1f} ms" for ms in each["p99_ms"]),
+            ]
+            for system, each in settled.items()
+        ],
+    )
+    find, update = (
+        row["router"] / row["shard"] for row in list(ours["requests"]["1"].values())[:2]
+    )
+    return f"""## More shards
+
+{GROWTH_DOCUMENTS:,} documents with a hashed key start on one shard, and each step moves half of the
+data to new shards. If every server has its own core, the busiest one limits the cluster. A *gain*
+is that shard's CPU time for a request with one shard, over its time with {most}. The chart shows
+the geometric mean of the first six rows, with and without the orphans that donors keep for an hour.
+
+{gains}
+
+**Routers.** A router also uses one core. To keep the shards busy with requests by shard key, run
+{find:.1f} routers for each shard if they are reads, and {update:.1f} if they are updates.
+Aggregations need far fewer.
+
+**What does not scale.** A small query without the shard key, like the last two, reaches every
+shard. A join with an unsharded collection loads that collection's shard, and one with a sharded
+collection loads the router. Ordered inserts on a hashed key take a round trip for each run of
+documents on one shard; use `ordered=False`. Inserts with an ascending ranged key all go to the last
+chunk.
+
+## Loading and moving
+
+The first columns are the CPU time of all servers. The others are the 99th percentile of one client
+that finds and updates by shard key.
+
+{costs}
+"""
 
 
 def _page(results: dict[str, Any]) -> str:
@@ -372,39 +336,15 @@ def _page(results: dict[str, Any]) -> str:
             for n, row in results["chunks"].items()
         ],
     )
-    scatter = _table(
-        ["shards", "find, 100 documents", "top 10", "`$group`", "router's CPU", "shards' CPU"],
-        [
-            [
-                n,
-                *(
-                    f"{row[key] / 1000:.1f} ms"
-                    for key in ("find_100_us", "sorted_top_10_us", "group_us")
-                ),
-                *(f"{row[key] / 1000:.2f} ms" for key in ("router_cpu_us", "shard_cpu_us")),
-            ]
-            for n, row in results["scatter_gather"].items()
-        ],
-    )
-    rising = _table(
-        ["shards", "clients", "operations/s", "median", "p95", "p99"],
-        [
-            [
-                shards,
-                clients,
-                f"{row['operations_per_second']:,.0f}",
-                *(f"{row[key]:.1f} ms" for key in ("p50_ms", "p95_ms", "p99_ms")),
-            ]
-            for shards, rows in results["rising_load"].items()
-            for clients, row in rows.items()
-        ],
-    )
     return f"""# Scaling
 
-`make bench-scale` generates this page. The config server, shards, routers and clients share one
-machine with {results["cores"]} cores, so once those are busy, more shards cannot add throughput.
-Compare figures only within a table. They were measured with PSDB {results["psdbVersion"]}.
+![Gain by number of shards](../pictures/scale-gain.svg)
 
+These are CPU measurements on one machine with {results["cores"]} cores, not the throughput of a
+real cluster. `make bench-scale` generates this page, here with PSDB {results["psdbVersion"]} and
+MongoDB 7.0. Compare figures only within a table.
+
+{_growth_sections(results["settled"], results["moved"])}
 ## Routing overhead
 
 One client sends sequential requests to one shard, through the router and directly.
@@ -419,33 +359,11 @@ router refresh its routing table.
 {chunks}
 
 ![Latency by number of chunks](../pictures/scale-chunks.svg)
-
-## Scatter-gather queries
-
-The collection has {DOCUMENTS:,} documents. The CPU columns refer to the `find`.
-
-{scatter}
-
-![Latency by number of shards](../pictures/scale-scatter.svg)
-
-## Concurrent clients
-
-Each client is a process that alternates `find_one` and `update_one` by shard key, through two
-routers. Every update is flushed to disk before it returns.
-
-{rising}
-
-![Throughput](../pictures/scale-operations-per-second.svg)
-
-![Median latency](../pictures/scale-p50-ms.svg)
-
-![99th percentile latency](../pictures/scale-p99-ms.svg)
 """
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=3.0, help="length of each load step")
     parser.add_argument("--page", action="store_true", help="only write the page from the results")
     parser.add_argument(
         "--quick",
@@ -455,31 +373,23 @@ def main() -> None:
     options = parser.parse_args()
     path = ROOT / "bench/scale.json"
     if options.quick:
-        results = measure((1, 100, 1000), (1, 2), (1, 2), (1, 4), 1.0)
+        results = measure((1, 100, 1000), 10_000, 2)
         _page(results)
         print(json.dumps(results, indent=1))
         return
     if not options.page:
-        results = measure(
-            (1, 100, 10_000), (1, 2, 4, 8), (1, 2, 3, 4), (1, 2, 4, 8, 16, 32), options.seconds
-        )
+        results = measure((1, 100, 10_000), GROWTH_DOCUMENTS, 8)
         path.write_text(json.dumps(results | {"psdbVersion": PSDB_VERSION}, indent=1) + "\n")
     write_page(json.loads(path.read_text()))
 
 
-def measure(
-    chunks: tuple[int, ...],
-    scattered: tuple[int, ...],
-    shards: tuple[int, ...],
-    clients: tuple[int, ...],
-    seconds: float,
-) -> dict[str, Any]:
+def measure(chunks: tuple[int, ...], documents: int, shards: int) -> dict[str, Any]:
     """Run all measurements, printing progress to stderr."""
     parts: dict[str, Callable[[], Any]] = {
         "routed": routed_against_direct,
         "chunks": lambda: by_chunks(chunks),
-        "scatter_gather": lambda: scatter_gather(scattered),
-        "rising_load": lambda: rising_load(shards, clients, seconds),
+        "moved": lambda: growth.measure(documents, shards, settled=False),
+        "settled": lambda: growth.measure(documents, shards, settled=True),
     }
     results: dict[str, Any] = {"cores": os.cpu_count()}
     for name, part in parts.items():
