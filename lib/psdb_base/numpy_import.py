@@ -4,6 +4,8 @@ If NumPy cannot run, the import raises SearchNotEnabled (31082). Search is the o
 no other implementation; all other code checks `numpy_support.has_numpy` first.
 """
 
+from typing import Any
+
 from psdb_base.errors import Code, MongoError
 from psdb_base.numpy_support import numpy_problem
 
@@ -16,4 +18,13 @@ if _problem := numpy_problem():
 
 import numpy as np
 
-__all__ = ["np"]
+__all__ = ["bitwise_count", "np"]
+
+
+def _count_unpacked(values: Any) -> Any:
+    as_bytes = np.ascontiguousarray(values)[..., None].view(np.uint8)
+    return np.unpackbits(as_bytes, axis=-1).sum(axis=-1, dtype=np.uint8)
+
+
+bitwise_count = getattr(np, "bitwise_count", _count_unpacked)
+"""Counts the set bits of each unsigned integer. NumPy has this function since version 2.0."""

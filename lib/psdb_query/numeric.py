@@ -82,8 +82,8 @@ def from_double(value: float) -> decimal.Decimal:
 
 def decimal_of(value: Decimal128) -> decimal.Decimal:
     """Convert a Decimal128 to a `Decimal`. A NaN keeps only its sign."""
-    kind, negative, coefficient, exponent, canonical = decimal_bits.parts(value)
-    if canonical and kind == "finite":  # five times as fast as `to_decimal`
+    kind, negative, coefficient, exponent, _ = decimal_bits.parts(value)
+    if kind == "finite":  # `to_decimal` is five times slower, and once ignored the 34-digit limit
         return decimal.Decimal(f"{'-' * negative}{coefficient}E{exponent}")
     number: decimal.Decimal = value.to_decimal()
     return _NAN.copy_sign(number) if number.is_nan() else number

@@ -31,6 +31,7 @@ from support.sources import ROOT, modules
 
 PSDB = ("-m", "psdb")
 _NOT_PRELOADED = (
+    "psdb.embedded.async_client",
     "psdb.container",
     "psdb.launch.spawner",
     "psdb.pytest_",

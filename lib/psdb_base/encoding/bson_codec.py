@@ -100,7 +100,10 @@ def decode(raw: bytes) -> Document:
 
 def decode_plain(raw: bytes) -> Document:
     """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
-    doc: Document = _c_decode(raw, OPTIONS) if len(raw) < LONG_SCAN_BYTES else _decode_long(raw)
+    try:
+        doc: Document = _c_decode(raw, OPTIONS) if len(raw) < LONG_SCAN_BYTES else _decode_long(raw)
+    except InvalidBSON:  # PyMongo 4.6 encodes a UUID of the wrong length, but does not decode it
+        return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
     return doc
 
 
@@ -117,7 +120,11 @@ def _decode_long(raw: bytes) -> Document:
 
 def decode_all_plain(raws: Iterable[bytes]) -> list[Document]:
     """Decode documents like `decode_plain`, with a single call to the C codec."""
-    return _c_decode_all(b"".join(raws), OPTIONS)
+    listed = list(raws)
+    try:
+        return _c_decode_all(b"".join(listed), OPTIONS)
+    except InvalidBSON:
+        return list(map(decode_plain, listed))
 
 
 def has_plain_names(docs: list[Document]) -> bool:

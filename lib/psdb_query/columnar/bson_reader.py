@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from psdb_base.numpy_import import np
+from psdb_base.numpy_import import bitwise_count, np
 from psdb_query.columnar import column as tags
 from psdb_query.columnar.column import Column
 from psdb_query.columnar.fallback import require
@@ -145,7 +145,7 @@ def _common_string(words: Array) -> bytes | None:
 def _leading_nonzero_bytes(words: Array) -> Array:
     """Return the number of bytes, up to 8, before the first NUL of each little-endian word."""
     nuls = (words - _LOW_BITS) & ~words & _HIGH_BITS  # the lowest bit set marks the first NUL
-    lengths: Array = np.bitwise_count(~nuls & (nuls - np.uint64(1))) >> 3
+    lengths: Array = bitwise_count(~nuls & (nuls - np.uint64(1))) >> 3
     return lengths
 
 

@@ -281,7 +281,7 @@ def to_int64(value: Any) -> int | None:
             return None
         whole = int(value)
     elif kind is Decimal128:
-        decimal: Decimal = value.to_decimal()
+        decimal = decimal_of(value)
         # A huge exponent would needlessly create an integer with thousands of digits.
         if not decimal.is_finite() or decimal.adjusted() > 20:
             return None

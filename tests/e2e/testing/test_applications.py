@@ -12,6 +12,7 @@ from psdb.testing import ReplicaSet, users
 from psdb.testing.hosts import with_database
 from psdb.testing.seeding import SeedError, seed
 from support.forking import run_psdb
+from support.pymongo_versions import needs_async_client
 from support.replication_kit import free_ports
 
 PRELUDE = """
@@ -130,6 +131,7 @@ def test_a_wider_fixture_keeps_its_fail_point(mongo_db, failing_counts, attempt)
 
 
 @pytest.mark.workload
+@needs_async_client
 def test_other_loops_processes_and_scopes(tmp_path):
     assert "6 passed in" in run(tmp_path, "-Werror::ResourceWarning", tests=PRELUDE + OTHER_OWNERS)
 

@@ -132,9 +132,11 @@ print(*sorted(set(sys.modules) - before))
     assert done.stdout.split() == [
         "psdb",
         "psdb.pytest_plugin",
+        "psdb.pytest_settings",
         "psdb_base",
         "psdb_base.gateways",
         "psdb_base.libraries",
+        "psdb_base.mongodb_versions",
         "psdb_base.version",
     ]
 

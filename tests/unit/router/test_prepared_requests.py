@@ -50,5 +50,5 @@ def test_a_pipeline_is_split_once_for_each_shape(rest):
         fresh = split_pipeline(compile_pipeline(spec, DEFAULT_CONTEXT))
         assert split.shard_pipeline == fresh.shard_pipeline
         assert (split.explain(), split.merger.spec) == (fresh.explain(), fresh.merger.spec)
-        derived.append(cached.derived["split"])
+        derived.append(cached.derived["split ()"])
     assert derived[0] is derived[1] is derived[2]

@@ -65,10 +65,11 @@ def test_versions_are_discarded_in_slices(monkeypatch: pytest.MonkeyPatch) -> No
         assert len(engine.versions.superseded) == 180
         with engine.view() as later:
             assert scanned(c, later) == list(range(1, 201))
-        with LoopWork() as work:
-            for _ in range(10):
-                await asyncio.sleep(0)
-        assert work.longest < work.total / 5
+        left = []
+        for _ in range(10):
+            await asyncio.sleep(0)
+            left.append(len(engine.versions.superseded))
+        assert len(set(left)) >= 5
         assert all(record.prev is None for record in c.records.values())
         check_consistent(engine)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from psdb_base.numpy_import import np
+from psdb_base.numpy_import import bitwise_count, np
 from psdb_query.search.arrays import Array
 from psdb_query.search.vector.values import is_bits
 
@@ -107,7 +107,7 @@ class Hamming(Similarity):
     """The Euclidean similarity of bit vectors. The closeness is the negated Hamming distance."""
 
     def closeness(self, vectors: Array) -> Array:
-        distances: Array = np.bitwise_count(vectors ^ self._query).sum(axis=1, dtype=np.float64)
+        distances: Array = bitwise_count(vectors ^ self._query).sum(axis=1, dtype=np.float64)
         return -distances
 
     def scores(self, closeness: Array) -> Array:
