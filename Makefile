@@ -108,7 +108,7 @@ test-all: lint tools
 # The lowest versions shadow the locked ones, also in the servers that the tests start.
 test-lowest: install .cache/lowest
 	PYTHONPATH=$(CURDIR)/.cache/lowest $(MAKE) quick
-	PYTHONPATH=$(CURDIR)/.cache/lowest $(PYTEST) --external omit tests/e2e/testing $(ARGS)
+	PYTHONPATH=$(CURDIR)/.cache/lowest $(PYTEST) --external omit -m "not long" tests/e2e/testing $(ARGS)
 
 .cache/lowest: pyproject.toml | install
 	rm -rf $@

@@ -160,7 +160,8 @@ def test_missing(mongo_db): pass
 @pytest.mark.parametrize(
     "flags", ["--psdb-deployment=standalone", "-n1", "-n2 --psdb-share --psdb-deployment=cluster"]
 )
-def test_port_users_options_and_seed(tmp_path, flags):
+def test_port_users_options_and_seed(tmp_path, flags, monkeypatch):
+    monkeypatch.delenv("PYTEST_XDIST_WORKER", raising=False)  # that of this run
     (port,) = free_ports(1)
     (tmp_path / "conftest.py").write_text(
         "import os, socket\n"
@@ -177,7 +178,7 @@ def test_port_users_options_and_seed(tmp_path, flags):
         "mongodb_version=7.0",
     )
     output = run(tmp_path, *flags.split(), *(f"-opsdb_{each}" for each in settings), tests=SETTINGS)
-    assert "2 passed, 1 error in" in output
+    assert "2 passed, 1 error in" in output, output
     assert "missing is not a directory" in output
 
 

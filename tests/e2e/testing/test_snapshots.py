@@ -49,7 +49,8 @@ def seed(client: Client) -> None:
     shop.readings.insert_many({"at": DAY, "m": n} for n in range(3))
     shop.create_collection("mails", viewOn="users", pipeline=[{"$project": {"mail": 1}}])
     shop.vectors.insert_one({"v": [1.0, 0.0]})
-    shop.vectors.create_search_index({"name": "v", "type": "vectorSearch", "definition": VECTOR})
+    index = {"name": "v", "type": "vectorSearch", "definition": VECTOR}
+    shop.command("createSearchIndexes", "vectors", indexes=[index])  # PyMongo 4.6 drops `type`
 
 
 def contents(client: Client) -> dict[str, Any]:
