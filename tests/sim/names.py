@@ -17,10 +17,11 @@ class NameService:
         stale: Outdated answers, by (asking machine, name). The asking machine "" stands for all.
         unanswered: The names whose queries get no answer.
         seconds: The duration of every other lookup.
+        busy_until: The time at which the last pending lookup ends.
     """
 
     def __init__(self):
-        self.records = {}
+        self.records, self.busy_until = {}, 0.0
         self.heal()
 
     def heal(self):
@@ -30,6 +31,8 @@ class NameService:
         return name not in self.records
 
     async def lookup(self, asker, name):
+        seconds = UNANSWERED_SECONDS if name in self.unanswered else self.seconds
+        self.busy_until = max(self.busy_until, asyncio.get_running_loop().time() + seconds)
         if name in self.unanswered:
             await asyncio.sleep(UNANSWERED_SECONDS)
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")

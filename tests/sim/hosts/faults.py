@@ -196,6 +196,9 @@ async def force(trial, _cluster, group):
     """Force the configuration that a healthy set already has."""
     if group.fields is not None:
         await trial.recover()
+        # A member cannot find itself while a lookup of its own name, from before, is pending.
+        if (seconds := trial.fabric.names.busy_until - trial.loop.time()) > 0.01:
+            await asyncio.sleep(seconds + 1)
         node = trial.rng.choice(group.nodes)
         await admin(node, {"replSetReconfig": set_of(node).config.document(), "force": True})
         await trial.recover()
