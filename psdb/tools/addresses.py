@@ -28,19 +28,24 @@ _OPTIONS: Final = {
 class Addresses(list[str]):
     """A list of `host:port`. `login` has the `MongoClient` arguments for credentials and TLS."""
 
+    set_name = ""
+
     def __init__(self, addresses: Iterable[str], login: dict[str, str | bool]) -> None:
         super().__init__(addresses)
         self.login = login
 
 
 def addresses_of(text: str) -> Addresses:
-    """Parse a seed list. Only the hosts, credentials and TLS options of a URI are used.
+    """Parse a seed list. Only a URI's hosts, credentials, TLS options and set name are used.
 
     The port defaults to 27017. Raises ValueError if an address is malformed.
     """
     authority, _, rest = text.removeprefix(_SCHEME).partition("/")
     user, _, hosts = authority.rpartition("@")
-    return Addresses((_with_port(host, text) for host in hosts.split(",")), _login(user, rest))
+    found = Addresses((_with_port(host, text) for host in hosts.split(",")), _login(user, rest))
+    options = {name.lower(): value for name, value in parse_qsl(rest.partition("?")[2])}
+    found.set_name = options.get("replicaset", "")
+    return found
 
 
 def _login(user: str, rest: str) -> dict[str, str | bool]:

@@ -70,18 +70,21 @@ def _has_primary(group: Document) -> bool:
 
 
 def collect_from_first(addresses: list[str], *, check: bool = False) -> Document | None:
+    set_name = getattr(addresses, "set_name", "") if check else ""
     for address in addresses:
         try:
-            return collect(address, check=check)
+            return collect(address, check=check, set_name=set_name)
         except PyMongoError as error:
             print_error(describe(error), "psdb status")
     return None
 
 
-def collect(address: str, *, check: bool = False) -> Document:
+def collect(address: str, *, check: bool = False, set_name: str = "") -> Document:
     """Return the status as JSON-compatible values. Raises PyMongoError if the server is down."""
     with _client(address) as client:
         hello = client.admin.command("hello")
+        if set_name:
+            _check_set(address, hello, set_name)
         status: Document = {"address": address, "version": PSDB_VERSION, "sets": []}
         if topology.is_router(hello):
             status["kind"] = "router"
@@ -101,9 +104,18 @@ def collect(address: str, *, check: bool = False) -> Document:
     return status
 
 
+def _check_set(address: str, hello: Document, name: str) -> None:
+    """Refuse a server that has taken over the address of a set's member."""
+    if hello.get("setName") != name and not hello.get("isreplicaset"):
+        raise PyMongoError(f"{address} is not a member of the replica set {name}")
+
+
 def _add_health(status: Document, *, check: bool) -> None:
     sets = status["sets"] if status["kind"] == "member" else ()
-    members = [member["address"] for group in sets for member in group["members"]]
+    # Whatever answers at an address that the set itself cannot reach may belong to another set.
+    members = [
+        m["address"] for group in sets for m in group["members"] if m["role"] != "unreachable"
+    ]
     with ExitStack() as stack:
         timeout_ms = health.REPLY_MS if check else 5 * _TIMEOUT_MS
         clients = {
@@ -211,6 +223,7 @@ def _replica_set(name: str, role: str, addresses: list[str]) -> Document:
     for address in dict.fromkeys(addresses):
         try:
             with _client(address) as client:
+                _check_set(address, client.admin.command("hello"), name)
                 return _summarize(name, role, client.admin.command("replSetGetStatus"))
         except PyMongoError as error:
             state = _role(address) if isinstance(error, OperationFailure) else "unreachable"

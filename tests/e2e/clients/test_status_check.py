@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from e2e.cluster.up import Cluster
+from psdb.testing import Standalone
 from support.forking import run_psdb
 from support.replication_kit import Replicas
 from support.waiting import wait_until
@@ -58,3 +59,19 @@ def test_shards_that_lack_the_user_are_checked_through_the_router(tmp_path):
         cluster.client(username="root", password="secret").admin.command("fsyncUnlock")
         code, text = check(cluster.addresses("shard0")[0])
         assert (code, "the login is refused" in text) == (1, True)
+
+
+@pytest.mark.workload
+def test_another_server_at_a_members_address_does_not_pass(tmp_path):
+    with Replicas(tmp_path, 2) as replicas:
+        replicas.initiate()
+        wait_until(lambda: check(replicas.hosts[0])[0] == 0, "the check passes")
+        admin, lost = replicas.direct(0).admin, replicas.members[1]
+        lost.stop()
+        wait_until(
+            lambda: not admin.command("replSetGetStatus")["members"][1]["health"], "it is down"
+        )
+        with Standalone(port=lost.port):
+            assert check(replicas.hosts[0])[0] == 1
+            code, text = check(f"mongodb://{replicas.hosts[1]},{replicas.hosts[0]}/?replicaSet=rs0")
+        assert (code, "is not a member of the replica set rs0" in text) == (1, True)
