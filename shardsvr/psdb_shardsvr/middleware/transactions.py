@@ -144,6 +144,11 @@ class StatementSteps:
                     return _refuse(request, refusal, is_routed=transaction.is_routed)
                 reply: Reply = await run(request)
             except BaseException as error:
+                if (
+                    isinstance(error, MongoError)
+                    and error.code == Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD
+                ):
+                    raise  # nothing has run, and the router continues with the view's pipeline
                 transaction.work.end()
                 if isinstance(error, MongoError) and not is_transient(error.code):
                     await self._storage.engine.committed(self._storage.engine.log_end)
