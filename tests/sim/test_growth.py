@@ -99,6 +99,10 @@ def test_shards_group_and_join(cluster):
     assert cluster.sent() - before < 30 * len(EVENTS)  # only the values of `user`
     for change in ({"$set": {"user": "$kind"}}, {"$replaceWith": {"user": "$kind"}}):
         assert len(cluster.aggregate(change, group)) == 7
+    for join in ([], JOIN[:1]):
+        assert (
+            len(cluster.aggregate(*join, {"$group": {"_id": "$$q"}}, let={"q": {"$rand": {}}})) == 1
+        )
     assert len(cluster.aggregate({"$unset": "user"}, group)) == 1
 
 

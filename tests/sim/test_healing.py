@@ -173,6 +173,7 @@ def test_a_member_that_starts_with_damage_waits_for_a_copy(mistake, options):
             assert node.machine.disk.files() == before
         await insert(replicas, [41])
         replicas.fabric.heal()
+        await replicas.until(lambda: not node.member.engine.damage.errors)
         await check_equal(replicas, 42)
         healed = node.member.engine.member
         assert (healed.id, healed.term, healed.vote) == (member.id, member.term, member.vote)

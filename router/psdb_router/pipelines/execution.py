@@ -7,7 +7,7 @@ never route requests.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
@@ -195,10 +195,7 @@ class RouterForeign:
         body: Document = {"aggregate": self._name, "pipeline": pipeline.spec, "$db": self._db}
         # Stages that use none of a join's variables run before those are bound.
         if variables := (env.keys() & pipeline.context.expressions.variables) - {SEARCH_META}:
-            body["let"] = {
-                name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
-                for name in sorted(variables)
-            }
+            body["let"] = _as_literals(sorted(variables), env)
         return body | await self._options()
 
     async def _options(self) -> Document:
@@ -240,6 +237,11 @@ class RouterForeign:
         }
         batches = run_pipeline(self._ports, body)
         return sum([int(row["n"]) async for batch in batches for row in batch])
+
+
+def _as_literals(names: Iterable[str], env: Env) -> Document:
+    """Return a `let` with which every server has the router's values, also those of `$rand`."""
+    return {name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]} for name in names}
 
 
 def _has_no_collation(placement: ChunkMap | Target) -> bool:
@@ -425,6 +427,8 @@ async def open_pipeline(
     first = next(iter(split.shard_stages), None)
     if isinstance(first, ShardSearch) and uses_synonyms(first.serialize()):
         first.synonyms = await _read_synonyms(ports, body, first.search.query.index)
+    if body.get("let"):
+        body = {**body, "let": _as_literals(body["let"], run.env)}
     join = await ShardJoin.of(ports, body, split, run)
     command = shard_command(body, split, shape_hash) | ports.passthrough.for_read()
     try:

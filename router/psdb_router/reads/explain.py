@@ -15,7 +15,7 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
     """Wrap one shard's explain reply; `host` is the router's `host:port`."""
     document = {name: value for name, value in document.items() if name not in _TIMES}
     planner = document.get("queryPlanner")
-    if planner is None:
+    if planner is None or _is_of_view(document):
         return {"shards": {shard: document}} | {
             name: document[name] for name in ("serverInfo", "command") if name in document
         }
@@ -65,6 +65,13 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
         if name in document:
             result[name] = document[name]
     return result
+
+
+def _is_of_view(document: Document) -> bool:
+    """Return whether another namespace was planned. mongos explains that like a pipeline."""
+    target = next(iter(document.get("command", {}).values()), None)
+    planned = document["queryPlanner"].get("namespace", "").partition(".")[2]
+    return type(target) is str and planned not in ("", target)
 
 
 def server_info(host: str) -> Document:
