@@ -28,7 +28,7 @@ def modules(directory: str) -> Iterator[ModuleType]:
 def rows(module: ModuleType) -> Iterator[tuple[str, Any]]:
     """Yield (test name, row) for each parameter row of a module's tests."""
     for name, test in list(vars(module).items()):
-        if not name.startswith("test_"):
+        if not name.startswith("test_") or not callable(test):
             continue
         for mark in getattr(test, "pytestmark", ()):
             if mark.name != "parametrize":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from psdb_base.scheduling.large_requests import retained
+from psdb_base.scheduling.pausing import pace, pausable
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import Cursor, ListSource, Source
@@ -35,7 +36,9 @@ async def open_cursor(
     return cursor, batch
 
 
+@pausable
 async def listing(request: Request, ns: str, rows: list[bytes], size: int) -> bytes:
     """Return the `cursor` element of a reply whose documents are all known."""
     cursor, batch = await open_cursor(request, ns, ListSource(rows), size)
+    pace(len(batch))
     return cursor_elements(cursor.id, ns, batch, b"firstBatch")

@@ -39,7 +39,7 @@ CURSORS: dict[str, dict[str, Any]] = {
         "aggregate": "c",
         "cursor": {"batchSize": 0},
         "pipeline": [
-            {"$group": {"_id": "$_id"}},
+            {"$group": {"_id": {"$abs": "$_id"}}},
             *({"$addFields": {f"f{i}": LONG}} for i in range(8)),
             {"$match": {"f7": -1}},
         ],

@@ -14,6 +14,7 @@ from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.stages.grouping.group import GroupTable
 from psdb_router.commands.routed import bulk_write
 from psdb_router.writes import sharded_writes
+from psdb_server.dispatch import first_batch
 from psdb_server.sessions import cursors
 from psdb_shardsvr.writes import units
 from psdb_store.indexes import btree, index, merging_tree
@@ -249,8 +250,9 @@ def test_a_router_pauses_around_joining_the_results_of_a_bulk_write(
     def recording(function: Any) -> Any:
         return lambda *arguments: pauses.append(pausing.Pause.count) or function(*arguments)
 
-    for name in ("batch_size_of", "cursor_elements", "document_elements"):
+    for name in ("batch_size_of", "document_elements"):
         monkeypatch.setattr(bulk_write, name, recording(getattr(bulk_write, name)))
+    monkeypatch.setattr(first_batch, "cursor_elements", recording(first_batch.cursor_elements))
 
     async def scenario(server: Deployment) -> None:
         await server.spread("_id")

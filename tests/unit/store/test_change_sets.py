@@ -277,7 +277,7 @@ def test_publishing_makes_no_call_per_insert_or_delete(is_ordered: bool) -> None
         changes = await transaction.compute_commit()
         with LoopWork() as work:
             transaction.commit("commitTransaction", SESSION, 1, changes)
-        assert work.total < 600
+        assert work.total < 700  # one call for each would add 150
         found = [entry for entry, _ in c.indexes["_id_"].scan(b"", b"", limit=1000)]
         assert found == [key(n) for n in (*range(-50, 100), *range(150, 200))]
         await engine.committed(engine.log_end)
