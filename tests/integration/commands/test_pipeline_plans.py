@@ -162,7 +162,7 @@ def test_a_leading_group_is_part_of_the_plan(member_db: Db) -> None:
     assert (statistics["nReturned"], statistics["totalDocsExamined"]) == (3, 9)
     reply = explain({"$unwind": "$l"}, {"$group": {"_id": "$l"}}, {"$out": "unwritten"})
     assert reply["explainVersion"] == "1"
-    assert [stage.get("nReturned") for stage in reply["stages"]] == [9, 18, 2, None]
+    assert [stage.get("nReturned") for stage in reply["stages"]] == [9, 18, 2, 0]
     assert member_db.list_collection_names() == ["things"]
 
 
