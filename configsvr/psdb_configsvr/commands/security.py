@@ -1,4 +1,4 @@
-"""Tells the shards of a cluster with authentication what they must know to enforce it.
+"""The propagation of security settings to the shards of a cluster with authentication.
 
 That is whether the cluster has had a second shard (`psdb_shardsvr.middleware.direct_access`), and
 whether it has a key for cluster times, since routers pass on the signatures of shards. Each new

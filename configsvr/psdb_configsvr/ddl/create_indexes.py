@@ -2,7 +2,7 @@
 
 All owners get the indexes, or none does. A build can take hours and must stay abortable, so it runs
 without the collection's DDL lock, and renames, drops and migrations proceed beside it. It follows
-the collection's UUID instead, and shard versions tell it when the name or the owners have changed.
+the collection's UUID instead, and shard versions show when the name or the owners have changed.
 
 1. `build` sends the command to the current owners, until all have the indexes or one refuses. A
    shard that is down is waited for, because it may have begun.
@@ -98,7 +98,7 @@ class IndexBuild(Coordinator[ClusterContext]):
         uuid, given = self.document["uuid"], bson_codec.decode(self.document["command"])
         command = {**given, "createIndexes": chunk_map.ns.partition(".")[2]}
         repeated = alter.TRANSIENT_CODES | {Code.SHARD_NOT_FOUND}
-        if command.setdefault("collectionUUID", uuid) == uuid:  # so that no shard creates it anew
+        if command.setdefault("collectionUUID", uuid) == uuid:  # so that no shard recreates it
             repeated |= {Code.COLLECTION_UUID_MISMATCH}
         owners, shards = chunk_map.owners, sorted(alter.recipients(self.context, chunk_map))
         sent = (alter.send(self.context, chunk_map, shard, command) for shard in shards)

@@ -2,7 +2,7 @@
 
 Only the start of a large message has arrived. Most drivers put the command there, and its documents
 after it. Others embed the documents in the command, or compress the message. A connection's
-previous command then tells whether it is in a transaction.
+previous command then shows whether it is in a transaction.
 """
 
 from __future__ import annotations

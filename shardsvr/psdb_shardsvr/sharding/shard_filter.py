@@ -2,7 +2,7 @@
 
 Invariant: every document of a sharded collection lies in an owned range or in a range listed in
 `config.rangeDeletions`. A collection without range deletions therefore needs no filtering.
-Otherwise `orphan_mask` tells most records apart by their ids.
+Otherwise `orphan_mask` classifies most records by their ids.
 
 A migrated range is deleted after a delay, once it has no readers on the primary. Secondaries may
 still have some. The range is therefore recorded in `config.cache.deletions` before its first
