@@ -40,12 +40,14 @@ class JsonReader:
 
     def _array(self) -> Iterator[tuple[int, bytes]]:
         self._position += 1
+        last_line = self._line
         while (character := self._peek()) != "]":
             if not character:
                 raise TransferError(
-                    "the JSON array has no closing ']'; check that the file is complete", self._line
+                    "the JSON array has no closing ']'; check that the file is complete", last_line
                 )
             yield self._document()
+            last_line = self._line
             if (character := self._peek()) == ",":
                 self._position += 1
             elif character not in ("]", ""):
@@ -120,9 +122,10 @@ class JsonReader:
                 return line, raw
 
     def _syntax_error(self, error: JsonSyntaxError) -> TransferError:
-        self._advance(error.position)
-        rest = self._buffer[error.position : error.position + 80]
+        first_line, position = self._line, error.position
+        rest = self._buffer[position : position + 80]
         if not rest.strip():
+            position = len(self._buffer[:position].rstrip())
             detail = "the input ends inside it; check that the file is complete"
         elif rest.startswith("```"):
             detail = "it is in a Markdown code fence; remove the ``` lines"
@@ -132,4 +135,7 @@ class JsonReader:
                 detail += "for mongo shell syntax, comments or trailing commas, add --legacy"
             else:
                 detail += "correct it, or give --type if the input is not JSON"
+        self._advance(position)
+        if self._line > first_line:  # a truncated line is noticed only on the next one
+            detail += f" (the document starts on line {first_line})"
         return TransferError(f"document {self._count} is not valid JSON: {detail}", self._line)
