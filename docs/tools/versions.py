@@ -21,7 +21,8 @@ def _features() -> Iterator[tuple[Version, str, str]]:
         for row in rows:
             yield row.since, "Fields" if row.path else "Commands", row.describe(command)
     yield from ((row.since, "Stages", name) for name, row in STAGES.items())
-    for name in filter(OPERATORS.get, OPERATORS):
+    # The text describes `$expr`, which readers would take for the query operator here.
+    for name in sorted({*filter(OPERATORS.get, OPERATORS)} - {"$expr"}):
         yield find_operator(name).since, "Expressions", name
     for name, (_, operands) in NEWER_OPERANDS.items():
         yield from ((since, "Operands", f"{name} with {each}") for each, since in operands.items())
