@@ -100,7 +100,8 @@ def _resolve_addresses(options: argparse.Namespace, given: str | None) -> None:
 def _check_process(options: argparse.Namespace) -> None:
     if options.syslog and options.logpath:
         raise ValueError("--syslog cannot be used with --logpath")
-    if options.fork and not (options.shutdown or options.logpath or options.syslog):
+    has_own_logs = options.command == "up" and not shape_of(options).is_one_process
+    if options.fork and not (options.shutdown or options.logpath or options.syslog or has_own_logs):
         raise ValueError("--fork has to be used with --logpath or --syslog")
 
 

@@ -89,7 +89,7 @@ def run_server(options: argparse.Namespace, document: Document, command: list[st
             with importing_server():
                 from psdb.launch.supervisor import supervise
 
-            return supervise(options, shape, main)
+            return supervise(options, shape, main, on_ready=report_ready)
         with importing_server():
             from psdb.launch.serve import serve
 

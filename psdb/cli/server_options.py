@@ -188,7 +188,7 @@ def _add_process(parser: argparse.ArgumentParser) -> None:
     group.add_argument(
         "--fork",
         action="store_true",
-        help="continue in the background once the server is ready; requires --logpath or --syslog",
+        help="continue in the background once ready; a single process needs --logpath or --syslog",
     )
     group.add_argument("--pidfilepath", metavar="FILE", help="write the process id to FILE")
 

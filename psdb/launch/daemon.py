@@ -106,11 +106,10 @@ def _fork(options: argparse.Namespace, command: Sequence[str]) -> int:
 
 
 def _report_ready(pipe: int) -> None:
+    from psdb.launch import fork_server
+
     # A caller that captures the output waits until every process has closed its pipes.
-    null = os.open(os.devnull, os.O_RDWR)
-    for descriptor in (0, 1, 2):
-        os.dup2(null, descriptor)
-    os.close(null)
+    fork_server.release_streams(0, 1, 2)
     with suppress(OSError):  # the parent has been killed
         os.write(pipe, b"1")
     os.close(pipe)

@@ -62,6 +62,14 @@ def execute(command: Sequence[str]) -> NoReturn:
     os.execv(sys.executable, [sys.executable, "-P", "-m", *command])  # noqa: S606
 
 
+def release_streams(*descriptors: int) -> None:
+    """Redirect standard streams to the null device."""
+    null = os.open(os.devnull, os.O_RDWR)
+    for descriptor in descriptors:
+        os.dup2(null, descriptor)
+    os.close(null)
+
+
 class Child:
     """A server process started by the fork server."""
 
@@ -117,15 +125,20 @@ class ForkServer:
         main: The entry point of each server.
         scratch: A temporary directory. If given, the fork server kills all servers and removes the
             directory when it exits.
+        detached: Whether to release the standard streams, on which a caller of `--fork` waits.
     """
 
-    def __init__(self, roles: list[str], main: Main, scratch: Path | None = None) -> None:
+    def __init__(
+        self, roles: list[str], main: Main, scratch: Path | None = None, *, detached: bool = False
+    ) -> None:
         self._sock, inner = socket.socketpair()
         lifeline, self._lifeline = os.pipe()
         self.pid = os.fork()
         if not self.pid:
             self._sock.close()
             os.close(self._lifeline)
+            if detached:
+                release_streams(0, 1, 2)
             ForkLoop(inner, lifeline, main, scratch).run(roles)
         inner.close()
         os.close(lifeline)
@@ -266,9 +279,7 @@ class ForkLoop:
         os.close(self._woken)
         os.dup2(self._lifeline, 0)
         os.close(self._lifeline)
-        null = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(null, 1)
-        os.close(null)
+        release_streams(1)
         log = os.open(request["log"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         os.dup2(log, 2)
         os.close(log)

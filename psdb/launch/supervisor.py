@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import signal
 import socket
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -47,16 +49,22 @@ STABLE_SECONDS: Final = 30.0
 """The uptime after which a server's backoff is reset."""
 _FATAL_EXIT_CODES: Final = frozenset({EXIT_BAD_OPTIONS, EXIT_CANNOT_LISTEN, EXIT_CANNOT_OPEN})
 """Startup failures that a restart cannot fix."""
+_LOG_NAME: Final = "supervisor.log"
+"""The file that receives the supervisor's messages after `--fork`."""
 
 
-def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
+def supervise(
+    options: argparse.Namespace, shape: Shape, main: Main, on_ready: Callable[[], None]
+) -> int:
     """Run the cluster until a stop signal and return the exit code. Each server runs `main`."""
     dbpath = Path(options.dbpath).absolute()
     ports = Ports()
     orphans.wait_until_stopped(dbpath, STOP_SECONDS_MAX)
     ownership.preserve(str(dbpath))
     # The fork server imports the servers' code while this process verifies the directory.
-    fork_server = ForkServer(sorted({role for _, role, _ in shape.processes()}), main)
+    fork_server = ForkServer(
+        sorted({role for _, role, _ in shape.processes()}), main, detached=options.fork
+    )
     try:
         layout = _prepare(options, shape, dbpath, ports)
     except (data_directory.DirectoryError, MongoError) as error:
@@ -66,7 +74,7 @@ def supervise(options: argparse.Namespace, shape: Shape, main: Main) -> int:
     except OSError as error:
         message, code = f"cannot write to {dbpath}: {error}", EXIT_FAILED
     else:
-        return asyncio.run(_Supervisor(options, layout, fork_server, ports).run())
+        return asyncio.run(_Supervisor(options, layout, fork_server, ports, on_ready).run())
     fork_server.discard()
     print_error(message)
     return code
@@ -103,6 +111,13 @@ def _create_logs(layout: Layout) -> None:
             RealDisk().open(str(layout.log(process))).close()  # with the directory's owner
 
 
+def _redirect_messages(log: Path) -> None:
+    RealDisk().open(str(log)).close()  # with the directory's owner
+    with log.open("ab") as file:
+        for descriptor in (1, 2):
+            os.dup2(file.fileno(), descriptor)
+
+
 def _shared_port(options: argparse.Namespace, layout: Layout, ports: Ports) -> int | None:
     """Return the routers' shared port, or None if they have none.
 
@@ -121,8 +136,14 @@ def _shared_port(options: argparse.Namespace, layout: Layout, ports: Ports) -> i
 
 class _Supervisor:
     def __init__(
-        self, options: argparse.Namespace, layout: Layout, fork_server: ForkServer, ports: Ports
+        self,
+        options: argparse.Namespace,
+        layout: Layout,
+        fork_server: ForkServer,
+        ports: Ports,
+        on_ready: Callable[[], None],
     ) -> None:
+        self._on_ready = on_ready
         self._options = options
         self._layout = layout
         self._fork_server = fork_server
@@ -228,6 +249,9 @@ class _Supervisor:
         if self._options.sharedPort:
             shared = f"mongodb://{HOST}:{self._options.sharedPort}/?loadBalanced=true"
             print_line(f"All routers behind one port: {shared}{'&tls=true' * secure}")
+        self._on_ready()
+        if self._options.fork:
+            _redirect_messages(self._layout.dbpath / _LOG_NAME)
         answering = asyncio.create_task(scaling.answer_requests(self._layout.dbpath, self._grow))
         await dashboard.serve_until(self._stopping, self._options, self._layout.uri)
         answering.cancel()

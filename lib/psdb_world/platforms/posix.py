@@ -206,7 +206,8 @@ def bind_to_this_process(pid: int) -> None:
 
 def minimal_environment() -> dict[str, str]:
     """Return the environment variables without which an interpreter cannot start."""
-    return {}
+    names = ("DYLD_FALLBACK_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "LD_LIBRARY_PATH")
+    return {name: os.environ[name] for name in names if name in os.environ}
 
 
 # -- resource usage --------------------------------------------------------------------------------

@@ -19,6 +19,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from psdb_world.platforms import system
+
 _PROGRAM: Final = str(Path(__file__).parents[1] / "standby_worker")
 _SUPPLY_BUFFER_BYTES: Final = 512 * 1024
 """Room for heartbeats for 30 seconds, or for 12 if the kernel caps the size of socket buffers."""
@@ -67,7 +69,7 @@ class Standby:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 cwd="/",
-                env={},
+                env=system.minimal_environment(),
             )
         self._control.setblocking(False)
 

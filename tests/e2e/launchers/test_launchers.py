@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import re
+import signal
 import socket
 import subprocess
 import sys
@@ -15,6 +17,7 @@ from typing import Any
 import pytest
 from pymongo import MongoClient
 
+import psdb
 from psdb.cli.options import parse
 from psdb.mongod.command_line import CommandLine, as_psdb
 from psdb.mongod.link import write_launchers
@@ -219,6 +222,38 @@ def test_fork_executes_a_new_interpreter_as_on_macos(tmp_path, module, call):
         assert " -P -m psdb" in processes.command_line(pid)
     finally:
         run(*command, "--shutdown")
+
+
+@pytest.mark.workload
+def test_a_cluster_forks(tmp_path):
+    command = [sys.executable, "-m", "psdb", "up", "--shards=2", "--port=0", "--dbpath", tmp_path]
+    for count in (1, 2):
+        done = run(*command, "--fork")
+        assert done.returncode == 0, done.stderr
+        supervisor = int(re.search(r"forked process: (\d+)", done.stdout)[1])
+        try:
+            with MongoClient(re.search(r"ready: (\S+)", done.stdout)[1]) as client:
+                client.shop.items.insert_one({})
+                assert client.shop.items.count_documents({}) == count
+                router = client.admin.command("serverStatus")["pid"]
+            os.kill(router, signal.SIGKILL)
+            log = tmp_path / "supervisor.log"
+            wait_until(lambda: log.read_text().count("restarting it") == count)  # noqa: B023
+        finally:
+            os.kill(supervisor, signal.SIGTERM)
+            wait_until(lambda: not processes.runs(supervisor))  # noqa: B023
+
+
+@pytest.mark.workload
+def test_the_script_worker_keeps_the_library_path(tmp_path, monkeypatch):
+    path = f"{os.environ.get('LD_LIBRARY_PATH', '')}:{tmp_path}".lstrip(":")
+    monkeypatch.setenv("LD_LIBRARY_PATH", path)
+    with psdb.open(tmp_path) as client:
+        client.shop.items.insert_one({})
+        assert client.shop.items.find_one({"$where": "true"})
+        (worker,) = processes.inspect(client.admin.command("serverStatus")["pid"]).children()
+        assert worker.environ()["LD_LIBRARY_PATH"] == path
+        assert "PATH" not in worker.environ()
 
 
 @pytest.mark.long
