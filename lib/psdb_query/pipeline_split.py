@@ -47,7 +47,6 @@ from psdb_query.stages.search import SearchStage
 from psdb_query.stages.search_merge import MERGE_ORDER, split_search
 from psdb_query.stages.shard_fields import needed_fields, projection_for
 from psdb_query.stages.sort import SortStage
-from psdb_query.stages.statistics import Report
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.streaming.slicing import LimitStage, SampleStage
 from psdb_query.stages.table import STAGES
@@ -94,9 +93,9 @@ class SplitPipeline(Struct, frozen=True):
         vectorized = takewhile(lambda stage: STAGES[stage.name].vectorized, stages)
         return any(STAGES[stage.name].blocks for stage in vectorized)
 
-    def explain(self, report: Report | None = None) -> Document:
-        """Return the `splitPipeline` section of explain output."""
-        merging = [*map(report.describe, self.merger.stages)] if report else self.merger.serialize()
+    def explain(self, merging: list[Document] | None = None) -> Document:
+        """Return the `splitPipeline` of explain output, given that of the router's stages."""
+        merging = merging or self.merger.serialize()
         if self.sort is not None:
             merging = [{"$mergeCursors": {"sort": self.sort.spec}}, *merging]
         return {
@@ -193,6 +192,13 @@ def split_join(merger: Pipeline) -> tuple[Pipeline, Pipeline] | None:
     The first result ends with a partial `$group`. It can run on any subset of the documents, and
     so on the server that has the joined collections. The second merges those partial groups.
     """
+    if "join" not in merger.derived:
+        merger.derived["join"] = _split_join(merger)
+    parts: tuple[Pipeline, Pipeline] | None = merger.derived["join"]
+    return parts
+
+
+def _split_join(merger: Pipeline) -> tuple[Pipeline, Pipeline] | None:
     stages = merger.stages
     if not stages or not stages[0].foreign or merger.may_read_meta or merger.calls_scripts:
         return None
@@ -200,10 +206,18 @@ def split_join(merger: Pipeline) -> tuple[Pipeline, Pipeline] | None:
         if type(stage) is GroupStage:
             split = _split_in_two(merger, at, stage)
             return pipeline_of(split.shard_stages, merger.context), split.merger
-        is_join = type(stage) is LookupStage and stage.pipeline is None
+        is_join = type(stage) is LookupStage and _reads_only_matches(stage)
         if not (is_join or (isinstance(stage, Transform) and STAGES[stage.name].on_shard)):
             return None
     return None
+
+
+def _reads_only_matches(stage: LookupStage) -> bool:
+    """Return whether a join reads nothing but the documents that satisfy an equality."""
+    inner = stage.pipeline
+    return stage.equality is not None and (
+        inner is None or not (inner.foreign or inner.source_stage or inner.needs_index)
+    )
 
 
 def _split_in_two(pipeline: Pipeline, at: int, stage: GroupStage | SampleStage) -> SplitPipeline:

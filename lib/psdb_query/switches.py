@@ -51,6 +51,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "splitGroup": "Has the shards aggregate partially",
     "groupOnShards": "Has the shards finish a `$group` whose key contains the shard key",
     "joinOnShard": "Has the shard of an unsharded collection join and group batches of documents",
+    "joinByShardKey": "Has each shard join and group the documents that match its shard keys",
     "batchedMerge": "Merges the partial states of a `$group` a column at a time",
     "splitSample": "Has the shards sample",
     "splitSort": "Has the shards sort",

@@ -106,6 +106,8 @@ class Passthrough:
         CHECK.set(request.op.on_steps)
         node, op = request.node, request.op
         body = pin_snapshot_time(request, node.clock)
+        if "let" in body:
+            body = node.contexts.with_fixed_variables(body, op)
         return cls(request.connection, body, op, node.moment, f"{node.process_id}-{op.opid}")
 
     def attach(self, op: Operation) -> None:

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.expressions.variables import evaluate_let
+from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_server.dispatch.operations import Operation, user_roles
 from psdb_server.optimizations import Optimizations
 from psdb_world.ports import Random
@@ -68,3 +69,15 @@ class QueryContexts:
         if let:
             env.update(evaluate_let(let, context, env))
         return context, env
+
+    @pausable
+    def with_fixed_variables(self, body: Document, op: Operation) -> Document:
+        """Return a command whose `let` has the same values on every shard."""
+        if type(let := body.get("let")) is not dict or not is_nondeterministic(let):
+            return body
+        return {**body, "let": as_literals(let, self.for_command(body, op)[1])}
+
+
+def as_literals(names: Iterable[str], env: Env) -> Document:
+    """Return a `let` with the router's values of some variables."""
+    return {name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]} for name in names}

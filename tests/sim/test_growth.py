@@ -2,9 +2,11 @@
 
 import pytest
 from bson import Int64, MaxKey, MinKey
+from psdb_shardsvr.migration.range_deletion import Readers
 
 from parity.reads import scripts
 from parity.simulated import simulated
+from psdb_shardsvr.pipelines.ports import Foreign
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_store.columns import cache
 
@@ -116,11 +118,77 @@ def test_groups_of_missing_and_collated_keys(cluster):
     assert [row["n"] for row in caseless] == [2] * 7
 
 
-@pytest.mark.workload
-def test_a_join_follows_its_collection(cluster):
-    expected = cluster.aggregate(*JOIN)
+def shard_users(cluster):
     cluster.admin(shardCollection="db.users", key={"_id": 1})
+    cluster.admin(
+        moveRange="db.users", min={"_id": 200}, max={"_id": MaxKey()}, toShard=cluster.other
+    )
+
+
+@pytest.mark.workload
+def test_each_shard_joins_its_own_keys(cluster):
+    expected = cluster.aggregate(*JOIN)
+    shard_users(cluster)
+    before = cluster.sent()
     assert cluster.aggregate(*JOIN) == expected
+    assert cluster.sent() - before < 30 * len(EVENTS)
+    on_both_shards = {"$set": {"user": {"$cond": ["$kind", "$user", [1, 599.0]]}}}
+    sizes = cluster.aggregate(on_both_shards, JOIN[0], {"$sortByCount": {"$size": "$u"}})
+    assert sizes == [{"_id": 1, "count": 2057}, {"_id": 2, "count": 343}]
+    pushed = {"$group": {"_id": None, "all": {"$push": {"$first": "$u._id"}}}}
+    (row,) = cluster.aggregate({"$sort": {"_id": 1}}, JOIN[0], pushed)
+    assert row["all"] == [event["user"] for event in EVENTS]
+
+
+@pytest.mark.workload
+def test_a_range_is_deleted_while_a_shard_joins_it(cluster, monkeypatch):
+    expected, lookup = cluster.aggregate(*JOIN), Foreign.lookup
+    cluster.admin(shardCollection="db.users", key={"_id": 1})
+    bounds = {"min": {"_id": 200}, "max": {"_id": MaxKey()}}
+    moves = [{"moveRange": "db.users", **bounds, "toShard": cluster.other, "waitForDelete": True}]
+
+    async def after_a_move(*arguments):
+        if moves:
+            await cluster.deployment.client("mover").reply_to("admin", moves.pop())
+        return await lookup(*arguments)
+
+    monkeypatch.setattr(Readers, "has_readers", lambda *_: False)  # as for a read on a secondary
+    monkeypatch.setattr(Foreign, "lookup", after_a_move)
+    assert cluster.aggregate(*JOIN) == expected
+    assert cluster.donor.storage.engine.collection("db", "users").count == 200
+
+
+@pytest.mark.workload
+def test_explain_names_the_shards_that_join(cluster):
+    def explained():
+        command = {
+            "aggregate": "c",
+            "pipeline": [{"$match": {"_id": {"$lt": 500}}}, *JOIN],
+            "cursor": {},
+        }
+        reply = cluster.send("db", {"explain": command, "verbosity": "executionStats"})
+        stages = reply["splitPipeline"]["mergerPart"]
+        assert (stages[0]["totalDocsExamined"], stages[0]["indexesUsed"]) == (500, ["_id_"])
+        return [(next(iter(s)), len(s.get("runsOn", ())), s["nReturned"]) for s in stages]
+
+    merging = [("$group", 0, 2), ("$sort", 0, 2)]
+    assert explained() == [("$lookup", 1, 500), ("$group", 1, 2), *merging]
+    shard_users(cluster)
+    assert explained() == [("$lookup", 2, 500), ("$group", 2, 4), *merging]
+
+
+@pytest.mark.workload
+def test_all_shards_get_the_same_random_variable(cluster):
+    let = {"q": {"$rand": {}}}
+    found = cluster.run(find="c", projection={"q": "$$q"}, let=let)
+    assert len({document["q"] for document in found}) == 1
+    change = [{"$set": {"q": "$$q"}}]
+    cluster.run(update="c", updates=[{"q": {}, "u": change, "multi": True}], let=let)
+    (first,) = cluster.run(distinct="c", key="q")
+    operation = {"update": 0, "filter": {}, "updateMods": change, "multi": True}
+    cluster.admin(bulkWrite=1, ops=[operation], nsInfo=[{"ns": "db.c"}], let=let)
+    (second,) = cluster.run(distinct="c", key="q")
+    assert first != second
 
 
 @pytest.mark.workload

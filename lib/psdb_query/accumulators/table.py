@@ -39,6 +39,11 @@ ACCUMULATORS: Final[dict[str, str | None]] = {
 SINCE: Final = dict.fromkeys(("$concatArrays", "$setUnion"), Version.V8_3)
 """The first supported version of MongoDB with each of those that the oldest lacks."""
 
+UNORDERED: Final = frozenset(
+    ("$addToSet", "$avg", "$count", "$max", "$maxN", "$min", "$minN", "$setUnion", "$sum")
+)
+"""The accumulators whose result does not depend on the order of their input."""
+
 VECTORIZED: Final = frozenset(
     ("$addToSet", "$avg", "$count", "$first", "$last", "$max", "$min", "$push", "$sum")
 )

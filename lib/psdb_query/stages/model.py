@@ -70,7 +70,7 @@ class Run(Struct, frozen=True):
         """Start a stage, and return the streams to close, of which the last is its output."""
         if self.report is None:
             return [start(source, self)]
-        work = self.report[stage] = Work()
+        work = self.report.setdefault(stage, Work())
         output = start(source, replace(self, report=None, work=work))
         return [output, self.report.observed(work, output)]
 

@@ -50,6 +50,13 @@ class Report(dict[object, Work]):
             work.returned += len(batch)
             yield batch
 
+    def add(self, stage: Any, shown: Document) -> None:
+        """Add the work that another server has described for a stage."""
+        work = self.setdefault(stage, Work())
+        work.returned += shown.get("nReturned", 0)
+        work.millis += shown.get("executionTimeMillisEstimate", 0)
+        work.add(shown)
+
     def describe(self, stage: Any) -> Document:
         """Return a stage as `explain` shows it."""
         shown: Document = stage.serialize()

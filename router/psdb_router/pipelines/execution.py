@@ -7,12 +7,12 @@ never route requests.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
@@ -40,13 +40,12 @@ from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.output import PipelineOutput
 from psdb_router.pipelines.row_ports import RowPorts
-from psdb_router.pipelines.shard_batches import BATCH_DOCUMENTS, documents_of
+from psdb_router.pipelines.shard_batches import BATCH_DOCUMENTS, documents_of, statistics_of
 from psdb_router.pipelines.shard_joins import ShardJoin
-from psdb_router.query_context import QueryContexts
+from psdb_router.query_context import QueryContexts, as_literals
 from psdb_router.reads.collection_options import options_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.writes.sharded_writes import ShardedWriter
-from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
@@ -195,7 +194,7 @@ class RouterForeign:
         body: Document = {"aggregate": self._name, "pipeline": pipeline.spec, "$db": self._db}
         # Stages that use none of a join's variables run before those are bound.
         if variables := (env.keys() & pipeline.context.expressions.variables) - {SEARCH_META}:
-            body["let"] = _as_literals(sorted(variables), env)
+            body["let"] = as_literals(sorted(variables), env)
         return body | await self._options()
 
     async def _options(self) -> Document:
@@ -237,11 +236,6 @@ class RouterForeign:
         }
         batches = run_pipeline(self._ports, body)
         return sum([int(row["n"]) async for batch in batches for row in batch])
-
-
-def _as_literals(names: Iterable[str], env: Env) -> Document:
-    """Return a `let` with which every server has the router's values, also those of `$rand`."""
-    return {name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]} for name in names}
 
 
 def _has_no_collation(placement: ChunkMap | Target) -> bool:
@@ -309,10 +303,8 @@ async def _open_on(
         targets = await ports.routing.endpoints(placement, shards)
     else:
         targets = [(placement.channel, placement.routed)]
-    if work is not None:  # a cursor's replies have no statistics
-        inner = {name: value for name, value in command.items() if name not in GENERIC_FIELDS}
-        explain = {"explain": inner, "verbosity": "executionStats", **ports.passthrough.for_read()}
-        work.add(await ports.passthrough.run_on_each(targets, db, explain))
+    if work is not None:
+        work.add(await statistics_of(ports.passthrough, db, command, targets))
     return (await open_shard_cursors(ports.passthrough, db, command, targets))[0]
 
 
@@ -428,8 +420,8 @@ async def open_pipeline(
     if isinstance(first, ShardSearch) and uses_synonyms(first.serialize()):
         first.synonyms = await _read_synonyms(ports, body, first.search.query.index)
     if body.get("let"):
-        body = {**body, "let": _as_literals(body["let"], run.env)}
-    join = await ShardJoin.of(ports, body, split, run)
+        body = {**body, "let": as_literals(body["let"], run.env)}
+    join = await ShardJoin.of(ports, body, split)
     command = shard_command(body, split, shape_hash) | ports.passthrough.for_read()
     try:
         streams = await _open_on(ports, placement, shards, body["$db"], command, run.work)
@@ -443,7 +435,7 @@ async def open_pipeline(
         return await open_pipeline(ports, body, placement, shards, plain, run, shape_hash)
     merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, run.env)
     if join is not None:
-        return join.run(_closing(merged, streams))
+        return join.run(_closing(merged, streams), run)
     if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():
         from psdb_query.columnar.stages.model import as_columns
 

@@ -5,10 +5,15 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.meta import with_scores
 from psdb_query.stages.ports import Batch, PipelinePorts
+from psdb_router.passthrough import Passthrough
 from psdb_router.reads.merged_cursors import ShardCursor
+from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.peers.shards import Shard
 
 BATCH_DOCUMENTS: Final = 1000
 
@@ -26,3 +31,15 @@ async def documents_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterat
         for start in range(0, len(raws), BATCH_DOCUMENTS):
             yield with_scores(bson_codec.decode_all(raws[start : start + BATCH_DOCUMENTS]))
             await ports.yield_point(min(BATCH_DOCUMENTS, len(raws) - start))
+
+
+async def statistics_of(
+    passthrough: Passthrough,
+    db: str,
+    command: Document,
+    targets: list[tuple[Shard, RoutingMetadata | None]],
+) -> list[Document]:
+    """Explain a command on some shards, because the replies of a cursor have no statistics."""
+    inner = {name: value for name, value in command.items() if name not in GENERIC_FIELDS}
+    explain = {"explain": inner, "verbosity": "executionStats", **passthrough.for_read()}
+    return await passthrough.run_on_each(targets, db, explain)

@@ -1,39 +1,54 @@
-"""Runs a `$lookup`, and the `$group` behind it, on the shard that has the joined collections.
+"""Runs a `$lookup`, and the `$group` behind it, on the shards that have the joined documents.
 
 The router sends blocks of its input there, and receives only partial groups. It thus never handles
-the joined documents, and the shard routes no request. A block is an ordinary `aggregate` over
-`$documents`. If a collection moves meanwhile, the router runs the same stages on the block itself.
+the joined documents, and no shard routes a request. A block is an ordinary `aggregate` over
+`$documents`. A join on a shard key has one block for each shard. The router runs the same stages
+itself on documents whose matches may lie on several shards, or have moved meanwhile.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable
+from itertools import compress
 from typing import Final, Protocol
 
+from bson.binary import Binary
+from bson.datetime_ms import DatetimeMS
+from bson.int64 import Int64
+from bson.objectid import ObjectId
 from msgspec import Struct
 
+from psdb_base.documents import paths
 from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.accumulators.table import UNORDERED
 from psdb_query.pipeline_split import SplitPipeline, split_join
 from psdb_query.sizes import size_of
+from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.joins.hash_join import local_values
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.subqueries import may_serve
 from psdb_query.stages.model import Run, close, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.statistics import Report
+from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache
-from psdb_router.catalog.routing_table import RoutingTable, on_primary_shard
-from psdb_router.catalog.stale_retry import retry_on_stale
+from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
 from psdb_router.passthrough import Passthrough
-from psdb_router.pipelines.shard_batches import BATCH_DOCUMENTS, documents_of
+from psdb_router.pipelines.shard_batches import BATCH_DOCUMENTS, documents_of, statistics_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
-from psdb_server.peers.shards import Shard
 
 _BLOCK_BYTES: Final = 128 * 1024
 _SENT_BYTES_MAX: Final = 2 * 1024 * 1024
 """Sizes are estimates, which count a character as one byte."""
 _VARIABLE: Final = "psdbJoinedBlock"
 """Holds a block, so that the shard compiles the pipeline once."""
+_ROUTER: Final = ""
+_ROUTED_TYPES: Final = frozenset((Binary, DatetimeMS, Int64, ObjectId, bytes, int, str))
+"""A value of these types has the same shard key as everything that it matches."""
 
 
 class Routing(Protocol):
@@ -45,75 +60,93 @@ class Routing(Protocol):
 
 
 class ShardJoin(Struct, frozen=True):
-    """One execution of the two results of `split_join`, for an `aggregate` command body."""
+    """One execution of the two results of `split_join`, for an `aggregate` command body.
+
+    Attributes:
+        targets: The shards that join, with the versions of the joined collections.
+        route: Returns the shard with all matches of each document, or `_ROUTER`.
+    """
 
     ports: Routing
     body: Document
     partial: Pipeline
     merger: Pipeline
-    context: Run
+    targets: dict[str, RoutingMetadata]
+    route: Callable[[Batch], list[str]] | None
 
     @staticmethod
-    async def of(
-        ports: Routing, body: Document, split: SplitPipeline, run: Run
-    ) -> ShardJoin | None:
-        """Return None if the router must join, as for `explain`, which counts each stage's work."""
-        if not split.is_plain or run.report is not None or run.work is not None:
+    async def of(ports: Routing, body: Document, split: SplitPipeline) -> ShardJoin | None:
+        """Return None if the router must join."""
+        if type(body["aggregate"]) is not str or not split.is_plain:
             return None
-        op = ports.passthrough.op
+        if (parts := split_join(split.merger)) is None:
+            return None
+        op, context = ports.passthrough.op, split.merger.context.expressions
         if op.transaction or op.snapshot or ports.passthrough.body.get("apiStrict"):
             return None  # these restrict a command without a collection
-        if _VARIABLE in run.env or (parts := split_join(split.merger)) is None:
+        if _VARIABLE in context.variables or any(db != body["$db"] for db, _ in parts[0].foreign):
             return None
-        join = ShardJoin(ports, body, *parts, run)
-        is_possible = await join.endpoint() is not None and await join.has_indexes()
-        return (
-            join if is_possible and split.merger.context.expressions.uses("joinOnShard") else None
-        )
+        placements = {".".join(ns): await ports.routing.find(*ns) for ns in parts[0].foreign}
+        if isinstance(first := next(iter(placements.values())), ChunkMap):
+            name, route = "joinByShardKey", _route_by_shard_key(parts[0], first)
+            owners = first.owners if route else ()
+            targets = {shard: _sources({first.ns: first.routed(shard)}) for shard in owners}
+        else:
+            name, route, targets = "joinOnShard", None, _primary_shard(placements)
+        if targets and await _has_indexes(ports.indexes, parts[0]) and context.uses(name):
+            return ShardJoin(ports, body, *parts, targets, route)
+        return None
 
-    async def endpoint(self) -> tuple[Shard, RoutingMetadata] | None:
-        """Return the primary shard and the versions to check, if it has all joined collections."""
-        channels, sources = set(), []
-        for db, name in self.partial.foreign:
-            target = await self.ports.routing.find(db, name)
-            if db != self.body["$db"] or not on_primary_shard(target):
-                return None
-            if target.is_foreign or target.routed is None:
-                return None
-            channels.add(target.channel)
-            sources.append({"ns": f"{db}.{name}", **target.routed.document})
-        return (channels.pop(), RoutingMetadata(sources=sources)) if len(channels) == 1 else None
+    def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        return self.merger.run(self._partial_groups(source, run), run)
 
-    async def has_indexes(self) -> bool:
-        """Return whether each join has an index. Otherwise every block would repeat a scan."""
-        collation = self.partial.context.expressions.collation
-        for stage in self.partial.stages:
-            if isinstance(stage, LookupStage) and stage.equality is not None:
-                specs = await self.ports.indexes.of(stage.database, stage.collection)
-                if not any(may_serve(spec, stage.equality[1], [], collation) for spec in specs):
-                    return False
-        return True
+    def explain(self, report: Report) -> list[Document]:
+        """Return the stages that replace those of the router's part."""
+        remote = [
+            report.describe(each) | {"runsOn": [*self.targets]} for each in self.partial.stages
+        ]
+        return [*remote, *map(report.describe, self.merger.stages)]
 
-    def run(self, source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
-        return self.merger.run(self._partial_groups(source), self.context)
-
-    async def _partial_groups(self, source: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
+    async def _partial_groups(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         try:
-            async for block, size in _blocks(source):
-                cursor = await self._send(block) if size <= _SENT_BYTES_MAX else None
+            async for shard, block in self._blocks(source):
+                cursor = None if shard == _ROUTER else await self._send(shard, block, run)
                 if cursor is None:
-                    async for batch in self.partial.run(rechunk(block), self.context):
+                    async for batch in self.partial.run(rechunk(block), run):
                         yield batch
                     continue
                 try:
-                    async for batch in documents_of(cursor, self.context.ports):
+                    async for batch in documents_of(cursor, run.ports):
                         yield batch
                 finally:
                     await cursor.close()
         finally:
             await close(source)
 
-    async def _send(self, block: Batch) -> ShardCursor | None:
+    async def _blocks(self, source: AsyncIterator[Batch]) -> AsyncIterator[tuple[str, Batch]]:
+        """Regroup batches into blocks, and yield each with the server that is to join it."""
+        blocks: dict[str, Batch] = defaultdict(list)
+        sizes: Counter[str] = Counter()
+        async for batch in source:
+            for shard, part in self._partition(batch).items():
+                blocks[shard] += part
+                sizes[shard] += size_of(part)
+                if sizes[shard] >= _BLOCK_BYTES:
+                    is_small = sizes.pop(shard) <= _SENT_BYTES_MAX
+                    yield shard if is_small else _ROUTER, blocks.pop(shard)
+        for shard, block in blocks.items():
+            yield shard, block
+
+    def _partition(self, batch: Batch) -> dict[str, Batch]:
+        if self.route is None:
+            return dict.fromkeys(self.targets, batch)
+        parts: dict[str, Batch] = defaultdict(list)
+        for shard, document in zip(self.route(batch), batch, strict=True):
+            parts[shard].append(document)
+        return parts
+
+    async def _send(self, shard: str, block: Batch, run: Run) -> ShardCursor | None:
+        """Open a cursor on the partial groups of a block. Return None if `targets` is stale."""
         body, passthrough = self.body, self.ports.passthrough
         variables: Document = body.get("let") or {}
         command: Document = {
@@ -125,24 +158,78 @@ class ShardJoin(Struct, frozen=True):
             **{name: body[name] for name in ("allowDiskUse", "collation") if name in body},
             **passthrough.for_read(),
         }
-
-        async def attempt() -> ShardCursor | None:
-            if (endpoint := await self.endpoint()) is None:
+        try:
+            target = await self.ports.routing.shard(shard), self.targets[shard]
+            if run.report is not None or run.work is not None:
+                self._record(
+                    (await statistics_of(passthrough, body["$db"], command, [target]))[0], run
+                )
+            return (await open_shard_cursors(passthrough, body["$db"], command, [target]))[0][0]
+        except MongoError as error:
+            ns = ".".join(self.partial.foreign[0])
+            if error.code == Code.SHARD_NOT_FOUND or self.ports.routing.invalidate_for(error, ns):
                 return None
-            return (await open_shard_cursors(passthrough, body["$db"], command, [endpoint]))[0][0]
+            raise
 
-        return await retry_on_stale(self.ports.routing, ".".join(self.partial.foreign[0]), attempt)
+    def _record(self, explained: Document, run: Run) -> None:
+        """Add a shard's work on one block to the statistics of an `explain`."""
+        if run.work is not None:
+            run.work.add(explained)
+        if run.report is not None:  # the shard's list starts with the stages of `$documents`
+            for stage, shown in zip(
+                self.partial.stages[::-1], explained["stages"][::-1], strict=False
+            ):
+                run.report.add(stage, shown)
 
 
-async def _blocks(source: AsyncIterator[Batch]) -> AsyncIterator[tuple[Batch, int]]:
-    """Combine batches, and yield each block with its size in bytes."""
-    block: Batch = []
-    size = 0
-    async for batch in source:
-        block += batch
-        size += size_of(batch)
-        if size >= _BLOCK_BYTES:
-            yield block, size
-            block, size = [], 0
-    if block:
-        yield block, size
+def _sources(versions: dict[str, RoutingMetadata]) -> RoutingMetadata:
+    return RoutingMetadata(sources=[{"ns": ns, **each.document} for ns, each in versions.items()])
+
+
+def _primary_shard(placements: dict[str, ChunkMap | Target]) -> dict[str, RoutingMetadata]:
+    """Return the primary shard as the only target if it has all the collections, or else none."""
+    shards, versions = set(), {}
+    for ns, target in placements.items():
+        if not on_primary_shard(target) or target.is_foreign or target.routed is None:
+            return {}
+        shards.add(target.shard)
+        versions[ns] = target.routed
+    return {shards.pop(): _sources(versions)} if len(shards) == 1 else {}
+
+
+def _route_by_shard_key(partial: Pipeline, chunks: ChunkMap) -> Callable[[Batch], list[str]] | None:
+    """Return the `route` for a single join on the shard key, if the order of input is irrelevant.
+
+    The matches of a value are all in one chunk, so its owner meets no orphans.
+    """
+    join, *others, group = partial.stages
+    assert isinstance(join, LookupStage)
+    assert isinstance(group, GroupStage)
+    local, foreign = join.equality or ("", "")
+    if chunks.pattern.names != (foreign,) or "." in foreign or "timeseriesFields" in chunks.row:
+        return None
+    names = {accumulator.name for accumulator in group.accumulators.values()}
+    if any(stage.foreign for stage in others) or not names <= UNORDERED:
+        return None
+    parts = paths.split(local)
+    types = _ROUTED_TYPES - {str} if partial.context.expressions.collation else _ROUTED_TYPES
+
+    def route(batch: Batch) -> list[str]:
+        values = [local_values(document, parts) for document in batch]
+        has_key = [len(each) == 1 and type(each[0]) in types for each in values]
+        keys = [{foreign: each[0]} for each in compress(values, has_key)]
+        owners = iter(chunks.shards_for_inserts(keys))
+        return [next(owners) if is_routed else _ROUTER for is_routed in has_key]
+
+    return route
+
+
+async def _has_indexes(indexes: IndexCache, partial: Pipeline) -> bool:
+    """Return whether each join has an index. Otherwise every block would repeat a scan."""
+    collation = partial.context.expressions.collation
+    for stage in partial.stages:
+        if isinstance(stage, LookupStage) and stage.equality is not None:
+            specs = await indexes.of(stage.database, stage.collection)
+            if not any(may_serve(spec, stage.equality[1], [], collation) for spec in specs):
+                return False
+    return True

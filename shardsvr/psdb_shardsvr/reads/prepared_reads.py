@@ -258,7 +258,7 @@ def _read_of_stages(
     stages, read = list(map(stage_of, specs)), PreparedRead(collection.collation)
     if not SUPPORTED_STAGES.issuperset([name for name, _ in stages]):
         raise ValueError
-    _take_selection(stages, read)
+    _take_selection(stages, read, place)
     if stages:
         read.stages = prepare_pipeline(contexts, collection, specs[-len(stages) :], source, place)
         read.needed = read.stages.needed
@@ -270,7 +270,7 @@ def stage_of(stage: Any) -> tuple[str, Any]:
     return next(iter(stage.items())) if type(stage) is dict and len(stage) == 1 else ("", None)
 
 
-def _take_selection(stages: list[tuple[str, Any]], read: PreparedRead) -> None:
+def _take_selection(stages: list[tuple[str, Any]], read: PreparedRead, place: str) -> None:
     """Remove the leading stages that need no compilation, and add their effect to a read."""
 
     def is_next(name: str) -> bool:
@@ -285,14 +285,16 @@ def _take_selection(stages: list[tuple[str, Any]], read: PreparedRead) -> None:
     if is_next("$project") and len(stages) == 1 and has_only_fields(stages[0][1]):
         read.projector = Projector(compile_project(stages.pop(0)[1], DEFAULT_CONTEXT), {})
         read.needed = read.projector.projection.paths
-    elif not read.order and len(stages) == 1 and (counted := _count_result(*stages[0])):
+    elif not read.order and len(stages) == 1 and (counted := _count_result(*stages[0], place)):
         read.order, read.needed, (read.others, read.counted) = COUNT, frozenset(), counted
         stages.clear()
 
 
-def _count_result(name: str, spec: Any) -> tuple[Document, str] | None:
+def _count_result(name: str, spec: Any, place: str) -> tuple[Document, str] | None:
     """Return the other fields and the name of the count, if a stage does nothing but count."""
     others: Document = {}
+    if place == "internal" and type(spec) is dict:  # the partial state of a count is the count
+        spec = {key: value for key, value in spec.items() if key != "$willBeMerged"}
     if name == "$group" and type(spec) is dict and len(spec) == 2:
         if type(spec.get("_id", "")) not in (int, NoneType):
             return None

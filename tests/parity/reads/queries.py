@@ -241,11 +241,24 @@ class Pipeline:
 
     def join_and_group(self):
         foreign = self.query.collection()
-        if self._nested(foreign, self.rows) is not None:
-            equality = {"localField": ("k", "t", "o.x"), "foreignField": "_id"}
-            self.add({"$lookup": {"from": foreign, **equality, "as": "j"}})
-            self.add({"$set": {"t": {"$first": "$j.t"}}})
+        if (inner := self._nested(foreign, self.rows)) is None:
+            return
+        spec = {
+            "localField": ("k", "t", "n", "o.x", "r.x", "v"),
+            "foreignField": ("_id", "_id", "k"),
+        }
+        if self.chance(0.2):
+            spec["pipeline"] = inner.grow().stages
+        self.add({"$lookup": {"from": foreign, **spec, "as": "j"}})
+        self.add({"$set": {"t": ({"$max": "$j.t"}, {"$size": "$j"})}})
+        if self.chance(0.5):
             self.group()
+        else:
+            self._group({"_id": "$t", "t": {"$sum": "$k"}})
+
+    def group_by_shard_key(self):
+        self._group({"_id": {"k": "$k", "id?": "$_id"}, "t": {"$sum": "$t"}})
+        self.add({"$set": {"k": "$_id.k"}})
 
     def graph_lookup(self):
         foreign = self.query.collection()
@@ -287,13 +300,14 @@ STAGES = {
     Pipeline.project: 2,
     Pipeline.unwind: 1,
     Pipeline.group: 3,
+    Pipeline.group_by_shard_key: 2,
     Pipeline.group_ends: 3,
     Pipeline.count: 1,
     Pipeline.window: 0.5,
     Pipeline.reshape: 0.5,
     Pipeline.bucket: 0.5,
     Pipeline.lookup: 7,
-    Pipeline.join_and_group: 2,
+    Pipeline.join_and_group: 4,
     Pipeline.graph_lookup: 0.5,
     Pipeline.union: 2,
     Pipeline.facet: 1.5,

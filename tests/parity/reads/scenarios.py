@@ -32,6 +32,7 @@ class Scenario:
         plain: The script for a reference, which has no shards and no secondary indexes.
         placed: The script with the same queries for the subject.
         descriptions: The placement and the indexes at each query.
+        moves: The `moveRange` commands to repeat in turn while the subject reads.
     """
 
     def __init__(self, seed):
@@ -40,6 +41,7 @@ class Scenario:
         self.plain, self.placed, self.queries, self.descriptions = [], [], [], []
         self._sizes = source.expand({"c": (6, 12, 24), "f": LARGE if self.is_large else (4, 8, 16)})
         self._stored, self._collations, self._placements = {}, {}, {}
+        self.moves = []
         if self.sharded:
             self._admin(enableSharding=DATABASE, primaryShard="shard0")
             self._admin(enableSharding=OTHER_DATABASE, primaryShard="shard1")
@@ -93,7 +95,10 @@ class Scenario:
         self._admin(
             moveRange=ns, min=low, max=high, toShard="shard1", waitForDelete=not has_orphans
         )
-        return key, "orphans" * has_orphans
+        if is_moving := source.chance(0.4):
+            move = {"moveRange": ns, "min": low, "max": high}
+            self.moves += [move | {"toShard": shard} for shard in ("shard0", "shard1")]
+        return key, "orphans" * has_orphans, "moving" * is_moving
 
     def _add_round(self):
         source = self._source

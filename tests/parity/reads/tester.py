@@ -19,6 +19,7 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from parity.reads import scripts
+from parity.reads.migrations import MovingSender
 from parity.reads.queries import UNORDERED
 from parity.reads.scenarios import Scenario
 from parity.seeds import run_seeds
@@ -53,7 +54,7 @@ def compare(seed, uses, mongodb=None):
     parameters = {DISABLED: rng.sample(sorted(SWITCHES), rng.choice([0, 0, 0, 5]))}
     with shrunk(thresholds), simulated(sharded=scenario.sharded, parameters=parameters) as running:
         subject = running[0]
-        actual = list(scripts.run(scripts.sender(subject), scenario.placed))
+        actual = list(scripts.run(MovingSender(subject, scenario.moves, uses), scenario.placed))
         for node in subject.primaries + [subject.entry.node] * scenario.sharded:
             uses.update(node.optimizations.uses())
     return len(actual), [
@@ -158,6 +159,7 @@ def main(arguments, *, needs_all=True):
         return int(failed)
     with MongoDB(Topology.STANDALONE, find_mongod()) if options.mongodb else nullcontext() as other:
         failed = run_seeds(__doc__, arguments, lambda seed: compare(seed, counts, other))
+    print({name: counts[name] for name in ("migrations", "reads during migrations")})
     print("Uses:", {name: int(counts[name]) for name in QUERY_OPTIMIZATIONS})
     if unused := [name for name in QUERY_OPTIMIZATIONS if not counts[name]]:
         print("Never used:", *unused)

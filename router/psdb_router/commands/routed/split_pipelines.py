@@ -24,6 +24,7 @@ from psdb_router.pipelines.execution import (
     split_for,
     target_shards,
 )
+from psdb_router.pipelines.shard_joins import ShardJoin
 from psdb_router.reads.batches import first_batch
 from psdb_router.reads.collection_options import with_default_collation
 from psdb_router.reads.explain import server_info, shared_fields
@@ -89,14 +90,16 @@ async def explain(
             routed,
         )
         parts[shard] = {"host": router.routing.host_of(shard), **without_times(reply)}
+    ports = router.pipeline_ports(passthrough)
+    join = await ShardJoin.of(ports, body, split)
     if verbosity != "queryPlanner" and split.merger.stages:
-        ports = router.pipeline_ports(passthrough)
         run = replace(ports.start(split.merger, env), report=report)
         async for _ in await open_pipeline(ports, body, placement, shards, split, run, shape_hash):
             pass
+    merging = [*map(report.describe, split.merger.stages)] if join is None else join.explain(report)
     return {
         "mergeType": "router",
-        "splitPipeline": split.explain(report),
+        "splitPipeline": split.explain(merging),
         "shards": parts,
         "serverInfo": server_info(router.host),
         **shared_fields(parts),

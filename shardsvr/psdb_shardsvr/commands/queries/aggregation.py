@@ -12,6 +12,7 @@ from psdb_query.context import Collation, Env
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.meta import check_score_details, wanted_meta
+from psdb_query.stages.model import close
 from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
@@ -28,6 +29,7 @@ from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, no_score
 from psdb_shardsvr.reads.read import read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
+from psdb_shardsvr.sharding.scope import Scope
 from psdb_store.records.collection import Collection
 
 
@@ -116,6 +118,8 @@ class Aggregation:
         if collection is None and (match := self.pipeline.match) is not None:
             check_no_text(match.filter, f"{request.db}.{name}")
         scope = member.versions.scope(request, name) if name is not None else None
+        joined = self.pipeline.foreign if name is None and args.get("fromRouter") else ()
+        self._joined = [member.versions.scope(request, other) for _, other in joined]
         self.ports = ports_for(
             request, scope, validates=not args.get("bypassDocumentValidation", False)
         )
@@ -130,7 +134,26 @@ class Aggregation:
         """Plan and start the pipeline; see `run_stages`."""
         default = self.ports.runner.parameters["allowDiskUseByDefault"]
         run = self.ports.start(self.env, allow_disk_use=self.args.get("allowDiskUse", default))
-        return self.ports.run(self.collection, self.pipeline, self.plan(), run, encodes=encodes)
+        batches = self.ports.run(self.collection, self.pipeline, self.plan(), run, encodes=encodes)
+        return _checking_versions(batches, self._joined) if self._joined else batches
+
+
+async def _checking_versions(
+    groups: AsyncIterator[Batch], joined: list[Scope]
+) -> AsyncIterator[Batch]:
+    """Reject a router's block of a join if a collection has moved while it was read.
+
+    A range deletion does not wait for readers on secondaries. All reads precede the first group.
+    """
+    try:
+        batch = await anext(groups, None)
+        for scope in joined:
+            scope.check()
+        while batch is not None:
+            yield batch
+            batch = await anext(groups, None)
+    finally:
+        await close(groups)
 
 
 def _check_local(
