@@ -7,8 +7,7 @@ tasks at each `yield`. It reads a snapshot, which those tasks do not change.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Mapping
-from collections.abc import Set as AbstractSet
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -17,6 +16,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 
 if TYPE_CHECKING:
+    from psdb_query.columnar.segments import Ints
     from psdb_query.search.segments.contents import SegmentedContents
 
 T = TypeVar("T")
@@ -67,7 +67,7 @@ class Scope(Struct, frozen=True):
             the server may read more.
     """
 
-    excluded: AbstractSet[int] = frozenset()
+    excluded: Sequence[int] | Ints = ()
     shard: str = ""
     limit: int | None = None
 

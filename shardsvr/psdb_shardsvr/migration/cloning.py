@@ -10,7 +10,7 @@ from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import LARGE_BYTES
-from psdb_base.sharding.shard_keys import KeyPattern, Ranges
+from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection
@@ -54,24 +54,6 @@ def _first_slice(records: list[Record]) -> tuple[list[Record], list[Record], int
     count = units.fitting(sizes)
     weight = YIELD_DOCUMENTS if sum(sizes) >= LARGE_BYTES else count
     return records[:count], records[count:], weight
-
-
-async def rids_in(
-    collection: Collection, pattern: KeyPattern, ranges: Ranges, pause: Callable[[int], Any]
-) -> AsyncIterator[list[int]]:
-    """Yield the ids of the records in a set of ranges. With an index, no record is read."""
-    index = shard_index(collection, pattern)
-    if index is None:
-        for records in collection.batches(YIELD_DOCUMENTS):
-            yield [record.rid for record in records if ranges.contains(pattern.key(record.peek()))]
-            await pause(len(records))
-        return
-    for start, high in ranges.pairs:
-        rids, low = index.rids_between(start, high, YIELD_DOCUMENTS)
-        while rids:
-            yield rids
-            await pause(len(rids))
-            rids, low = index.rids_between(low, high, YIELD_DOCUMENTS)
 
 
 async def _by_scan(

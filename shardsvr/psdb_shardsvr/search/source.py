@@ -4,22 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_base.sharding.shard_keys import Ranges
+from psdb_base.numpy_support import has_numpy
 from psdb_query.search import model
+from psdb_shardsvr import search
 from psdb_shardsvr.catalog.collections import dropped
-from psdb_shardsvr.migration.cloning import rids_in
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_store.records.collection import Collection
 
 if TYPE_CHECKING:
     from psdb_query.search.segments.contents import SegmentedContents
-
-_ALL_KEYS: Final = Ranges([(b"", b"\xff" * 64)])
 
 
 class LocalSource:
@@ -54,8 +52,10 @@ class LocalSource:
         """See `SearchSource.open`."""
         collection = self._collection
         # The orphans are listed first, so that the index learns of those deleted meanwhile.
-        last_listed = collection.next_rid - 1
-        orphans = await self._orphans()
+        orphans = None
+        if self._guard is not None and has_numpy():
+            orphans = search.orphans.Orphans(collection, self._guard)
+            await orphans.list_stored(self._pause)
         while True:
             index = self._indexes.of(collection).get(name)
             if index is None or index.is_pending:
@@ -75,26 +75,11 @@ class LocalSource:
                 raise model.search_error(f"The search index '{name}' has failed. {index.failure}")
         if not isinstance(synonyms, bool):
             opened.synonyms.supply(synonyms)
-        if self._guard is not None and not self._guard.hides_nothing:
-            owns = self._guard.ownership.owns
-            arrived = collection.scan(last_listed, collection.next_rid - last_listed)
-            orphans.update(record.rid for record in arrived if not owns(record.peek()))
-        return opened.contents, model.Scope(orphans, self._shard if is_partial else "", limit)
+        excluded = () if orphans is None else orphans.ids()
+        return opened.contents, model.Scope(excluded, self._shard if is_partial else "", limit)
 
     async def _pause(self) -> None:
         await self._ports.yield_point(YIELD_DOCUMENTS)
-
-    async def _orphans(self) -> set[int]:
-        """Return the ids of the records outside the ranges that this shard owns."""
-        found: set[int] = set()
-        if self._guard is not None and not self._guard.hides_nothing:
-            own = self._guard.ownership
-            foreign = _ALL_KEYS.minus(own.ranges)
-            async for rids in rids_in(
-                self._collection, own.pattern, foreign, self._ports.yield_point
-            ):
-                found.update(rids)
-        return found
 
     def fetch(self, keys: list[int]) -> list[Document | None]:
         """See `SearchSource.fetch`. Raises QueryPlanKilled (175) if the collection was dropped."""

@@ -81,7 +81,7 @@ def test_results_equal_a_naive_search_under_writes(seed: int) -> None:
             orphans = set(rng.sample(range(1, 200), rng.choice([0, 50])))
             owned = {key: doc for key, doc in documents.items() if key not in orphans}
             scores = kit.vector_scores(owned, stage["$vectorSearch"], similarity)
-            kit.assert_best(search(contents, stage, Scope(orphans)), scores, limit)
+            kit.assert_best(search(contents, stage, Scope([*orphans])), scores, limit)
 
 
 @pytest.mark.usefixtures("small_slices")

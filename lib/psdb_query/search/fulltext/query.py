@@ -88,10 +88,10 @@ class FullTextQuery(Struct, frozen=True, kw_only=True):
 
     def matches(self, searcher: Searcher, scope: Scope) -> Clause:
         matches = yield from self.operator(searcher)
-        if not scope.excluded:
+        if not len(scope.excluded):
             return matches
         keys = searcher.keys(matches.docs)
-        return matches.select(~np.isin(keys, np.fromiter(scope.excluded, np.int64)))
+        return matches.select(~np.isin(keys, np.asarray(scope.excluded)))
 
     def combine(self, summaries: list[Document]) -> Document:
         if not summaries:

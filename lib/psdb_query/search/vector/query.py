@@ -72,7 +72,7 @@ class VectorQuery:
         field = self._check(contents)
         snapshot, level = contents.snapshot(), contents.level_of(self._path)
         columns = snapshot.columns(level, self._path, self._vector.dtype.char)
-        orphans = np.sort(np.fromiter(scope.excluded, np.int64, len(scope.excluded)))
+        orphans = np.sort(np.asarray(scope.excluded, np.int64))
         similarity = similarity_to(field.similarity, self._vector)
         scan = Scan(snapshot, columns, similarity, partial(self._eligible, orphans))
         if level == NESTED:
