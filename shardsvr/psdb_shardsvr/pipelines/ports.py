@@ -32,6 +32,7 @@ from psdb_shardsvr.pipelines.execution import run_stages
 from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import scan_report
 from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
+from psdb_shardsvr.planning.lookup_plans import KEYS_MAX
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.geo_near import geo_index
@@ -318,21 +319,33 @@ class Foreign:
         self, path: str, values: list[Any], context: CompileContext, run: Run
     ) -> Batch | None:
         """Fetch the documents with some values, or return None if the planner would scan."""
-        ports, spec = self._ports, equals_any(path, values)
-        collection = self._collection
-        if collection is None:
+        if (collection := self._collection) is None:
             return None
         if not context.table_scans:  # the planner rejects the query unless an index serves it
-            query = compile_pipeline([{"$match": spec}], context, database=self._db)
+            match = {"$match": equals_any(path, values)}
+            query = compile_pipeline([match], context, database=self._db)
             return [document async for batch in self.run(query, run) for document in batch]
-        if self.index_for(path, values, context.collation) and context.uses("indexJoin"):
-            plan = ports.plan(collection, Read(context, run.env, spec), is_nested=True)
-            if plan is not None and not (plan.access and plan.access.scans_collection):
-                batches = plan.open().batches(lambda: ports.op)
-                found = [each async for records in batches for each in documents_of(records)]
-                plan.charge(ports.op, run.work)
-                await ports.yield_point(len(values))
-                return found
-        if not collection.is_view:
+        found = None
+        if (index := self.index_for(path, values, context.collation)) and context.uses("indexJoin"):
+            # With one match for each value, a slice needs no planning.
+            is_one_to_one = index.unique and len(index.key_pattern) == 1 and not index.multikey
+            step = KEYS_MAX if is_one_to_one else len(values) or 1
+            specs = [equals_any(path, values[at : at + step]) for at in range(0, len(values), step)]
+            found = await self._read_indexed([Read(context, run.env, spec) for spec in specs], run)
+            await self._ports.yield_point(len(values))
+        if found is None and not collection.is_view:
             scan_report.report(context, collection, {"join on": path})
-        return None
+        return found
+
+    @pausable
+    async def _read_indexed(self, reads: list[Read], run: Run) -> Batch | None:
+        """Return the documents of some reads, or None if one would scan the collection."""
+        ports, found = self._ports, []
+        for read in reads:
+            plan = ports.plan(self._collection, read, is_nested=True)
+            if plan is None or (plan.access and plan.access.scans_collection):
+                return None
+            async for records in plan.open().batches(lambda: ports.op):
+                found += documents_of(records)
+            plan.charge(ports.op, run.work)
+        return found

@@ -12,9 +12,10 @@ from typing import Any
 from psdb_base.documents import paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.scheduling.pausing import pace, paced
-from psdb_query.accumulators.keys import key_of
+from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.context import Collation
 from psdb_query.sizes import sizes_of
+from psdb_query.sorting import column_of
 from psdb_query.stages.model import Run, close
 from psdb_query.stages.ports import Batch
 
@@ -45,6 +46,24 @@ def foreign_keys(
     for value in paced(paths.values_along(doc, parts)):
         found[None if value is MISSING else key_of(value, collation)] = None
     return found
+
+
+def single_values(batch: Batch, parts: tuple[str, ...]) -> list[Any] | None:
+    """Return the one join value of each document, or None if some may have several."""
+    if len(parts) > 1:
+        return None
+    column = column_of(batch, parts[0], None)
+    return column if {list, type(MISSING)}.isdisjoint(map(type, column)) else None
+
+
+def keys_by_position(
+    batch: Batch, parts: tuple[str, ...], collation: Collation | None, start: int = 0
+) -> Iterable[tuple[int, Any]]:
+    """Return the `foreign_keys` of all documents, each with the position of its document."""
+    if (column := single_values(batch, parts)) is not None:
+        return enumerate(paced(keys_of(column, collation)), start)
+    documents = enumerate(paced(batch), start)
+    return ((at, key) for at, doc in documents for key in foreign_keys(doc, parts, collation))
 
 
 class _SearchCache(dict[Any, Batch]):
@@ -83,13 +102,8 @@ class HashTable:
     def add(self, batch: Batch) -> None:
         positions = self._positions
         self._cache.clear()
-        for at, doc in enumerate(paced(batch), len(self.documents)):
-            for key in foreign_keys(doc, self._parts, self._collation):
-                found = positions.get(key)
-                if found is None:
-                    positions[key] = [at]
-                else:
-                    found.append(at)
+        for at, key in keys_by_position(batch, self._parts, self._collation, len(self.documents)):
+            positions.setdefault(key, []).append(at)
         self.documents += batch
 
     async def load(

@@ -18,9 +18,9 @@ index for a range, the sub-pipeline runs as a planned query; see `subqueries`.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from functools import cached_property
-from itertools import islice
+from itertools import chain
 from math import inf
 from typing import Any, Final, Protocol
 
@@ -37,8 +37,12 @@ from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.expressions.volatility import is_nondeterministic, is_random
 from psdb_query.sizes import sizes_of
-from psdb_query.sorting import column_of
-from psdb_query.stages.joins.hash_join import HashTable, local_values
+from psdb_query.stages.joins.hash_join import (
+    HashTable,
+    keys_by_position,
+    local_values,
+    single_values,
+)
 from psdb_query.stages.joins.subqueries import equals_any, has_many_matches, restricted
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
@@ -214,21 +218,23 @@ class EqualityJoin(Join):
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
         """Use an index if there is one, otherwise a hash table, otherwise a scan."""
-        if self._table is not None and len(self._parts) == 1:
-            column = column_of(batch, self._parts[0], None)
-            if list not in set(map(type, column)):
-                return self._table.find_each(keys_of(column, self._collation))
+        if (column := single_values(batch, self._parts)) is not None:
+            keys = keys_of(column, self._collation)
+            if self._table is not None:
+                return self._table.find_each(keys)
+            if await self._fetch(zip(keys, column, strict=True)):
+                return list(map(self._cache.__getitem__, keys))
         return await self._matches_of([local_values(doc, self._parts) for doc in batch])
 
     async def _matches_of(self, values: list[list[Any]]) -> list[Batch]:
         wanted = [
             [key_of(value, self._collation) for value in paced(doc_values)] for doc_values in values
         ]
-        if self._mode == "index":
-            found = await self._by_index(values, wanted)
-            if found is not None:
-                return found
-            self._mode, self.builds_results = "hash", False
+        pairs = (
+            zip(paced(keys), own, strict=True) for keys, own in zip(wanted, values, strict=True)
+        )
+        if await self._fetch(chain.from_iterable(pairs)):
+            return [self._cached_matches(*each) for each in zip(values, wanted, strict=True)]
         if self._mode == "hash":
             self._table = self._table or await self._scan(None, self._run.memory_bytes)
             if self._table is None:
@@ -237,35 +243,28 @@ class EqualityJoin(Join):
         assert table is not None
         return [table.find(keys) for keys in wanted]
 
-    async def _by_index(
-        self, values: list[list[Any]], wanted: list[list[Any]]
-    ) -> list[Batch] | None:
-        """Fetch the values that are not cached, then join from the cache. None means no index."""
-        missing = {
-            key: value
-            for doc_values, keys in zip(values, wanted, strict=True)
-            for value, key in zip(paced(doc_values), keys, strict=True)
-            if key not in self._cache
-        }
+    async def _fetch(self, pairs: Iterable[tuple[Any, Any]]) -> bool:
+        """Cache the matches for each key and its value. Return False if there is no index."""
+        if self._mode != "index":
+            return False
+        wanted = dict(pairs)
+        missing = [key for key in paced(wanted) if key not in self._cache]
         if missing and self._cache_bytes > min(_CACHE_BYTES, self._run.memory_bytes):
-            self._cache, self._cache_bytes = {}, 0
-            return await self._by_index(values, wanted)
-        rest = iter(missing.items())
-        while part := dict(islice(rest, LOOKUP_VALUES)):
-            found = await self._foreign.lookup(
-                self._path, [*part.values()], self._context, self._run
-            )
+            self._cache, self._cache_bytes, missing = {}, 0, list(wanted)
+        for start in range(0, len(missing), LOOKUP_VALUES):
+            keys = missing[start : start + LOOKUP_VALUES]
+            values = list(map(wanted.__getitem__, keys))
+            found = await self._foreign.lookup(self._path, values, self._context, self._run)
             if found is None:
-                return None
-            table = HashTable(self._path, self._collation)
-            table.add(found)
+                self._mode, self.builds_results = "hash", False
+                return False
             self._cache_bytes += sizes_of(found)
-            for key in paced(part, 2):
-                self._cache[key] = table.find([key])
-        return [
-            self._cached_matches(doc_values, keys)
-            for doc_values, keys in zip(values, wanted, strict=True)
-        ]
+            fetched: dict[Any, Batch] = {key: [] for key in keys}
+            for at, key in keys_by_position(found, paths.split(self._path), self._collation):
+                if key in fetched:
+                    fetched[key].append(found[at])
+            self._cache |= fetched
+        return True
 
     def _cached_matches(self, values: list[Any], keys: list[Any]) -> Batch:
         """Return the cached matches of one document's values, in ascending order of value."""
