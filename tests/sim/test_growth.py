@@ -1,11 +1,13 @@
 """What a second shard saves, as counts of decoded shard keys and of bytes sent to the router."""
 
+import random
+
 import pytest
 from bson import Int64, MaxKey, MinKey
-from psdb_shardsvr.migration.range_deletion import Readers
 
 from parity.reads import scripts
 from parity.simulated import simulated
+from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.pipelines.ports import Foreign
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_store.columns import cache
@@ -213,3 +215,18 @@ def test_a_large_delete_leaves_fewer_segments(monkeypatch):
         assert segments() == 8
         send("db", {"delete": "c", "deletes": [{"q": {"a": {"$gt": 0}}, "limit": 0}]})
         assert segments() == 2
+
+
+@pytest.mark.workload
+def test_uneven_deletes_leave_no_fragments(monkeypatch):
+    monkeypatch.setattr(cache, "SEGMENT_RECORDS", 512)
+    rng = random.Random(0)
+    with simulated(sharded=False) as (deployment, _):
+        send = scripts.sender(deployment)
+        send("db", {"insert": "c", "documents": [{"a": rng.random()} for _ in range(10_000)]})
+        collection = deployment.primaries[0].storage.engine.collection("db", "c")
+        total = {"$group": {"_id": None, "n": {"$sum": "$a"}}}
+        for kept in (1, 0.5, 0.33, 0.22, 0.11):
+            send("db", {"delete": "c", "deletes": [{"q": {"a": {"$gt": kept}}, "limit": 0}]})
+            send("db", {"aggregate": "c", "pipeline": [total], "cursor": {}})
+            assert len(collection.column_cache._segments) <= 1.5 * collection.count / 512 + 1

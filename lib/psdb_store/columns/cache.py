@@ -54,10 +54,15 @@ class Segment:
         return weight >= SEGMENT_RECORDS or self.data_bytes >= SEGMENT_BYTES
 
     @property
+    def is_sparse(self) -> bool:
+        """Whether a neighbor that is rebuilt should absorb it, rather than end before it."""
+        return not self.is_full or 4 * (len(self.chunk) - len(self.changed)) < 3 * self.count
+
+    @property
     def is_worn(self) -> bool:
         """Whether to rebuild it. This bounds its stamps, its size and the old versions it holds."""
         changes = self.changes + len(self.changed)
-        return changes > max(self.count // 2, _CHANGES_MIN) or self.changed_bytes > SEGMENT_BYTES
+        return changes > max(self.count // 3, _CHANGES_MIN) or self.changed_bytes > SEGMENT_BYTES
 
     def update(self, collection: Collection, removed: list[int], added: list[Any]) -> None:
         """Make the next version of the chunk; see `Chunk.revised`. `added` is from `_existing`."""
@@ -132,6 +137,8 @@ class ColumnCache:
         else:  # include the first few records, which a scan reads before it uses the cache
             start = segments[at - 1].last if at else 0
             segments.insert(at, Segment(start if after - start < SEGMENT_RECORDS else after))
+        while at + 1 < len(segments) and segments[at + 1].is_sparse:
+            segments.pop(at + 1).chunk.is_latest = False
         end = segments[at + 1].after if at + 1 < len(segments) else None
         self._grow(collection, segments[at], end)
 

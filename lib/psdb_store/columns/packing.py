@@ -91,7 +91,8 @@ class Packed(Struct, frozen=True):
     def unpack(self, heap: Heap) -> Column:
         """Return the column. The heap slot of a nested value is its row number."""
         strings = self.strings.split(_SEPARATOR) if isinstance(self.strings, str) else self.strings
-        data = np.broadcast_to(self.data, self.size).astype(np.int64)
+        data = np.empty(self.size, np.int64)
+        data[:] = self.data
         if len(self.tags) == 1:
             column = Column.uniform(int(self.tags[0]), data, strings, heap)
         else:

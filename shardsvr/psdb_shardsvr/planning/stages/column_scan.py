@@ -28,6 +28,8 @@ _LARGE_DOCUMENTS_BYTES: Final = 256 * 1024
 """Columns serve collections of `_DOCUMENTS_MIN` documents, or of fewer that total this size."""
 _PULL_MIN: Final = 256
 """A smaller pull belongs to a query that may need only the first few documents."""
+_RARE: Final = 64
+"""Matches are rare if fewer than one in this many documents is one."""
 _COMPARISONS_MAX: Final = 8
 _FETCHED_MIN: Final = 64
 _DECODED_MAX: Final = 256
@@ -88,7 +90,9 @@ class ColumnScan(CollectionScan):
 
     @pausable
     def pull(self, want: int) -> list[Record]:
-        if want < _PULL_MIN or self._filter is None or not has_numpy():
+        # A scan for all of a few matches will read far, however few are wanted now.
+        is_long = self._query.limit is None and self.works > _RARE * (1 + self.advanced)
+        if (want < _PULL_MIN and not is_long) or self._filter is None or not has_numpy():
             return super().pull(want)
         if not self._column_filter.is_selective:
             return super().pull(want)
@@ -96,8 +100,8 @@ class ColumnScan(CollectionScan):
         # Read ahead as much as was read so far, unless row code follows or a limit is near.
         has_limit = self._query.limit is not None and self._query.sort is None
         is_cautious = rest is not None or (has_limit and 8 * self.advanced > self.works)
-        limit = want if is_cautious else max(want, self.works)
-        if limit > _PULL_MAX and self.is_resting(want):
+        limit = want if is_cautious else None if is_long else max(want, self.works)
+        if (limit is None or limit > _PULL_MAX) and self.is_resting(want):
             return []
         batch = self._pull_columns(limit)
         if batch is None:
