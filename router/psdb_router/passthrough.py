@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import chain, starmap
-from typing import Final
+from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
@@ -100,7 +100,7 @@ class Passthrough:
         op.cancel_when_killed()
 
     @classmethod
-    def of(cls, request: Request) -> Passthrough:
+    def of(cls, request: Request[Any]) -> Passthrough:
         """Create the passthrough of a request, which then no longer counts as forwarded."""
         request.op.forwarded = False
         CHECK.set(request.op.on_steps)

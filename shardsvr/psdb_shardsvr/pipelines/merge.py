@@ -253,7 +253,7 @@ class _Merge:
         spec, collation = statement.query, self._target.collation
         if not SCALAR_TYPES.issuperset(map(type, spec.values())):
             spec = statement.filter
-        elif collation is None and c.is_ordinary:
+        elif collation is None and c.is_ordinary and "idLookup" not in self._context.disabled:
             if (key := id_key(spec, c.collation)) is not None:
                 return c.by_id(key)
         read = Read(self._context, self._env, spec, limit=1)

@@ -101,7 +101,7 @@ class StatementCompiler:
         if sort := source.get("sort"):
             sort, statement.hint = split_natural(sort, statement.hint)
             statement.sorter = statement.compiler.sort(sort) if sort else None
-        if statement.hint is None:
+        if statement.hint is None and "idLookup" not in context.disabled:
             statement.id_key = id_key(spec, context.collation)
         return statement
 

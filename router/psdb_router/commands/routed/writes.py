@@ -76,7 +76,8 @@ def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
 async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run an insert, update or delete on a sharded collection."""
     router, kind = request.node, request.command.name
-    if kind == "insert" and len(chunk_map.owners) == 1 and "_id" not in chunk_map.pattern.names:
+    has_one_target = len(chunk_map.owners) == 1 and "_id" not in chunk_map.pattern.names
+    if kind == "insert" and has_one_target and router.optimizations.allows("bulkInsert"):
         # There is nothing to decide, and the shard checks the keys.
         return await router.forwarder.forward_to(request, chunk_map.owners[0], chunk_map)
     writes = _writes(kind, request.message, request.body)
