@@ -107,6 +107,11 @@ class GrowingCluster:
         used = [_cpu(pid) - at - self._idle.get(pid, 0) * elapsed for pid, at in before.items()]
         return result, [max(seconds, 0.001) for seconds in used]
 
+    def peak_mb(self) -> int:
+        """Return the most resident memory that any server has had. A shard's cache is 1 GB."""
+        texts = [Path(f"/proc/{pid}/status").read_text() for pid in self._servers.pids]
+        return max(int(text.split("VmHWM:")[1].split()[0]) for text in texts) // 1024
+
     def come_to_rest(self) -> None:
         """Wait for checkpoints, and measure the idle use."""
         self._idle = {}
@@ -213,7 +218,8 @@ def grow(
             requests[str(cluster.shards)] = _requests(cluster, answers)
         migrate = partial(cluster.move, 0.25 / shards, 1 / shards, 1, settled=True)
         p99 = [_p99_during(cluster, work) for work in (partial(time.sleep, 2), migrate)]
-        return {"requests": requests, "load": load, "moves": moves, "p99_ms": p99}, answers
+        figures = {"requests": requests, "load": load, "moves": moves, "p99_ms": p99}
+        return figures | {"peak_mb": cluster.peak_mb()}, answers
 
 
 def measure(documents: int, shards: int, *, settled: bool, ranged: bool = False) -> dict[str, Any]:

@@ -295,10 +295,10 @@ the geometric mean of the first six rows, with and without the orphans that dono
 Aggregations need far fewer.
 
 **What does not scale.** A small query without the shard key, like the last two, reaches every
-shard. A join with an unsharded collection loads that collection's shard, and one with a sharded
-collection loads the router. Ordered inserts on a hashed key take a round trip for each run of
-documents on one shard; use `ordered=False`. Inserts with an ascending ranged key all go to the last
-chunk.
+shard. A join with an unsharded collection loads that collection's shard. A join on a shard key
+spreads over the shards if a `$group` follows; any other loads the router. Ordered inserts on a
+hashed key take a round trip for each run of documents on one shard; use `ordered=False`. Inserts
+with an ascending ranged key all go to the last chunk.
 
 ## Loading and moving
 
