@@ -127,6 +127,8 @@ class Pipeline:
             self.rows = min(self.rows, self.stages[-1].get("$limit", self.rows))
 
     def take_all(self):
+        if not self.stages and self.chance(0.5):
+            self.add({"$match": {"$expr": {RANGES: [self.operand(), self.operand()]}}})
         self.add(({"$limit": 10**6}, {"$limit": 10**6}, {"$sample": {"size": 10**6}}))
         self.ordered &= "$limit" in self.stages[-1]
 
