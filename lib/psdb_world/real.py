@@ -308,8 +308,7 @@ class RealDisk:
         worker, begin = self._workers[thread], time.monotonic()
         assert not worker.unfinished, "inline work would overtake queued work"
         if self.durable:  # any sync may be the first to stall
-            future = worker.submit_and_wait(work)
-            return future.result() if future.done() else future
+            return worker.submit_and_wait(work)
         result = work()
         worker.record_duration(time.monotonic() - begin)
         return result

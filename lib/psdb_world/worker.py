@@ -19,7 +19,7 @@ FAST_STREAK_MIN: Final = 8
 WAIT_SECONDS_MAX: Final = 0.008
 """How long it waits at most."""
 
-_Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], threading.Lock | None]"
+_Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any] | None]"
 _current = threading.local()
 
 
@@ -48,26 +48,25 @@ class Worker:
 
     def submit(self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Queue work; return a future on the running loop for its result."""
-        return self._put(work, None)
-
-    def _put(self, work: Callable[[], T], claim: threading.Lock | None) -> asyncio.Future[T]:
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self.unfinished += 1
-        self._queue.put((work, future, claim))
+        self._queue.put((work, future))
         return future
 
-    def submit_and_wait(self, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Like `submit`, but block for a moment. The future is done unless the work is late."""
-        claim = threading.Lock()  # the side that takes it first decides how the result returns
-        future = self._put(work, claim)
+    def submit_and_wait(self, work: Callable[[], T]) -> T | asyncio.Future[T]:
+        """Block a moment for the result of an idle worker. Return a future if the work is late."""
+        self._queue.put((work, None))
         try:
-            outcome = self._awaited.get(timeout=WAIT_SECONDS_MAX)
+            result: T = self._take_awaited()
         except Empty:
-            if claim.acquire(blocking=False):
-                return future
-            outcome = self._awaited.get()
-        self._finish(future, *outcome)
-        return future
+            return self.submit(self._take_awaited)  # which runs after the work
+        return result
+
+    def _take_awaited(self) -> Any:
+        result, failure = self._awaited.get(timeout=WAIT_SECONDS_MAX)
+        if failure is not None:
+            raise failure
+        return result
 
     def record_duration(self, seconds: float) -> None:
         """Record a duration. A slight overrun is penalized little: it is usually CPU contention."""
@@ -85,7 +84,7 @@ class Worker:
     def _run(self) -> None:
         _current.worker = self
         while (item := self._queue.get()) is not None:
-            work, future, claim = item
+            work, future = item
             result: Any = None
             failure: BaseException | None = None
             begin = time.monotonic()
@@ -94,7 +93,7 @@ class Worker:
             except BaseException as error:  # noqa: BLE001 -- raised where the work is awaited
                 failure = error
             self.record_duration(time.monotonic() - begin)
-            if claim is not None and claim.acquire(blocking=False):
+            if future is None:
                 self._awaited.put((result, failure))
             else:
                 self._done.append((future, result, failure))
