@@ -17,6 +17,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router import pipelines
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog import reachability
+from psdb_router.catalog.cluster_time import ClusterTimeFetcher
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.cursors import CursorDirectory, CursorOwners
 from psdb_router.fast_path.selection import FastPathSelector
@@ -36,7 +37,7 @@ from psdb_router.writes.keyless_writes import KeylessWriter
 from psdb_router.writes.sharded_writes import ShardedWriter
 from psdb_server.diagnostics.findings import Finding
 from psdb_server.dispatch.command_table import CommandTable
-from psdb_server.dispatch.middleware import Middleware, MiddlewareStack
+from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_server.peers.pools import pool_counts
@@ -105,9 +106,11 @@ class Router(Node):
         self._pins = Pins(self._all_cursors, self.transactions, self.services)
         self._fast_paths = FastPathSelector(routing, TransactionFastPath(self.transactions))
         in_transaction = partial(run_in_transaction, self.transactions, self._pins)
+        fetcher = ClusterTimeFetcher(routing, clock, self.services)
+        admissions = (Admission("read time", fetcher.admit),) if self.enforces_auth else ()
         self.compose(
-            MiddlewareStack(),
-            MiddlewareStack(middleware=(Middleware("transaction", in_transaction, is_statement),)),
+            MiddlewareStack(admissions),
+            MiddlewareStack(admissions, (Middleware("transaction", in_transaction, is_statement),)),
         )
 
     # -- components built on demand, whose modules are imported on first use -----------------------

@@ -46,10 +46,7 @@ async def become_shard(request: Request[ConfigMember]) -> Reply:
 
 
 async def get_time_key(request: Request[ConfigMember]) -> Reply:
-    """Return the key of cluster times.
-
-    It is generated for the first router that asks, because older routers cannot verify it.
-    """
+    """Return the stored key that signs cluster times. The first request generates it."""
     member = request.node
     if time_key.stored(member.engine) is None:
         async with member.fsync_lock.passage(request.op):

@@ -5,9 +5,10 @@ authentication enabled, a server signs each time it returns with a key that the 
 adopts a client's time only if the signature is valid. A time signed with an unknown key is ignored
 rather than rejected, because keys are rotated one server at a time.
 
-The key is that of the key file, until a server presents its certificate to its peers. Those may
-then have no key file, so it signs with a key that its replica set or its config servers store.
-Every server with TLS accepts both, which lets `clusterAuthMode` change one server at a time.
+A server signs with its key file, which earlier releases can verify too. Without a key file, it uses
+a key that its replica set or its config servers store, and every server with TLS accepts that key.
+While only some servers have a key file, the others receive times that they cannot verify. If a read
+depends on such a time, they fetch the current time from their peers instead.
 """
 
 from __future__ import annotations
@@ -39,15 +40,15 @@ class TimeProofs:
     def __init__(self, world: World) -> None:
         self._keys = {_key_id(key): sha256(key).digest() for key in world.time_keys}
         self._newest = next(iter(self._keys), 0)
-        self._tls = world.tls
         self.needs_stored_key = bool(self._keys) and world.tls is not None
+        self._signs_with_stored_key = self.needs_stored_key and not world.cluster_keys
         self.stored_key: Callable[[], bytes | None] = lambda: None
 
     def prove(self, time: int) -> Proof:
         """Sign a cluster time, given as an integer."""
         if not self._newest:
             return NO_PROOF
-        if self._tls is not None and self._tls.sends_x509 and (key := self.stored_key()):
+        if self._signs_with_stored_key and (key := self.stored_key()):
             return _hash(key, time), _key_id(key)
         return _hash(self._keys[self._newest], time), self._newest
 

@@ -94,6 +94,8 @@ class Admissions:
         after = concern[name]
         if after == Timestamp(0, 0):
             raise MongoError(Code.INVALID_OPTIONS, f"{name} cannot be a null timestamp")
+        if self._clock.number < timestamp_to_int(after) <= request.generic.cluster_time:
+            await self._fetch_time()
         if after > self._clock.now:
             raise MongoError(
                 Code.INVALID_OPTIONS,
@@ -106,6 +108,12 @@ class Admissions:
             await self._storage.engine.committed(self._storage.engine.log_end)
         if request.generic.autocommit is None:  # a transaction waits at its snapshot's time
             await decided(self._storage.engine, request, timestamp_to_int(after))
+
+    async def _fetch_time(self) -> None:
+        """Adopt the primary's cluster time, because the client's has an unknown signature."""
+        replica_set = self._replica_set
+        if replica_set is not None and replica_set.leader and not replica_set.is_primary:
+            await replica_set.heartbeats.send(replica_set.leader.host)
 
     def has_read_time(self, template: RequestTemplate) -> bool:
         """Return whether `afterClusterTime` is committed and no transaction is prepared."""
