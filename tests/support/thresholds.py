@@ -163,7 +163,7 @@ _BY_MODULE = {
     "psdb_router.pipelines.shard_joins": {"_BLOCK_BYTES": SIZES, "_SENT_BYTES_MAX": SIZES},
     "psdb_shardsvr.sharding.orphan_mask": {"_MISSES_MIN": FEW},
     "psdb_router.pipelines.output": {"_BATCH_DOCUMENTS": FEW},
-    "psdb_router.writes.sharded_writes": {"ROUND_STATEMENTS": FEW},
+    "psdb_router.writes.sharded_writes": {"ROUND_BYTES": SIZES, "ROUND_STATEMENTS": FEW},
     "psdb_server.arguments.fields": {"_SHAPES_MAX": FEW},
     "psdb_server.dispatch.templates": {
         "LEARN_EVERY": (1, 2),

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Iterator
 from functools import partial
 from itertools import compress, islice
 from operator import attrgetter
@@ -62,7 +63,17 @@ from psdb_world.futures import gather
 
 ROUND_STATEMENTS: Final = 8192
 """The most statements that are sent at once. This bounds the work on each request and reply."""
+ROUND_BYTES: Final = 16 * 1024 * 1024
+"""A round also ends at this size, since a subrequest is in memory three times while it is sent."""
 _INDEX: Final = attrgetter("index")
+
+
+def _next_round(pending: deque[Write]) -> Iterator[Write]:
+    size = 0
+    for write in islice(pending, ROUND_STATEMENTS):
+        yield write
+        if (size := size + len(write.raw or b"")) >= ROUND_BYTES:
+            return
 
 
 class ShardedWriter(Struct, frozen=True):
@@ -157,7 +168,7 @@ class WriteBatch:
         if pending[0].remaining is not None and isinstance(placement, Target) and placement.moved:
             placement = placement.moved  # the collection was unsharded during a multi-write
         planned = self._plan_inserts(placement, pending)
-        for write in () if planned else islice(pending, ROUND_STATEMENTS):
+        for write in () if planned else _next_round(pending):
             try:
                 shards = self._shards(placement, write)
             except MongoError as error:
@@ -198,7 +209,7 @@ class WriteBatch:
         planned: dict[str, list[Write]] = {}
         if self.ordered or pending[0].kind != "insert" or isinstance(placement, Target):
             return planned
-        for writes in chunks(list(islice(pending, ROUND_STATEMENTS))):
+        for writes in chunks(list(_next_round(pending))):
             try:
                 shards = placement.shards_for_inserts([write.document for write in writes])
             except MongoError as error:
