@@ -88,8 +88,9 @@ def _sessions(_request: Request, check: Check, resource: Resource, spec: Any) ->
 
 
 def _query_stats(_request: Request, check: Check, _resource: Resource, spec: Any) -> None:
-    transforms = _option(spec, "transformIdentifiers") is not None
-    check.require(CLUSTER, "queryStatsReadTransformed" if transforms else "queryStatsRead")
+    check.require(CLUSTER, "queryStatsReadTransformed")
+    if _option(spec, "transformIdentifiers") is None:
+        check.require(CLUSTER, "queryStatsRead")
 
 
 def _on_collection(action: str) -> _StageRule:

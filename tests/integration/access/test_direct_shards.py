@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from pymongo import MongoClient
 
 from e2e.clients.test_backup import good
+from e2e.dashboard.dashboards import Dashboard
 from e2e.recovery.test_cluster_recovery import ByHand
 from integration.access import direct_shards
-from integration.access.conftest import logged_in
+from integration.access.conftest import deployment, logged_in
+from integration.sync.harness import Sync
 from support.errors import code_of
 from support.waiting import wait_until
 
@@ -78,6 +82,61 @@ def test_an_application_loses_its_access_with_the_second_shard(cluster, tmp_path
         wait_until(lambda: code_of(app.shop.o.insert_one, {}) == 13)
         root.admin.command("grantRolesToUser", "app", roles=["directShardOperations"])
         assert app.shop.o.count_documents({}) == 40
+
+
+def fill_two_shards(cluster, roles):
+    """Spread `shop.o` over both shards, and create the user `tool` on the router and on each."""
+    for server in (cluster.router, cluster.servers["a"], cluster.servers["b"]):
+        with logged_in(server, "root") as root:
+            root.admin.command("createUser", "tool", pwd="p", roles=roles)
+    with logged_in(cluster.router, "root") as root:
+        for name in "ab":
+            root.admin.command("addShard", cluster.host(name))
+        root.admin.command("shardCollection", "shop.o", key={"_id": "hashed"})
+        root.shop.o.insert_many({"_id": n} for n in range(20))
+
+
+def test_the_dashboard_needs_no_direct_access(cluster):
+    fill_two_shards(cluster, ["clusterMonitor", "readAnyDatabase"])
+    with Dashboard(cluster.router.uri) as dashboard:
+        login = json.dumps({"user": "tool", "password": "p"}).encode()
+        cookie = dashboard.send("POST", "/api/login", login)[1]["Set-Cookie"]
+        dashboard.headers["Cookie"] = cookie.partition(";")[0]
+        wait_until(lambda: not dashboard.ask("news")["loading"])
+        news = dashboard.ask("news")
+        members = [member for one in news["sets"] for member in one["members"]]
+        assert [(one["role"], one["connections"] > 0) for one in members] == [("PRIMARY", True)] * 3
+        assert not news["catalogError"]
+        assert len(dashboard.ask("documents", db="shop", collection="o")["documents"]) == 20
+
+
+def test_a_sync_needs_no_direct_access(cluster, tmp_path):
+    fill_two_shards(cluster, ["readAnyDatabase", "backup"])
+    with deployment("two shards", tmp_path / "target") as target, logged_in(target, "root") as new:
+        roles = [
+            "readWriteAnyDatabase",
+            "dbAdminAnyDatabase",
+            "clusterManager",
+            "backup",
+            "restore",
+        ]
+        new.admin.command("createUser", "tool", pwd="p", roles=roles)
+        uris = (f"mongodb://tool:p@127.0.0.1:{one.port}/" for one in (cluster.router, target))
+        sync = Sync(tmp_path / "sync", *uris, "--users")
+        sync.copy_and_stop()
+        with logged_in(cluster.router, "root") as old:
+            old.admin.command("createUser", "app", pwd="p", roles=["readWriteAnyDatabase"])
+            old.shop.o.delete_many({"_id": {"$gte": 10}})
+            old.shop.o.update_many({}, {"$set": {"n": 1}})
+            old.shop.o.create_index("n")
+            old.shop.before.insert_one({})
+            old.shop.before.rename("after")
+            old.gone.c.insert_one({})
+            old.drop_database("gone")
+        sync.commit()
+        with logged_in(target, "app") as app:
+            assert sorted(app.shop.o.distinct("_id", {"n": 1})) == list(range(10))
+            assert sorted(app.shop.list_collection_names()) == ["after", "o"]
 
 
 def test_only_privileged_users_bypass_cluster_settings(cluster):

@@ -51,6 +51,10 @@ def test_the_rule_cannot_be_weakened(db, lenient):
     assert code_of(db.command, "collMod", "c", **lenient) == 224
     db.command("create", "d", validator={"$jsonSchema": {"properties": {"encrypt": {}}}}, **lenient)
     assert code_of(db.command, "collMod", "d", validator=spec) == 224
+    strict = {"validationAction": "error", "validationLevel": "strict"}
+    assert code_of(db.command, "collMod", "d", validator=spec, **strict) == 224
+    db.command("collMod", "d", **strict)
+    db.command("collMod", "d", validator=spec)
 
 
 def test_a_placeholder_is_not_ciphertext(db):

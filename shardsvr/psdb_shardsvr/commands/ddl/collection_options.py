@@ -368,6 +368,8 @@ def changed_options(request: Request[Member], collection: Collection) -> Documen
             for name in ("validationLevel", "validationAction")
             if name in options
         }
+    if "validator" in args:  # as in MongoDB, the previous settings must allow it too
+        _check_encryption(options | {"validator": args["validator"]})
     for name in ("pipeline", "validationAction", "validationLevel", "validator", "viewOn"):
         if name in args:
             options[name] = args[name]
