@@ -3,17 +3,19 @@
 A large request needs a `Ticket` before the rest of it is read from the socket, and keeps the ticket
 until it is answered. A reply holds one until the kernel has taken it. The uncommitted log counts
 too: writes wait for it while they hold their tickets, so the pressure reaches the clients.
+`psdb_store.engine.Engine.throttle` is that wait, and explains which memory is outside the budget.
 
 Waiting cannot deadlock:
 
 - A small request needs no ticket. That covers `hello`, `killOp`, a commit or abort, and everything
   that an unauthenticated client may send. Servers' internal commands need none at any size.
 - A ticket is granted whenever any of the budget is free, so the largest request needs no more room
-  than the smallest. Each `Lane` is first in, first out.
-- Each lane of requests may always run one. Writes that wait for a transaction therefore cannot keep
-  out its next statement.
-- A slow transfer is *parked*: its bytes move to a reserve, and it gives up its turn. Only when the
-  reserve is full as well is a connection closed, and only one that has stopped altogether.
+  than the smallest. Each `TicketKind` has its own first-in, first-out queue.
+- One request of each kind may always run. Writes that wait for a transaction therefore cannot keep
+  out its next statement. If the start of a waiting message does not show its kind, the rest is read
+  ahead into a reserve, as far as that has room.
+- A slow transfer is *parked*: its bytes move to the reserve, and it gives up its turn. Only when
+  the reserve is full as well is a connection closed, and only one that has stopped altogether.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ import asyncio
 import enum
 from collections.abc import Callable
 from contextvars import copy_context
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from bson.int64 import Int64
 from msgspec import Struct
@@ -41,7 +43,7 @@ _SLOW_BYTES: Final = 256 * 1024
 _STALLED_TICKS: Final = 40
 
 
-class Lane(enum.Enum):
+class TicketKind(enum.Enum):
     """The queues, in the order in which they are served.
 
     EXPIRED: requests whose `maxTimeMS` has passed, which need a turn only to fail.
@@ -55,8 +57,21 @@ class Lane(enum.Enum):
     REPLY = "replies"
 
 
-Classify = Callable[[Connection, bytes, int], tuple[Lane | None, float | None]]
-"""Given the start and the size of a message, returns its lane, if any, and its time limit."""
+class Classification(NamedTuple):
+    """The queue of a message.
+
+    Attributes:
+        seconds: Its `maxTimeMS`, if that applies to the wait.
+        is_provisional: Only the whole, decompressed message shows the other two.
+    """
+
+    kind: TicketKind
+    seconds: float | None = None
+    is_provisional: bool = False
+
+
+Classify = Callable[[Connection, bytes, int], Classification | None]
+"""Classifies a message by its start and its size. Returns None for one that never waits."""
 
 
 class Transfer(Protocol):
@@ -74,25 +89,29 @@ class Ticket(Struct, eq=False):
 
     Attributes:
         size: The bytes that count while it is granted.
-        resume: Called when it is granted after a wait.
+        resume: Called when it is granted after a wait, or may read ahead.
         since, deadline: The times of the event loop at which it was requested, and expires.
+        unclassified_bytes: The size of its message, while its kind is provisional.
+        reads_ahead: The message may be read while it waits, in order to be classified.
         parked_bytes: The bytes that it has in the reserve.
         progress, slow_ticks: The bytes that its transfer had moved, and how many ticks ago.
     """
 
-    lane: Lane
+    kind: TicketKind
     size: int
     resume: Callable[[], None]
     since: float = 0.0
     deadline: float | None = None
+    unclassified_bytes: int = 0
+    reads_ahead: bool = False
     is_granted: bool = False
     parked_bytes: int = 0
     progress: int = 0
     slow_ticks: int = 0
 
 
-def _by_size(_connection: Connection, _head: bytes, size: int) -> tuple[Lane | None, None]:
-    return Lane.WRITE if size > SMALL_BYTES_MAX else None, None
+def _by_size(_connection: Connection, _head: bytes, size: int) -> Classification | None:
+    return Classification(TicketKind.WRITE) if size > SMALL_BYTES_MAX else None
 
 
 class AdmissionControl:
@@ -116,8 +135,8 @@ class AdmissionControl:
         self.classify = classify
         self.unchecked_bytes = SMALL_BYTES_MAX
         self._backlog_bytes = backlog_bytes
-        self._granted = dict.fromkeys(Lane, 0)
-        self._queues: dict[Lane, dict[Ticket, None]] = {lane: {} for lane in Lane}
+        self._granted = dict.fromkeys(TicketKind, 0)
+        self._queues: dict[TicketKind, dict[Ticket, None]] = {kind: {} for kind in TicketKind}
         self._transfers: dict[Ticket, Transfer] = {}
         self._parked_bytes = self._total_queued = self._closed = 0
         self._queued_seconds = 0.0
@@ -127,7 +146,7 @@ class AdmissionControl:
     @property
     def is_congested(self) -> bool:
         """Whether unsent replies alone fill the budget."""
-        return self._granted[Lane.REPLY] >= self.bytes_max
+        return self._granted[TicketKind.REPLY] >= self.bytes_max
 
     def cost_of(self, message_bytes: int) -> int:
         """Return a request's share. One that waits for a long time must not keep all others out."""
@@ -135,8 +154,8 @@ class AdmissionControl:
 
     def request(self, ticket: Ticket) -> None:
         """Grant a ticket now if there is room, and otherwise queue it."""
-        queue = self._queues[ticket.lane]
-        if not queue and self._has_room(ticket.lane):
+        queue = self._queues[ticket.kind]
+        if not queue and self._has_room(ticket.kind):
             self.grant(ticket)
         elif ticket not in queue:
             queue[ticket] = None
@@ -145,19 +164,32 @@ class AdmissionControl:
 
     def grant(self, ticket: Ticket) -> None:
         """Count a ticket, whether or not there is room."""
-        self._unpark(ticket)
+        self._park(ticket, 0)
         ticket.is_granted = True
-        self._charge(ticket.lane, ticket.size)
+        self._charge(ticket.kind, ticket.size)
 
     def release(self, ticket: Ticket) -> None:
         """Withdraw a ticket, in any state."""
-        self._queues[ticket.lane].pop(ticket, None)
+        self._queues[ticket.kind].pop(ticket, None)
         self.unwatch(ticket)
-        self._unpark(ticket)
+        self._park(ticket, 0)
         if ticket.is_granted:
             ticket.is_granted = False
-            self._charge(ticket.lane, -ticket.size)
+            self._charge(ticket.kind, -ticket.size)
         self._wake_soon()
+
+    def reclassify(self, ticket: Ticket, found: Classification | None) -> None:
+        """Replace the provisional kind of a waiting ticket. It must then be requested again."""
+        ticket.unclassified_bytes, ticket.reads_ahead = 0, False
+        if found is None or found.kind is not ticket.kind:
+            del self._queues[ticket.kind][ticket]
+        if found is None:
+            self.grant(ticket)
+        else:
+            ticket.kind, ticket.deadline = (
+                found.kind,
+                found.seconds and ticket.since + found.seconds,
+            )
 
     def watch(self, ticket: Ticket, transfer: Transfer) -> None:
         """Note that the client decides when a granted ticket's transfer ends."""
@@ -173,7 +205,7 @@ class AdmissionControl:
         """Wait until there is room for another large reply."""
         granted = asyncio.Event()
         self.request(
-            ticket := Ticket(Lane.REPLY, 0, granted.set, asyncio.get_running_loop().time())
+            ticket := Ticket(TicketKind.REPLY, 0, granted.set, asyncio.get_running_loop().time())
         )
         try:
             if not ticket.is_granted:
@@ -181,21 +213,22 @@ class AdmissionControl:
         finally:
             self.release(ticket)
 
-    def _has_room(self, lane: Lane) -> bool:
-        if lane is Lane.REPLY:
+    def _has_room(self, kind: TicketKind) -> bool:
+        if kind is TicketKind.REPLY:
             return not self.is_congested
-        return not self._granted[lane] or self._used_bytes() < self.bytes_max
+        return not self._granted[kind] or self._used_bytes() < self.bytes_max
 
     def _used_bytes(self) -> int:
         return sum(self._granted.values()) + self._backlog_bytes()
 
-    def _charge(self, lane: Lane, size: int) -> None:
-        self._granted[lane] += size
+    def _charge(self, kind: TicketKind, size: int) -> None:
+        self._granted[kind] += size
         self.unchecked_bytes = 0 if self.is_congested else SMALL_BYTES_MAX
 
-    def _unpark(self, ticket: Ticket) -> None:
-        self._parked_bytes -= ticket.parked_bytes
-        ticket.parked_bytes = 0
+    def _park(self, ticket: Ticket, size: int, *, reads_ahead: bool = False) -> None:
+        """Set a ticket's share of the reserve."""
+        self._parked_bytes += size - ticket.parked_bytes
+        ticket.parked_bytes, ticket.reads_ahead = size, reads_ahead
 
     def _wake_soon(self) -> None:
         if not self._is_waking and any(self._queues.values()):
@@ -205,8 +238,8 @@ class AdmissionControl:
     def _wake(self) -> None:
         """Grant one ticket. The next waits for a turn of the event loop, and sees its effect."""
         self._is_waking = False
-        for lane, queue in self._queues.items():
-            if queue and self._has_room(lane):
+        for kind, queue in self._queues.items():
+            if queue and self._has_room(kind):
                 del queue[ticket := next(iter(queue))]
                 self._queued_seconds += asyncio.get_running_loop().time() - ticket.since
                 self.grant(ticket)
@@ -226,14 +259,22 @@ class AdmissionControl:
             self._check_progress(ticket, transfer)
         for ticket in [one for queue in self._queues.values() for one in queue]:
             if ticket.deadline is not None and ticket.deadline <= now:
-                del self._queues[ticket.lane][ticket]
-                ticket.lane, ticket.deadline = Lane.EXPIRED, None
-                self._queues[Lane.EXPIRED][ticket] = None
+                del self._queues[ticket.kind][ticket]
+                ticket.kind, ticket.deadline = TicketKind.EXPIRED, None
+                self._queues[TicketKind.EXPIRED][ticket] = None
+            elif ticket.unclassified_bytes and not ticket.reads_ahead:
+                self._read_ahead(ticket)
         self._wake_soon()  # the backlog shrinks without notice
         self._keep_ticking()
 
+    def _read_ahead(self, ticket: Ticket) -> None:
+        """Let a message take up to half of the free reserve, so that smaller ones still fit."""
+        if 2 * ticket.unclassified_bytes <= self.bytes_max - self._parked_bytes:
+            self._park(ticket, ticket.unclassified_bytes, reads_ahead=True)
+            in_background(ticket.resume, self._context.copy())
+
     def _check_progress(self, ticket: Ticket, transfer: Transfer) -> None:
-        """Park or end a slow transfer. Ticks measure it, so that a busy server blames no client."""
+        """Park or end a slow transfer. It is timed in ticks, which a server stall does not add."""
         if transfer.moved_bytes() - ticket.progress >= _SLOW_BYTES:
             ticket.progress, ticket.slow_ticks = transfer.moved_bytes(), 0
             return
@@ -242,8 +283,7 @@ class AdmissionControl:
             return
         if self._parked_bytes + (held := transfer.held_bytes()) <= self.bytes_max:
             self.release(ticket)
-            ticket.parked_bytes = held
-            self._parked_bytes += held
+            self._park(ticket, held)
         elif ticket.slow_ticks >= _STALLED_TICKS:
             self.release(ticket)
             self._closed += 1
@@ -251,7 +291,7 @@ class AdmissionControl:
 
     def statistics(self) -> Document:
         """Return the `admission` section of `serverStatus`."""
-        replies = self._granted[Lane.REPLY]
+        replies = self._granted[TicketKind.REPLY]
         return {
             "budgetBytes": Int64(self.bytes_max),
             "requestBytes": Int64(sum(self._granted.values()) - replies),
@@ -259,7 +299,7 @@ class AdmissionControl:
             "uncommittedBytes": Int64(self._backlog_bytes()),
             "parkedBytes": Int64(self._parked_bytes),
             "queueLength": sum(map(len, self._queues.values())),
-            "queued": {lane.value: len(queue) for lane, queue in self._queues.items()},
+            "queued": {kind.value: len(queue) for kind, queue in self._queues.items()},
             "totalQueued": Int64(self._total_queued),
             "totalTimeQueuedMicros": Int64(self._queued_seconds * 1_000_000),
             "stalledConnectionsClosed": Int64(self._closed),

@@ -60,12 +60,10 @@ class Connection:
             next connection may reach a different one.
         on_lost: Called when the connection is closed.
         on_progress: Called periodically while a message keeps arriving.
-        in_transaction: Its latest command on the general path was a part of a transaction.
         queued_seconds: How long admission control has delayed the current request.
     """
 
     on_progress: Callable[[Connection], None] | None = None
-    in_transaction = False
     queued_seconds = 0.0
     certificate: Certificate | None = None
     server_name: str = ""

@@ -18,7 +18,7 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_wire import compression
-from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl, Lane, Ticket
+from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl, Ticket, TicketKind
 from psdb_wire.connection import SENT, Connection, Handler, Result, Stream
 from psdb_wire.eager_task import EagerTask
 from psdb_wire.frames import (
@@ -378,7 +378,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._unsent = memoryview(reply)
             self._write_pieces()
             if self._unsent:
-                self._reply_ticket = ticket = Ticket(Lane.REPLY, size, self._pump)
+                self._reply_ticket = ticket = Ticket(TicketKind.REPLY, size, self._pump)
                 self._admission.grant(ticket)
                 self._admission.watch(ticket, self)
         self._traffic.bytes_out += size
@@ -416,6 +416,10 @@ class ServerConnection(Connection, asyncio.Protocol):
         if self._ticket is None and not self._is_exempt:
             self._ticket = self._new_ticket(head)
             self._is_exempt = self._ticket is None
+        elif self._queue and self._ticket is not None and self._ticket.reads_ahead:
+            whole = self._decompressed(head)
+            found = self._admission.classify(self, whole, compression.expanded_size(head))
+            self._admission.reclassify(self._ticket, found)
         if (ticket := self._ticket) is not None and not ticket.is_granted:
             self._admission.request(ticket)
         return ticket is None or ticket.is_granted
@@ -424,15 +428,22 @@ class ServerConnection(Connection, asyncio.Protocol):
         admission, size = self._admission, compression.expanded_size(head)
         if size <= admission.unchecked_bytes or size > self._reader.limit:  # which is an error
             return None
-        if size <= SMALL_BYTES_MAX and head[12] == _COMPRESSED_LOW_BYTE:
-            with suppress(MongoError):
-                head = compression.decompress(head, self.compressors)[0]
-        lane, seconds = admission.classify(self, head, size)
-        if lane is None:
+        if size <= SMALL_BYTES_MAX:
+            head = self._decompressed(head)
+        if (found := admission.classify(self, head, size)) is None:
             return None
         now = asyncio.get_running_loop().time()
-        cost = 0 if lane is Lane.REPLY else admission.cost_of(size)
-        return Ticket(lane, cost, self._pump, now, seconds and now + seconds)
+        cost = 0 if found.kind is TicketKind.REPLY else admission.cost_of(size)
+        ticket = Ticket(found.kind, cost, self._pump, now, found.seconds and now + found.seconds)
+        if found.is_provisional:
+            ticket.unclassified_bytes = int.from_bytes(head[:4], "little")
+        return ticket
+
+    def _decompressed(self, raw: bytes) -> bytes:
+        if raw[12] == _COMPRESSED_LOW_BYTE:
+            with suppress(MongoError):  # `_dispatch` reports it
+                return compression.decompress(raw, self.compressors, self._reader.limit)[0]
+        return raw
 
     def _start_admitted(self, raw: bytes) -> None:
         self._is_exempt = False
@@ -451,8 +462,10 @@ class ServerConnection(Connection, asyncio.Protocol):
         is_ready = self._phase.starts_messages and not self._write_paused
         if reader.buffered > SMALL_BYTES_MAX:
             is_known = self._is_exempt or self._ticket is not None
-            if queue or not (is_ready and self._is_admitted(b"" if is_known else reader.peek())):
+            if queue or not is_ready:
                 return False
+            if not self._is_admitted(b"" if is_known else reader.peek()):
+                return self._ticket is not None and self._ticket.reads_ahead
             if self._ticket is not None:
                 self._admission.watch(self._ticket, self)
         if not queue:

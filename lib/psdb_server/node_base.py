@@ -26,7 +26,7 @@ from psdb_server.auth.time_proofs import TimeProofs
 from psdb_server.diagnostics import verbosity
 from psdb_server.diagnostics.findings import Finding
 from psdb_server.diagnostics.slow_log import SlowLog
-from psdb_server.dispatch import lanes, replies
+from psdb_server.dispatch import classification, replies
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.execution.scripting import Scripts
 from psdb_server.failpoints.registry import FailPoints
@@ -270,7 +270,7 @@ class NodeBase:
 
     def admission_control(self) -> AdmissionControl:
         """Create the budget for the requests and replies of this server's process."""
-        return AdmissionControl(classify=lanes.classify)
+        return AdmissionControl(classify=classification.classify)
 
     def connection_rate_limit(self) -> RateLimit | None:
         """Return the limit on new connections that the server parameters set, if any."""

@@ -20,7 +20,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.diagnostics.findings import ERROR, Finding
-from psdb_server.dispatch import lanes
+from psdb_server.dispatch import classification
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
@@ -573,7 +573,7 @@ class Member(Node):
         storage = self.storage
         return AdmissionControl(
             storage.options.admission_bytes,
-            lanes.classify,
+            classification.classify,
             lambda: storage.engine.versions.tail_bytes,
         )
 

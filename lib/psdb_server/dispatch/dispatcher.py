@@ -118,9 +118,8 @@ class CommandNode(NodeBase):
                 retain(request)
             if not op.forwarded:
                 CHECK.set(op.on_steps)
-            connection.in_transaction = request.generic.autocommit is not None
-            chains = self.transaction_chains if connection.in_transaction else self.chains
-            if connection.queued_seconds and not connection.in_transaction:
+            chains = self.chains if request.generic.autocommit is None else self.transaction_chains
+            if connection.queued_seconds and request.generic.autocommit is None:
                 op.count_wait(connection.queued_seconds)
                 connection.queued_seconds = 0.0
             checks, run = chains[request.command.name]

@@ -27,10 +27,11 @@ def batch(count=70):
     return [{"text": TEXT} for _ in range(count)]
 
 
-def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path):
+@pytest.mark.parametrize("options", ["", "?compressors=zlib"])
+def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path, options):
     (port,) = free_ports(1)
     server = Server.up(tmp_path / "data", "--cacheSizeMB", "64", "--metricsPort", str(port))
-    with ThreadPoolExecutor(20) as pool, server, MongoClient(server.uri) as client:
+    with ThreadPoolExecutor(20) as pool, server, MongoClient(server.uri + options) as client:
         c = client.shop.c
         c.insert_one({"_id": 1})
         with client.start_session() as session, session.start_transaction():
@@ -41,6 +42,7 @@ def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path):
                 assert b"mongodb_ss_admission_queueLength" in page.read()
             with pytest.raises(ExecutionTimeout):
                 client.shop.command("insert", "c", documents=batch(5), maxTimeMS=100)
+            c.find_one_and_update({"_id": 1}, {"$set": {"v": TEXT * 9}}, session=session)
             c.insert_many(batch(5), session=session)
         assert [write.result().matched_count for write in writes] == [1] * 4
         assert c.count_documents({}) == 6

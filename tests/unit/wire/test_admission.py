@@ -8,7 +8,7 @@ import random
 import bson
 import pytest
 
-from psdb_server.dispatch.lanes import classify
+from psdb_server.dispatch.classification import classify
 from psdb_wire.admission import AdmissionControl
 from psdb_wire.compression import compress
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
@@ -101,6 +101,35 @@ def test_blocked_writes_hold_up_only_large_writes(play):
     play(script, handler := Gated())
 
 
+def embedded(number, size, flags=0, **fields):
+    """Return a message as the Node.js driver builds it: the options follow the documents."""
+    body = {"insert": "c", "documents": [{"text": "x" * size}], **fields}
+    return build_op_msg(number, 0, bson.encode(body), flags=flags)
+
+
+def compressed(number, size, **fields):
+    return compress(message(number, size=size, **fields), "zlib")
+
+
+@pytest.mark.parametrize("build", [embedded, compressed])
+def test_options_that_the_start_of_a_message_hides_take_effect(play, build):
+    async def script(rig):
+        for number in range(8):
+            await rig.connect(build(number, 400_000))
+        await rig.connect(build(8, 200_000, autocommit=False))
+        await rig.connect(build(9, 150_000, maxTimeMS=500))
+        await asyncio.sleep(2)
+        assert handler.started == [0, 1, 8, 9]
+        assert rig.status()["parkedBytes"] < BUDGET
+        for number in (8, 9, *range(8)):
+            handler.open(number)
+            await asyncio.sleep(0.1)
+        assert handler.started[4:] == list(range(2, 8))
+        assert rig.status()["parkedBytes"] == rig.status()["requestBytes"] == 0
+
+    play(script, handler := Gated())
+
+
 def test_a_stalled_sender_loses_its_turn_and_may_continue(play):
     async def script(rig):
         stalled = [await rig.connect(message(1)[:150_000]) for _ in range(4)]
@@ -143,7 +172,8 @@ def test_unacknowledged_writes_all_run_in_order(play, seed):
     async def script(rig):
         for client in range(6):
             sizes = enumerate(rng.choices([10, 60_000, 70_000, 400_000], k=8), 10 * client)
-            sent = [message(number, size=size, flags=MORE_TO_COME) for number, size in sizes]
+            build = embedded if client % 2 else message
+            sent = [build(number, size=size, flags=MORE_TO_COME) for number, size in sizes]
             sent = [compress(one, "zlib") if rng.random() < 0.3 else one for one in sent]
             await rig.connect(b"".join(sent), closes=True)
         await asyncio.sleep(60)
