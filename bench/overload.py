@@ -35,7 +35,7 @@ from support.waiting import wait_until  # noqa: E402
 
 TARGET_MB = 800
 CLIENTS = {"bulk": 16, "replace": 100, "insert": 30}
-HASTY = {"writeConcern": {"w": "majority", "wtimeout": 20}}
+SHORT_WTIMEOUT = {"writeConcern": {"w": "majority", "wtimeout": 20}}
 LINK_BYTES_PER_SECOND = 1_000_000
 Reader, Writer = asyncio.StreamReader, asyncio.StreamWriter
 
@@ -90,10 +90,12 @@ async def client(load: str, number: int, port: int, link: Link) -> int:
     while load == "replace" and link.is_slow:
         new = {"text": f"{number:05}{count:05}" * 10_000}
         update = bson.encode({"q": {"_id": (number + count) % 50}, "u": new})
-        count += (await send(*stream, {"update": "c", **HASTY}, "updates", update))["n"]
+        count += (await send(*stream, {"update": "c", **SHORT_WTIMEOUT}, "updates", update))["n"]
     while load == "insert" and count < 23:
         document = bson.encode({"text": "x" * 500_000})
-        count += (await send(*stream, {"insert": "c", **HASTY}, "documents", document))["n"]
+        count += (await send(*stream, {"insert": "c", **SHORT_WTIMEOUT}, "documents", document))[
+            "n"
+        ]
     stream[1].close()
     return count
 

@@ -134,7 +134,7 @@ class EagerTask:
             parker.open()
 
     def cancel(self) -> None:
-        """Cancel the current coroutine and stop for good."""
+        """Cancel the current coroutine and stop permanently."""
         self._ended = True
         if self._queued is not None:
             self._queued.close()

@@ -90,7 +90,7 @@ class Expected(msgspec.Struct):
             self.confirmed = origin
         elif self.shard and has_data:
             # Arbiters and new members do not know their shard. A shard that was just removed has
-            # forgotten it, but must still tell a router that its routing table is stale.
+            # forgotten it, but must still report to a router that its routing table is stale.
             if not origin or origin != self.confirmed:
                 raise WrongServerError.of(found, f"it is not shard {self.shard}, nor any other")
 

@@ -11,7 +11,7 @@ from psdb_raft.values import Cause, Config, Member, ReadState, Role, SendSnapsho
 
 _TRANSFER_BACKOFF = 8
 """After a failed leadership transfer, wait this many extra takeover intervals."""
-_SLOW_DISK_PATIENCE = 10
+_SLOW_DISK_FACTOR = 10
 """How many times longer a leader waits for its disk while the others are not ahead of it."""
 
 # -- leadership ------------------------------------------------------------------------------------
@@ -85,11 +85,11 @@ def _disk_hangs(state: State) -> bool:
     idle = has_begun and state.durable >= state.log.last_index
     state.stalled = 0 if idle else state.stalled + 1
     if idle or not _is_replaceable(state):
-        state.outrun = 0
+        state.behind_ticks = 0
         return False
     is_behind = not has_begun or state.quorum_value(0, lambda peer: peer.match) > state.durable
-    state.outrun = min(state.outrun + 1, state.stalled) if is_behind else 0
-    return max(state.outrun, state.stalled // _SLOW_DISK_PATIENCE) >= state.settings.disk_ticks
+    state.behind_ticks = min(state.behind_ticks + 1, state.stalled) if is_behind else 0
+    return max(state.behind_ticks, state.stalled // _SLOW_DISK_FACTOR) >= state.settings.disk_ticks
 
 
 def _is_replaceable(state: State) -> bool:

@@ -50,7 +50,7 @@ class State:
             in this term or the election is over.
         save_ticks: Ticks taken so far by the current, or else the last, write of the hard state.
         stalled: Ticks for which the disk has had work and made no progress.
-        outrun: Leader: those of them in which a majority of other members was ahead.
+        behind_ticks: Leader: the stalled ticks in which a majority of other members was ahead.
         resigned: The reason for the last step-down, until it is reported to the driver.
         unelectable: Members that declared themselves unelectable, which are never transfer targets.
             If this member is one of them, its priority is 0. Set by the driver.
@@ -103,7 +103,7 @@ class State:
         self.frozen = 0
         self.save_ticks = 0
         self.stalled = 0
-        self.outrun = 0
+        self.behind_ticks = 0
         # output for the next `Ready`
         self.outbox: list[Message] = []
         self.storage: list[StorageOperation] = []

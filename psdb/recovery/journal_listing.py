@@ -93,13 +93,13 @@ class Filter(Struct, frozen=True):
     documents_min: int | None = None
 
     def matches(self, one: Operation) -> bool:
-        is_near = (
+        in_namespace = (
             wanted in (ns, ns.partition(".")[0]) or ns == wanted.partition(".")[0]
             for wanted in self.namespaces
             for _, ns in one.changes
         )
         has_name = any(name in self.names for name, _ in one.changes)
-        return (has_name or not self.names) and (any(is_near) or not self.namespaces)
+        return (has_name or not self.names) and (any(in_namespace) or not self.namespaces)
 
     def is_large(self, one: Operation) -> bool:
         if self.documents_min is not None:

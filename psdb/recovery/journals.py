@@ -57,7 +57,7 @@ class Source(Struct, frozen=True):
 
     @property
     def start(self) -> Position | None:
-        """The position before its first retained entry, if that is legible."""
+        """The position before its first retained entry, if that is readable."""
         with suppress(StorageDamagedError, FileNotFoundError):
             for name in history.segment_names(self.disk, self.path)[:1]:
                 path = f"{self.path}/{JOURNAL}/{name}"

@@ -8,13 +8,13 @@ from psdb_store.options import StoreOptions
 from sim.test_forced_reconfiguration import command, ids, insert
 from sim.test_member_kinds import play
 
-HASTY = {"writeConcern": {"w": "majority", "wtimeout": 500}}
-INSERT = {"insert": "c", "documents": [{"_id": 1}, {"_id": 101}], **HASTY}
+SHORT_WTIMEOUT = {"writeConcern": {"w": "majority", "wtimeout": 500}}
+INSERT = {"insert": "c", "documents": [{"_id": 1}, {"_id": 101}], **SHORT_WTIMEOUT}
 DELETE = {"delete": "c", "deletes": [{"q": {"_id": 1}, "limit": 1}]}
 
 
 async def timed_out(replicas, node, body, db="db"):
-    reply = await command(replicas, node, body | HASTY, db)
+    reply = await command(replicas, node, body | SHORT_WTIMEOUT, db)
     assert reply["writeConcernError"]["code"] == 64
     return reply
 
@@ -81,7 +81,9 @@ async def test_updates_with_a_wtimeout_do_not_pile_up(replicas, one, two):
         {"update": "c", "updates": [{"q": {}, "u": change}]},
         {"findAndModify": "c", "update": change},
     ]
-    writes = asyncio.gather(*(command(replicas, one, body | HASTY, "db") for body in bodies * 10))
+    writes = asyncio.gather(
+        *(command(replicas, one, body | SHORT_WTIMEOUT, "db") for body in bodies * 10)
+    )
     await asyncio.sleep(5)
     assert len(one.member.engine.versions.tail) < 8
     await set_replication(replicas, two, is_on=True)

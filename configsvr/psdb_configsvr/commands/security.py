@@ -30,7 +30,7 @@ def announce(member: ConfigMember) -> list[asyncio.Task[None]]:
     if not (member.enforces_auth and any(facts.values())):
         return []
     names = [row["_id"] for row in member.cluster.store.shards()]
-    return [member.coordinators.spawn(_tell(member.cluster, name, facts)) for name in names]
+    return [member.coordinators.spawn(_announce_to(member.cluster, name, facts)) for name in names]
 
 
 async def announce_and_wait(member: ConfigMember) -> None:
@@ -40,7 +40,7 @@ async def announce_and_wait(member: ConfigMember) -> None:
             await shield(asyncio.gather(*announce(member), return_exceptions=True))
 
 
-async def _tell(cluster: ClusterContext, shard: str, facts: dict[str, bool]) -> None:
+async def _announce_to(cluster: ClusterContext, shard: str, facts: dict[str, bool]) -> None:
     while cluster.store.find("shards", shard) is not None:
         with suppress(MongoError):
             await command_on(cluster, shard, {"_shardsvrSetSecurity": 1, **facts})

@@ -477,7 +477,7 @@ class ReplicaSetShard:
         if server.kind == topology.PRIMARY:
             self._set_id, self._last_hosts = found.set_id, server.hosts
             if is_other:
-                self.view = replace(self.view, latest=None)  # its terms start anew
+                self.view = replace(self.view, latest=None)  # its terms restart
 
 
 async def _unless_woken(wake: asyncio.Event, request: Awaitable[Document]) -> Document | None:

@@ -24,7 +24,7 @@ from psdb_world.worker import Worker
 
 FRESH_SECONDS: Final = 0.5
 """An outcome is reused for this long, so that a burst of connections needs one lookup."""
-PATIENCE_SECONDS: Final = 0.1
+REFRESH_WAIT_SECONDS: Final = 0.1
 """How long a lookup is waited for if there is a previous answer."""
 LOOKUP_SECONDS: Final = 8.0
 """How long it is waited for otherwise. glibc asks its second name server after five seconds."""
@@ -84,7 +84,7 @@ class Resolver:
         if entry.pending is None and now - entry.since > FRESH_SECONDS:
             entry.pending, entry.since = asyncio.ensure_future(self._lookup(name)), now
             entry.pending.add_done_callback(partial(_record, entry))
-        seconds = entry.since + (PATIENCE_SECONDS if entry.addresses else LOOKUP_SECONDS) - now
+        seconds = entry.since + (REFRESH_WAIT_SECONDS if entry.addresses else LOOKUP_SECONDS) - now
         if entry.pending is not None and seconds > 0:
             with suppress(OSError, ValueError):  # a timeout, or an error that has been recorded
                 async with asyncio.timeout(seconds):

@@ -69,7 +69,7 @@ async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     try:
         views = await _poll(replica_set, new.members)
         for row in new.members:
-            membership.check_no_stranger(replica_set, row.host)
+            membership.check_not_other_set(replica_set, row.host)
         _check_members(replica_set, new, views)
         new = _follow_directories(replica_set, new, views)
         await _check_witnesses(replica_set, new, views)

@@ -93,7 +93,7 @@ class Healer:
             elif obstacle:
                 await asyncio.sleep(pause_seconds := min(2 * pause_seconds, _PAUSE_SECONDS[1]))
             elif replica_set.storage.engine.damage.errors and not self._is_stopped:
-                await asyncio.sleep(_PAUSE_SECONDS[1])  # the disk spoils what it is given
+                await asyncio.sleep(_PAUSE_SECONDS[1])  # the disk corrupts new files too
         self._task, replica_set.healing_obstacle = None, ""
         self._withdraw(is_healing=False)
 

@@ -168,7 +168,7 @@ class Heartbeats:
     def received(self, status: Document) -> None:
         """Process an incoming heartbeat request, which carries the same status as a reply.
 
-        The sender may be wrong about its address, so only a reply tells who is behind one.
+        The sender may be wrong about its address, so only a reply identifies the server there.
         """
         host = str(status.get("host", ""))
         config = self._set.config

@@ -49,10 +49,10 @@ async def check_reply(replica_set: ReplicaSet, host: str, view: PeerView) -> Non
     if own is None or driver is None or driver.core.leader is not None:
         return
     if (host, view.member_id) == (own.host, own.member_id) and view.life != replica_set.life:
-        await heed(replica_set, {TAKEN: own.member_id, "setId": view.set_id, "host": host})
+        await on_heartbeat(replica_set, {TAKEN: own.member_id, "setId": view.set_id, "host": host})
 
 
-async def heed(replica_set: ReplicaSet, heartbeat: Document) -> None:
+async def on_heartbeat(replica_set: ReplicaSet, heartbeat: Document) -> None:
     """Take a new id if a primary's heartbeat reports that the current one is in use."""
     if TAKEN in heartbeat:
         # The primary may time out on a slow disk, but the file and the core must get the same id.
@@ -105,7 +105,7 @@ async def is_copy(replica_set: ReplicaSet, host: str, original: MemberConfig) ->
 
     Two processes with one id prove a copy. If the original is silent, this may instead be the first
     half of an exchange or a stale name, which get time to pass. A delayed member then keeps its id
-    for good, because the entry of `host` would end its delay.
+    permanently, because the entry of `host` would end its delay.
     """
     here, there = [await _request(replica_set, one) for one in (host, original.host)]
     if original is replica_set.own:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 
-async def heed(replica_set: ReplicaSet, status: Document, *, is_request: bool) -> None:
+async def on_heartbeat(replica_set: ReplicaSet, status: Document, *, is_request: bool) -> None:
     """React to another member's status. A request implies that the sender wants this member."""
     if not replica_set.set_id or status.get("setId") != replica_set.set_id:
         return

@@ -126,7 +126,7 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
     rows: list[MemberConfig] = []
     for row in config.members:
         view = await replica_set.heartbeats.send(row.host)
-        check_no_stranger(replica_set, row.host)
+        check_not_other_set(replica_set, row.host)
         if not view.healthy:
             raise MongoError(
                 Code.NODE_NOT_FOUND,
@@ -156,7 +156,7 @@ async def _with_member_ids(replica_set: ReplicaSet, config: ReplSetConfig) -> Re
     return msgspec.structs.replace(config, members=tuple(rows))
 
 
-def check_no_stranger(replica_set: ReplicaSet, host: str) -> None:
+def check_not_other_set(replica_set: ReplicaSet, host: str) -> None:
     """Raise InvalidReplicaSetConfig (93) if the last heartbeat has reached another set's member."""
     failure = replica_set.heartbeats.view(host).failure
     if not isinstance(failure, WrongServerError) or not (name := failure.found.set_name):
@@ -301,7 +301,7 @@ async def _known_ids(
             )
             continue
         view = await replica_set.heartbeats.send(row.host)
-        check_no_stranger(replica_set, row.host)
+        check_not_other_set(replica_set, row.host)
         if before is not None and view.healthy and view.member_id == before.member_id:
             rows.append(
                 msgspec.structs.replace(

@@ -381,7 +381,7 @@ class ReplicaSet(ReplicaSetState):
         self.announce_withdrawal()
 
     def announce_withdrawal(self) -> None:
-        """Tell the Raft core, the clients and the other members that `is_withdrawn` has changed."""
+        """Notify the Raft core, clients and other members that `is_withdrawn` has changed."""
         self.report_unelectable()
         self.server.topology_has_changed()
         self.heartbeats.send_now()

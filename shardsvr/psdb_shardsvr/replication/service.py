@@ -53,7 +53,7 @@ class ReplicationService:
         restored.start(replica_set)
 
     async def _on_heartbeat_reply(self, host: str, view: PeerView, reply: Document) -> None:
-        await incarnations.heed(self.replica_set, reply, is_request=False)
+        await incarnations.on_heartbeat(self.replica_set, reply, is_request=False)
         await identity.check_reply(self.replica_set, host, view)
         self.replica_set.follow_addresses()
         await self._store_delay()

@@ -4,7 +4,7 @@ A witness acknowledges entries like any follower, so it counts toward the majori
 their effects (`Engine.become_witness`). Its life cycle:
 
 1. Each Raft message for an arbiter says so. The first one makes an empty member a witness, before
-   it has any entry. A data directory is of one kind for good: a member that is added as the other
+   it has any entry. A data directory never changes its kind: a member that is added as the other
    kind starts over, empty and with a new id.
 2. The leader's messages also say how far each voting data member has flushed. The witness retains
    the entries after the lowest of these positions, and no others.

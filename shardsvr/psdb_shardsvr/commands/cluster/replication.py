@@ -118,8 +118,8 @@ async def heartbeat(request: Request[Member]) -> Reply:
     replica_set = replica_set_of(request)
     if request.body.get("setId") not in (None, "", replica_set.set_id):
         return describe(replica_set)  # the sender is of another set, and has a stale address
-    await identity.heed(replica_set, request.body)
-    await incarnations.heed(replica_set, request.body, is_request=True)
+    await identity.on_heartbeat(replica_set, request.body)
+    await incarnations.on_heartbeat(replica_set, request.body, is_request=True)
     replica_set.heartbeats.received(request.body)
     reply: Document = describe(replica_set)
     config, sender = replica_set.config, str(request.body.get("memberId", ""))

@@ -69,7 +69,7 @@ async def create_indexes(request: Request[Member]) -> Reply:
     ):
         return reply
     while True:
-        if uuid is not None:  # a rename or a drop must not make this create the collection anew
+        if uuid is not None:  # a rename or a drop must not make this recreate the collection
             await member.collections.ready(request.op, request.db, name, Access.METADATA)
             member.collections.check_uuid(request.op, request.db, name, uuid)
         existed = member.collections.latest(request.op, request.db, name) is not None

@@ -203,7 +203,7 @@ class Driver:
             self.schedule()
 
     def _on_failed(self) -> None:
-        """Stop for good, because a member with a failed disk cannot guarantee durability.
+        """Stop permanently, because a member with a failed disk cannot guarantee durability.
 
         Waiting clients get a retryable error, since the other members have the write or will accept
         it. If there are no other voters, clients get the disk error instead. A member that recovers
