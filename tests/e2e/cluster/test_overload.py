@@ -7,7 +7,7 @@ from urllib.request import urlopen
 
 import pytest
 from pymongo import MongoClient, WriteConcern
-from pymongo.errors import ExecutionTimeout
+from pymongo.errors import BulkWriteError, ExecutionTimeout
 
 from e2e.cluster.up import Cluster
 from psdb_world.network.keepalive import SILENT_SECONDS_MAX
@@ -67,3 +67,17 @@ def test_a_stalled_shard_makes_the_clients_of_a_router_wait(tmp_path):
         secondary.admin.command("configureFailPoint", "stopReplProducer", mode="off")
         assert sum(len(write.result().inserted_ids) for write in writes) == 630
         assert len(c.find().to_list()) == 631
+
+
+def test_a_router_splits_a_large_batch_without_changing_its_result(tmp_path):
+    with Cluster(tmp_path / "data", "--shards", "2") as cluster:
+        client = cluster.client()
+        client.admin.command("shardCollection", "shop.c", key={"_id": 1})
+        documents = [{"_id": n, "text": TEXT * 10} for n in range(20)]
+        for ordered, count in ((True, 18), (False, 19)):
+            client.shop.c.insert_one({"_id": 18})
+            with pytest.raises(BulkWriteError) as raised:
+                client.shop.c.insert_many(documents, ordered)
+            details = raised.value.details
+            assert [error["index"] for error in details["writeErrors"]] == [18]
+            assert details["nInserted"] == client.shop.c.delete_many({}).deleted_count - 1 == count
