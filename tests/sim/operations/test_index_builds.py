@@ -19,9 +19,11 @@ async def spread(cluster):
     await cluster.move(15, B, _waitForDelete=True)
 
 
-def start(cluster, spec, name="c"):
+def start(cluster, spec, name="c", **options):
     client = cluster.router_client().inner
-    return asyncio.ensure_future(cluster.reply(DB, client, createIndexes=name, indexes=[spec]))
+    return asyncio.ensure_future(
+        cluster.reply(DB, client, createIndexes=name, indexes=[spec], **options)
+    )
 
 
 def slow_down(cluster, monkeypatch):
@@ -96,3 +98,14 @@ async def test_a_refused_name_drops_no_index(cluster, name):
     await spread(cluster)
     assert not (await start(cluster, {"key": {"other": 1}, "name": name}))["ok"]
     assert list(cluster.indexes(A)) == list(cluster.indexes(B)) == ["_id_", "k_1"]
+
+
+@scripted
+async def test_a_build_that_exceeds_its_time_limit_is_aborted(cluster, monkeypatch):
+    await spread(cluster)
+    slow_down(cluster, monkeypatch)
+    assert (await start(cluster, TTL, maxTimeMS=500))["code"] == 50
+    await asyncio.sleep(10)
+    assert having(cluster, TTL["name"]) == {"c": [False, False]}
+    assert (await start(cluster, TTL, maxTimeMS=5000))["ok"]
+    assert having(cluster, TTL["name"]) == {"c": [True, True]}

@@ -20,7 +20,7 @@ from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import without_times
 
-_PASSED_ON: Final = ("apiStrict", "apiVersion", "comment", "rawData", "writeConcern")
+_PASSED_ON: Final = ("apiStrict", "apiVersion", "comment", "maxTimeMS", "rawData", "writeConcern")
 
 
 async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
