@@ -9,8 +9,10 @@ from parity.reads import scripts
 from parity.simulated import simulated
 from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.pipelines.ports import Foreign
+from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_store.columns import cache
+from psdb_store.records.collection import Collection
 
 EVENTS = [{"_id": n, "user": n % 600, "kind": n % 7, "amount": n} for n in range(2400)]
 JOIN = [
@@ -74,6 +76,18 @@ def test_orphans_are_not_decoded(cluster, monkeypatch):
     assert cluster.send("db", {"update": "c", "updates": [update]})["nModified"] == 343
     assert cluster.run(count="c", query={"kind": 9}) == [343]
     assert cluster.run(count="c", query={"kind": 3}) == [0]
+
+
+@pytest.mark.workload
+def test_a_planned_count_reads_no_records(cluster, monkeypatch):
+    cluster.aggregate({"$group": {"_id": "$amount"}})
+    cluster.run(update="c", updates=[{"q": {"user": 7, "_id": 7}, "u": {"$set": {"kind": 6}}}])
+    monkeypatch.setattr(Source, "look_up", lambda *_: None)
+    read = []
+    monkeypatch.setattr(Collection, "warm", lambda _, records: read.extend(records))
+    assert cluster.run(count="c", query={"kind": {"$gte": 5}}, skip=6) == [680]
+    assert cluster.aggregate({"$match": {"kind": {"$in": [1, 6]}}}, {"$count": "n"}) == [{"n": 686}]
+    assert {record.peek()["_id"] for record in read if "kind" in record.peek()} <= {7}
 
 
 def test_columns_follow_the_ownership(cluster):

@@ -239,10 +239,10 @@ class Fetch(Node, Struct, frozen=True):
             trusted = () if self.checked else self.indexes
             return scanning.Fetch(child, query.state, selector, trusted, None, self.array_state)
         compiled = partial(_selector_of, self.unanswered, query)
-        residual = compiled() if isinstance(self.unanswered, tree.Guard) else compiled
-        return scanning.Fetch(
-            child, query.state, selector, self.indexes, residual, self.array_state
-        )
+        is_guard = isinstance(self.unanswered, tree.Guard)
+        residual = compiled() if is_guard else compiled
+        stage = scanning.CountOwned if is_guard and query.count else scanning.Fetch
+        return stage(child, query.state, selector, self.indexes, residual, self.array_state)
 
 
 class Covered(Node, Struct, frozen=True):

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from itertools import islice, starmap
+from itertools import compress, islice, starmap
 from operator import itemgetter
 from typing import Any, Final
 
@@ -26,6 +26,7 @@ from psdb_query.filters import Filter
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.records.record import Record, documents_of
+from psdb_store.records.record_mask import UNKNOWN, VISIBLE
 from psdb_store.records.states import State, sees_latest
 
 rid_of_entry: Final = itemgetter(1)
@@ -189,10 +190,16 @@ class Selector:
         self._guard = filter_.guard
         self._filter = filter_.after_guard
 
+    def flags_of(self, rids: list[int]) -> list[int]:
+        """Return what the guard knows of each record without reading it; see `record_mask`."""
+        if self._guard is None or self._guard.passes_all():
+            return [VISIBLE] * len(rids)
+        flags = self._guard.flags(self._state)
+        return [UNKNOWN] * len(rids) if flags is None else list(map(flags.__getitem__, rids))
+
     def candidates(self, rids: list[int]) -> list[int]:
         """Drop the ids of known orphans, whose records then need not be read."""
-        flags = None if self._guard is None else self._guard.flags(self._state)
-        return rids if flags is None else list(filter(flags.__getitem__, rids))
+        return rids if self._guard is None else list(compress(rids, self.flags_of(rids)))
 
     @pausable
     def matches(self, record: Record) -> bool:
@@ -514,6 +521,10 @@ class Fetch(Stage):
     def pull(self, want: int) -> list[Record]:
         found = self._child.pull(want)
         self.done = self._child.done
+        return self._fetch(found)
+
+    @pausable
+    def _fetch(self, found: list[tuple[bytes, int]]) -> list[Any]:
         state, rids = self._state, list(map(rid_of_entry, found))
         if self._filter is not None:
             rids = self._filter.candidates(rids)
@@ -541,6 +552,28 @@ class Fetch(Stage):
 
     def counters(self) -> Document:
         return {"docsExamined": self.docs_examined, "alreadyHasObj": 0}
+
+
+class CountOwned(Fetch):
+    """A `Fetch` for a count whose residual is only the shard filter. Its rows are record ids.
+
+    It reads just the records that the orphan mask lacks, but reports all as MongoDB examines them.
+    """
+
+    __slots__ = ()
+
+    @pausable
+    def _fetch(self, found: list[tuple[bytes, int]]) -> list[Any]:
+        owned: list[int] = []
+        if (selector := self._selector()) is not None and selector is self._residual:
+            rids = list(map(rid_of_entry, found))
+            flags = selector.flags_of(rids)
+            owned = list(compress(rids, map(VISIBLE.__eq__, flags)))
+            found = list(compress(found, map(UNKNOWN.__eq__, flags))) if UNKNOWN in flags else []
+            self.works += len(rids) - len(found)
+            self.docs_examined += len(rids) - len(found)
+            self.advanced += len(owned)
+        return owned + [record.rid for record in super()._fetch(found)]
 
 
 class Covered(Stage):
