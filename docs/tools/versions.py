@@ -10,7 +10,7 @@ from psdb_base.mongodb_versions import OLDEST, Version
 from psdb_query.accumulators import table as accumulators
 from psdb_query.expressions.core import find_operator
 from psdb_query.expressions.table import OPERATORS
-from psdb_query.older_versions import NEWER_OPERANDS
+from psdb_query.older_versions import NEWER_OPERANDS, NEWER_OPTIONS
 from psdb_query.stages.table import STAGES
 from psdb_query.windows import table as windows
 from psdb_server.dispatch.older_versions import ADDITIONS, GENERIC
@@ -20,6 +20,8 @@ def _features() -> Iterator[tuple[Version, str, str]]:
     for command, rows in (*ADDITIONS.items(), ("any command", GENERIC)):
         for row in rows:
             yield row.since, "Fields" if row.path else "Commands", row.describe(command)
+    for name, options in NEWER_OPTIONS.items():
+        yield from ((row.since, "Stages", row.describe(name)) for row in options)
     yield from ((row.since, "Stages", name) for name, row in STAGES.items())
     # The text describes `$expr`, which readers would take for the query operator here.
     for name in sorted({*filter(OPERATORS.get, OPERATORS)} - {"$expr"}):
@@ -34,7 +36,9 @@ def page() -> str:
     groups = defaultdict(list)
     for since, kind, name in _features():
         if since > OLDEST:
-            groups[since, kind].append(f"`{name.replace(' with ', '` with `')}`")
+            groups[since, kind].append(
+                f"`{name.replace(' with ', '` with `')}`".replace("`any command`", "any command")
+            )
     rows = [f"| {since} | {kind} | {', '.join(names)} |" for (since, kind), names in groups.items()]
     template = Path(__file__).with_name("versions.md.in").read_text(encoding="utf-8")
     return template.replace("@FEATURES@", "\n".join(sorted(rows)))

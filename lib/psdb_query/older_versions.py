@@ -1,4 +1,4 @@
-"""The answers of MongoDB 7.0 and 8.0, where the query language gives them other ones than 8.3's.
+"""The answers of MongoDB 7.0 and 8.0, where their query language differs from that of 8.3.
 
 Features that a version lacks are declared in their tables instead, as `since`. Several of these
 answers are bugs, which a test must meet as production does.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from bson.int64 import Int64
 
@@ -34,6 +34,41 @@ _SCALARS: Final = frozenset(
     ("bool", "date", "decimal", "double", "int", "long", "objectId", "string")
 )
 _FORMER_CODES: Final = {5166307: 5439012, 10503902: 51744, 10503903: 51745, 10503904: 51746}
+
+
+class Option(NamedTuple):
+    """An option of a stage that older versions reject with `code`, or only some of its `types`."""
+
+    since: Version
+    code: int
+    name: str
+    types: tuple[str, ...] = ()
+
+    def describe(self, stage: str) -> str:
+        feature = f"{stage} with {self.name}"
+        return f"{feature}: <{' or '.join(self.types)}>" if self.types else feature
+
+
+NEWER_OPTIONS: Final = {
+    "$collStats": [Option(V8_3, 40415, "targetAllNodes")],
+    "$geoNear": [
+        Option(V8_0, Code.TYPE_MISMATCH, name, ("object", "string"))
+        for name in ("maxDistance", "minDistance")
+    ],
+    "$listLocalSessions": [Option(V8_0, 10065, "users", ("null",))],
+    "$lookup": [
+        Option(V8_3, Code.FAILED_TO_PARSE, name, ("null",))
+        for name in ("foreignField", "let", "localField")
+    ],
+    "$planCacheStats": [Option(V8_0, Code.FAILED_TO_PARSE, "allHosts")],
+}
+
+
+def check_options(stage: str, spec: Any, ctx: CompileContext) -> None:
+    """Reject an option of a stage that the client's version lacks."""
+    for row in NEWER_OPTIONS.get(stage, ()) if type(spec) is dict else ():
+        if row.name in spec and (not row.types or type_name(spec[row.name]) in row.types):
+            ctx.require(row.since, row.describe(stage), row.code)
 
 
 def check_argument(name: str, argument: Any, ctx: CompileContext) -> None:

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import PIPELINE_STAGES_MAX
-from psdb_base.mongodb_versions import OLDEST
+from psdb_base.mongodb_versions import LATEST, OLDEST
 from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import paced
+from psdb_query import older_versions
 from psdb_query.context import CompileContext
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.meta import SEARCH_META, asks_for
@@ -188,6 +189,8 @@ def _parse_stage(element: Document, context: StageContext) -> list[Stage]:
     row = find_stage(name)
     unknown = row.disabled_code if context.expressions.syntax > OLDEST else UNKNOWN
     context.expressions.require(row.since, f"stage {name}", unknown, api_v1=row.api_v1)
+    if context.expressions.syntax < LATEST:
+        older_versions.check_options(name, spec, context.expressions)
     module = _import_module(f"psdb_query.stages.{row.module}")
     stages: list[Stage] = module.PARSERS[name](spec, context)
     if (

@@ -7,6 +7,7 @@ from typing import Any
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.version_errors import is_unavailable
 from psdb_router.pins import Pins
 from psdb_router.transactions.sessions import (
     RoutedTransaction,
@@ -55,6 +56,12 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
 async def _abort(
     transactions: RoutedTransactions, transaction: RoutedTransaction, cause: MongoError
 ) -> None:
+    if (
+        cause.code == Code.SHARD_KEY_NOT_FOUND
+        and is_unavailable(cause)
+        and not transaction.participants
+    ):
+        return  # as in MongoDB 7.0, the next statement starts the transaction on a shard
     if not transaction.ended:  # otherwise a commit may have succeeded
         transaction.abort_cause = cause
         await transactions.abort(transaction)

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.filters import tree
@@ -67,10 +68,17 @@ def normalize_filter(node: tree.Node) -> tree.Node:
     return node
 
 
-def fold_constants(node: tree.Node) -> tree.Node:
+def is_known_empty(node: tree.Node, version: Version) -> bool:
+    """Return whether a filter needs no plan and no shard. 7.0 plans even a false one."""
+    return version >= Version.V8_0 and fold_constants(node, version) == _FALSE
+
+
+def fold_constants(node: tree.Node, version: Version = LATEST) -> tree.Node:
     """Return an equivalent filter without subconditions that are always true or always false."""
     if isinstance(node, (tree.And, tree.Or, tree.Nor)):
-        return _fold_list(node)
+        return _fold_list(node, version)
+    if version < Version.V8_0:
+        return node
     if isinstance(node, tree.Not):
         child = fold_constants(node.child)
         return tree.Always(not child.value) if isinstance(child, tree.Always) else node
@@ -80,9 +88,9 @@ def fold_constants(node: tree.Node) -> tree.Node:
 _FALSE: Final = tree.Always(value=False)
 
 
-def _fold_list(node: tree.And | tree.Or | tree.Nor) -> tree.Node:
+def _fold_list(node: tree.And | tree.Or | tree.Nor, version: Version) -> tree.Node:
     decisive = not isinstance(node, tree.And)  # a child with this value determines the result
-    children = [fold_constants(child) for child in paced(node.children, 2)]
+    children = [fold_constants(child, version) for child in paced(node.children, 2)]
     if tree.Always(decisive) in children:
         return tree.Always(isinstance(node, tree.Or))
     rest = tuple(child for child in paced(children) if not isinstance(child, tree.Always))

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
-from psdb_base.mongodb_versions import Version
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.describe import type_name
@@ -22,6 +22,7 @@ from psdb_query.stages.model import EVERYTHING, Run, Stage, StageContext
 from psdb_query.stages.output_targets import MergeTarget, OutTarget
 from psdb_query.stages.ports import Batch, MergePorts
 from psdb_query.stages.specs import check_object, without_nulls
+from psdb_query.updates.update import compile_update
 
 
 async def merge_all(
@@ -176,6 +177,8 @@ def _parse_merge(spec: Any, context: StageContext) -> list[Stage]:
             "'let' may not define a value for the reserved 'new' variable other than '$$ROOT'",
         )
     let = compile_let({**variables, "new": "$$ROOT"}, context.expressions)
+    if pipeline and context.expressions.syntax < LATEST:  # its target accepts every feature
+        compile_update(pipeline, context.expressions.binding(*let))
     target = MergeTarget(
         database,
         collection,

@@ -8,7 +8,7 @@ from typing import Any
 from bson.objectid import ObjectId
 
 from psdb_base.documents import order
-from psdb_base.documents.values import SCALAR_TYPES, Document
+from psdb_base.documents.values import SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
@@ -76,7 +76,7 @@ def equalities(filter_: Document | tree.Node, ctx: CompileContext) -> Iterator[t
         if not any(path.startswith("$") for path in filter_):
             return iter(filter_.items())
     node = compile_filter(filter_, ctx).tree if isinstance(filter_, dict) else filter_
-    return _equalities(normalize_filter(fold_constants(node)), ctx)
+    return _equalities(normalize_filter(fold_constants(node, ctx.version)), ctx)
 
 
 def _equalities(node: tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any]]:
@@ -87,7 +87,8 @@ def _equalities(node: tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any
         if node.op == "$eq":
             yield node.path, node.value
     elif isinstance(node, tree.In) and node.values and not node.regexes:
-        first, *others = node.values
+        # For 7.0, the parser adds undefined to an equality with null.
+        first, *others = (value for value in node.values if value is not UNDEFINED)
         if all(order.equal(first, other, ctx.collation) for other in others):
             yield node.path, first
 

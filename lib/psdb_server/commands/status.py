@@ -41,7 +41,8 @@ async def diagnostic_data(request: Request[Node]) -> Reply:
     replication = node.table.get("replSetGetStatus")
     if replication is not None and replication.run is not None:
         with contextlib.suppress(MongoError):  # a standalone, or a router
-            data["replSetGetStatus"] = {"start": start, **await replication.run(request)}
+            if type(members := await replication.run(request)) is dict:
+                data["replSetGetStatus"] = {"start": start, **members}
     data["serverStatus"] = {"start": start, **_status(node, {})}
     return {"data": {**data, "end": DatetimeMS(node.world.clock.now_ms())}}
 

@@ -12,23 +12,25 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from psdb_base.documents import order
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_base.version_errors import is_unavailable, unavailable
 from psdb_query.context import CompileContext
-from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.core import compile_expression, split_path
 from psdb_query.filters.parse import parse_filter
 from psdb_query.pipeline_compiler import compile_pipeline
-from psdb_query.projection import compile_projection
+from psdb_query.projections.parse import parse_projection
+from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Handler, Request
 from psdb_wire.channel import LocalChannel
 from psdb_wire.states import PeerKind
 
 V8_0, V8_3 = Version.V8_0, Version.V8_3
 _UNKNOWN_FIELD: Final = 40415
+_NOT_AN_OBJECT: Final = 10065
 
 
 class Addition(NamedTuple):
@@ -42,28 +44,38 @@ class Addition(NamedTuple):
     since: Version
     code: int = Code.COMMAND_NOT_FOUND
     path: str = ""
-    value: object = None
+    value: object = MISSING
 
     def describe(self, command: str) -> str:
         feature = f"{command} with {self.path}" if self.path else command
-        return feature if self.value is None else f"{feature}: {self.value}"
+        value = "null" if self.value is None else self.value
+        return feature if value is MISSING else f"{feature}: {value}"
 
 
 _ERROR_AND_LOG: Final = Addition(V8_3, Code.BAD_VALUE, "validationAction", "errorAndLog")
-GENERIC: Final = (Addition(V8_3, _UNKNOWN_FIELD, "rawData"),)
+_NULL_PIPELINE: Final = Addition(V8_0, _NOT_AN_OBJECT, "pipeline", None)
+_CLUSTER_PARAMETERS: Final = ("defaultMaxTimeMS", "pauseMigrationsDuringMultiUpdates")
+GENERIC: Final = (
+    Addition(V8_0, Code.FAILED_TO_PARSE, "readConcern", None),
+    Addition(V8_0, Code.TYPE_MISMATCH, "readConcern.level", None),
+    Addition(V8_3, Code.BAD_VALUE, "maxTimeMS", None),
+    Addition(V8_3, _UNKNOWN_FIELD, "rawData"),
+)
 ADDITIONS: Final[dict[str, tuple[Addition, ...]]] = {
     "abortMoveCollection": (Addition(V8_0),),
     "abortRewriteCollection": (Addition(V8_3),),
     "abortUnshardCollection": (Addition(V8_0),),
     "autoCompact": (Addition(V8_0),),
     "bulkWrite": (Addition(V8_0, Code.COMMAND_NOT_SUPPORTED),),
-    "collMod": (_ERROR_AND_LOG,),
+    "collMod": (_ERROR_AND_LOG, _NULL_PIPELINE),
     "commitShardRemoval": (Addition(V8_3),),
-    "create": (_ERROR_AND_LOG,),
+    "create": (_ERROR_AND_LOG, _NULL_PIPELINE),
     "createIndexes": (Addition(V8_3, Code.CANNOT_CREATE_INDEX, "indexes.2dsphereIndexVersion", 4),),
     "distinct": (Addition(V8_0, _UNKNOWN_FIELD, "hint"),),
-    "getClusterParameter": (
-        Addition(V8_0, Code.NO_SUCH_KEY, "getClusterParameter", "defaultMaxTimeMS"),
+    "findAndModify": (Addition(V8_0, _NOT_AN_OBJECT, "arrayFilters", None),),
+    "getClusterParameter": tuple(
+        Addition(V8_0, Code.NO_SUCH_KEY, "getClusterParameter", name)
+        for name in _CLUSTER_PARAMETERS
     ),
     "moveCollection": (Addition(V8_0),),
     "removeQuerySettings": (Addition(V8_0),),
@@ -72,8 +84,9 @@ ADDITIONS: Final[dict[str, tuple[Addition, ...]]] = {
         Addition(V8_0, _UNKNOWN_FIELD, "shardDistribution"),
     ),
     "rewriteCollection": (Addition(V8_3),),
-    "setClusterParameter": (
-        Addition(V8_0, Code.NO_SUCH_KEY, "setClusterParameter.defaultMaxTimeMS"),
+    "setClusterParameter": tuple(
+        Addition(V8_0, Code.NO_SUCH_KEY, f"setClusterParameter.{name}")
+        for name in _CLUSTER_PARAMETERS
     ),
     "setQuerySettings": (Addition(V8_0),),
     "setUserWriteBlockMode": (Addition(V8_0, _UNKNOWN_FIELD, "reason"),),
@@ -88,8 +101,9 @@ ADDITIONS: Final[dict[str, tuple[Addition, ...]]] = {
 
 _WITH_QUERIES: Final = frozenset(
     (
-        "aggregate", "bulkWrite", "collMod", "count", "create", "delete", "distinct", "find",
-        "findAndModify", "listCollections", "listDatabases", "mapReduce", "update",
+        "aggregate", "bulkWrite", "collMod", "count", "create", "currentOp", "delete", "distinct",
+        "find", "findAndModify", "findandmodify", "listCollections", "listDatabases", "mapReduce",
+        "mapreduce", "planCacheClear", "planCacheClearFilters", "planCacheSetFilter", "update",
     )
 )  # fmt: skip
 
@@ -105,7 +119,7 @@ def check_fields(request: Request) -> None:
             found = _values_at(body, path)
             if sequence := dict(request.message.sequences).get(path[0]):
                 found = _values_at([*map(decode, paced(sequence))], path[1:])
-            if any(row.value in (None, value) for value in found):
+            if any(row.value in (MISSING, value) for value in found):
                 raise unavailable(row.code, row.describe(name), row.since, version)
 
 
@@ -128,7 +142,7 @@ def _clients_command(request: Request) -> Document | None:
     if request.connection.kind is PeerKind.SERVER or request.message.internal:
         return None
     explained = request.target if request.command.name == "explain" else None
-    return explained if type(explained) is dict and explained else request.body
+    return {**explained, **request.body} if type(explained) is dict and explained else request.body
 
 
 @pausable
@@ -141,6 +155,8 @@ def _check_queries(request: Request, body: Document) -> None:
         syntax=node.parameters.version,
         fold_raises=False,
     )
+    if "distinct" in body and type(body.get("key")) is str and "\0" not in body["key"]:
+        split_path(body["key"])  # 8.3 accepts any text
     for compile_part in _queries_of(body, request.db, ctx):
         try:
             compile_part()
@@ -176,12 +192,15 @@ def _queries_of(body: Document, db: str, ctx: CompileContext) -> Iterator[Callab
     if type(variables := body.get("let")) is dict:
         ctx = ctx.binding(*variables)
         yield partial(compile_expression, list(variables.values()), ctx)
+    if "currentOp" in body:  # its other fields are the filter
+        others = body.keys() - GENERIC_FIELDS - {"$all", "$ownOps", "$truncateOps"}
+        yield partial(parse_filter, {name: body[name] for name in sorted(others)}, ctx)
     for field in ("filter", "query", "validator"):
         if type(body.get(field)) is dict:
             yield partial(parse_filter, body[field], ctx)
     for field in ("projection", "fields"):
         if type(body.get(field)) is dict:
-            yield partial(compile_projection, body[field], ctx)
+            yield partial(parse_projection, body[field], ctx, find=True, has_filter=True)
     if "pipeline" in body:
         target = next(iter(body.values()))
         collection = target if type(target) is str else None

@@ -10,6 +10,9 @@ from psdb_base.mongodb_versions import Version
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.version_errors import unavailable
 from psdb_query.context import CompileContext
+from psdb_query.filters.normalization import fold_constants
+from psdb_query.filters.parse import parse_filter
+from psdb_query.filters.tree import Always
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.targeting import upsert_key
 
@@ -26,7 +29,8 @@ def shards_of_single_write(
     code = Code.SHARD_KEY_NOT_FOUND
     if statement.get("upsert") and (name == "update" or shards[1:]):
         is_named = all(type(spec.get(field, {})) is not dict for field in chunk_map.pattern.names)
-        if is_named or upsert_key(chunk_map.pattern, spec, ctx) is not None:
+        is_false = fold_constants(parse_filter(spec, ctx), ctx.version) == Always(value=False)
+        if (is_named and not is_false) or upsert_key(chunk_map.pattern, spec, ctx) is not None:
             return shards
     elif not shards[1:]:
         return shards

@@ -21,7 +21,7 @@ from psdb_query.bounds.intervals import ALL, MAX_KEY, MIN_KEY, FieldBounds
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr
 from psdb_query.filters import compile_filter, tree
-from psdb_query.filters.normalization import fold_constants
+from psdb_query.filters.normalization import fold_constants, is_known_empty
 from psdb_query.filters.shapes import parameterize_simple, simple_tree
 from psdb_query.updates.upserts import initial_document
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -148,9 +148,9 @@ def key_ranges(
 def _ranges_of(
     pattern: KeyPattern, node: tree.Node, context: CompileContext, env: Env
 ) -> list[Range]:
-    folded = fold_constants(node)
+    folded = fold_constants(node, context.version)
     if folded == tree.Always(value=False):
-        return []
+        return [] if is_known_empty(folded, context.version) else EVERYTHING
     fields = [IndexField(name, points_only=name == pattern.hashed) for name in pattern.names]
     bounds = index_bounds(Predicates(folded, env), fields)
     found = list(bounds.fields)

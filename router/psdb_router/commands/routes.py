@@ -38,7 +38,14 @@ COMMANDS: Final = (
         api_v1=True,
         retryable=True,
     ),
-    Route("collMod", sharded=indexes.alter, write_concern=True, api_v1=True, alters_metadata=True),
+    Route(
+        "collMod",
+        custom=indexes.unsharded_before_8_0,
+        sharded=indexes.alter,
+        write_concern=True,
+        api_v1=True,
+        alters_metadata=True,
+    ),
     Route("collStats", custom=catalog.coll_stats, sharded=catalog.coll_stats_sharded),
     Route(
         "convertToCapped",
@@ -57,6 +64,7 @@ COMMANDS: Final = (
     Route("create", sharded=catalog.on_any_shard, creates=True, write_concern=True, api_v1=True),
     Route(
         "createIndexes",
+        custom=indexes.unsharded_before_8_0,
         sharded=indexes.create_indexes,
         creates=True,
         write_concern=True,
@@ -86,7 +94,12 @@ COMMANDS: Final = (
         api_v1=True,
     ),
     Route(
-        "dropIndexes", sharded=indexes.alter, write_concern=True, api_v1=True, alters_metadata=True
+        "dropIndexes",
+        custom=indexes.unsharded_before_8_0,
+        sharded=indexes.alter,
+        write_concern=True,
+        api_v1=True,
+        alters_metadata=True,
     ),
     Route("dropSearchIndex", sharded=search_indexes.change, alters_metadata=True),
     Route("explain", custom=catalog.explain, database_level=True, api_v1=True),

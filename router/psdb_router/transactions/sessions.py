@@ -219,12 +219,12 @@ class RoutedTransaction:
                 fields["readConcern"] = self._read_concern
         return fields
 
-    def commit_participants(self) -> list[Document]:
+    def commit_participants(self, *readers: Participant) -> list[Document]:
         """Return the `participants` argument of `coordinateCommitTransaction`."""
         host_of = self._routing.host_of
         return [
             {"shard": participant.shard, "host": host_of(participant.shard)}
-            for participant in self.writers
+            for participant in (*self.writers, *readers)
         ]
 
     @property

@@ -12,7 +12,7 @@ from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.index import Predicates
 from psdb_query.filters import tree
-from psdb_query.filters.normalization import fold_constants
+from psdb_query.filters.normalization import is_known_empty
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import (
     clustered,
@@ -202,7 +202,7 @@ def _candidates(
         return forced, False
     if any(
         isinstance(node, tree.Always) and not node.value for node in paced(predicates.conjuncts)
-    ):
+    ) and _never_matches(query):
         return [Candidate(nodes.Eof(), sorted=True)], False
     if not query.filter.context.uses("indexScans"):
         return [scan_candidate(predicates)], False
@@ -248,7 +248,7 @@ def _forbids_table_scan(query: Query) -> bool:
 @pausable
 def _never_matches(query: Query) -> bool:
     """Return whether the filter is false whatever the documents are, as `$in: []` is."""
-    return fold_constants(query.filter.tree) == tree.Always(value=False)
+    return is_known_empty(query.filter.tree, query.filter.context.version)
 
 
 def _table_scan_error() -> MongoError:

@@ -16,6 +16,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.mongodb_versions import Version
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
@@ -40,7 +41,13 @@ class LogScan:
     """
 
     def __init__(
-        self, engine: Engine, chosen: Any, *, backwards: bool = False, tails: bool = False
+        self,
+        engine: Engine,
+        version: Version,
+        chosen: Any,
+        *,
+        backwards: bool = False,
+        tails: bool = False,
     ) -> None:
         """Start a scan.
 
@@ -50,6 +57,7 @@ class LogScan:
             tails: The scan stays open at the current end of the log.
         """
         self._ends = not tails
+        self._version = version
         self._engine = engine
         self._low, self._high = _bounds(chosen, 0, _LAST)
         self._backwards = backwards
@@ -81,7 +89,7 @@ class LogScan:
             )
             self._at += len(entries)
             self.done = self._ends and self._at >= end
-        shown = [document for entry in entries for document in documents_of(entry)]
+        shown = [document for entry in entries for document in documents_of(entry, self._version)]
         times = [timestamp_to_int(document["ts"]) for document in shown]
         if times and (times[0] <= self._low if self._backwards else times[-1] >= self._high):
             self.done = True
@@ -185,9 +193,9 @@ def direction_of(args: Document) -> int:
     return 0 if order not in _ORDERS else next(iter(order.values()))
 
 
-async def batches(engine: Engine, chosen: Any) -> AsyncIterator[Batch]:
+async def batches(engine: Engine, version: Version, chosen: Any) -> AsyncIterator[Batch]:
     """Yield the committed oplog documents as the source of a pipeline."""
-    scan = LogScan(engine, chosen)
+    scan = LogScan(engine, version, chosen)
     while not scan.done:
         yield await scan.next()
 

@@ -28,6 +28,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.mongodb_versions import Version
 from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.parameters import Parameters
@@ -163,7 +164,8 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
             self._abort(error)
         else:
             writers = [vote for vote in votes if "readOnly" not in vote]
-            if len(writers) > 1 and any("creates" in vote for vote in writers):
+            counted = votes if self.context.parameters.version < Version.V8_0 else writers
+            if len(counted) > 1 and any("creates" in vote for vote in writers):
                 self._abort(
                     not_supported("Cannot create new collections inside distributed transactions")
                 )

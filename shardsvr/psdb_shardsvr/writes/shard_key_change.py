@@ -14,7 +14,11 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.sharding.shard_keys import KeyPattern, cross_shard_upsert_error
+from psdb_base.version_errors import unavailable
+from psdb_query.filters import Filter
+from psdb_query.updates.upserts import equalities
 from psdb_shardsvr.sharding.scope import Scope
 
 LEAVING: Final = "leaving"
@@ -28,6 +32,8 @@ class KeyChanges(Struct, frozen=True):
     multi: bool
     is_retryable: bool
     in_transaction: bool
+    key_filter: Filter | None
+    """The statement's filter, if it must specify the old key, as it must before MongoDB 8.0."""
 
     def leaves_shard(self, old: Document | None, new: Document) -> bool:
         """Return whether the result of an update, or of an upsert without `old`, belongs elsewhere.
@@ -42,6 +48,8 @@ class KeyChanges(Struct, frozen=True):
         stays = owned.ranges.contains(_new_key(owned.pattern, new))
         if stays if old is None else owned.keeps_key(old, new):
             return False
+        if old is not None and self.key_filter is not None:
+            _require_whole_key(owned.pattern, self.key_filter)
         by_router, may_change = scope.routed is not None, self.is_retryable or self.in_transaction
         if old is None:
             if self.multi or scope.supplied is not None or not by_router:
@@ -69,6 +77,12 @@ class KeyChanges(Struct, frozen=True):
                 extra={LEAVING: True} if by_router else {},
             )
         return not stays
+
+
+def _require_whole_key(pattern: KeyPattern, given: Filter) -> None:
+    if not dict(equalities(given.tree, given.context)).keys() >= set(pattern.names):
+        feature = "Changing a shard key that the filter does not specify"
+        raise unavailable(31025, feature, Version.V8_0, given.context.version)
 
 
 def _new_key(pattern: KeyPattern, document: Document) -> bytes:

@@ -36,6 +36,11 @@ def check(deployment, area, version=LATEST):
     unexpected = [failure for failure in score.failures if failure[0].name not in known]
     assert not unexpected, "\n".join(line for each in unexpected[:5] for line in describe(*each))
     assert score.passed
+    return score.failures
+
+
+def is_error(answer):
+    return any(answer.get(name) for name in ("error", "writeErrors", "nErrors"))
 
 
 @pytest.mark.sweep("catalog", "change-streams", "constraints", "explain", "pipelines", "status")
@@ -59,9 +64,24 @@ def test_a_standalone_server():
     assert (score.total, score.skipped > 0) == (0, True)
 
 
-@pytest.mark.workload
 @pytest.mark.parametrize("version", ["7.0", "8.0"])
-def test_an_older_version(version):
-    with ReplicaSet(1, durability="none", mongodb_version=version) as deployment:
-        for area in recordings.areas():
-            check(deployment, area, CHOICES[version])
+@pytest.mark.parametrize(
+    ("kind", "size"),
+    [
+        pytest.param(ReplicaSet, 1, marks=pytest.mark.workload),
+        pytest.param(ShardedCluster, 2, marks=pytest.mark.long),
+    ],
+)
+def test_an_older_version(kind, size, version):
+    areas = recordings.areas()
+    with kind(size, durability="none", mongodb_version=version) as deployment:
+        if kind is ShardedCluster:
+            deployment.client().admin.command("balancerStop")
+            areas.remove("oplog")
+        known = [each for area in areas for each in check(deployment, area, CHOICES[version])]
+    accepted = [
+        case.name
+        for case, found in known
+        if is_error(found.expected) and not is_error(found.actual)
+    ]
+    assert accepted == []

@@ -33,6 +33,7 @@ def versioned(request, tmp_path_factory):
         client.t.keyed.create_index("key", unique=True)
         client.t.create_collection("capped", capped=True, size=4096)
         client.t.create_collection("view", viewOn="c")
+        client.t.create_collection("series", timeseries={"timeField": "t"})
         yield VERSIONS.index(request.param), client.t
         client.close()
 
@@ -98,6 +99,35 @@ REJECTED = [
     ),
     (aggregate({"$geoNear": {"near": [0, 0], "spherical": True}}), 16606, 25278),
     (aggregate({"$merge": {"into": "keyed", "on": "key"}}), 51132, 51132),
+    (aggregate({"$merge": {"into": "out", "whenMatched": [{"$set": {"x": SIGMOID}}]}}), 168, 168),
+    ({"find": "c", "filter": {"a": 1}, "projection": {"a.$": 1, "x": SIGMOID}}, 31325, 31325),
+    ({"find": "c", "maxTimeMS": None}, 2, 2),
+    ({"distinct": "c", "key": "$n"}, 16410, 16410),
+    ({"findAndModify": "none", "update": {"$set": {"x": 1}}, "arrayFilters": None}, 10065, OK),
+    ({"findAndModify": "series", "remove": True}, 166, OK),
+    (
+        {
+            "createIndexes": "capped",
+            "indexes": [{"key": {"t": 1}, "name": "t", "expireAfterSeconds": 5}],
+        },
+        67,
+        OK,
+    ),
+    (aggregate({"$lookup": {"from": "c", "as": "j", "let": None, "pipeline": []}}), 9, 9),
+    (
+        aggregate(
+            {
+                "$geoNear": {
+                    "near": [0, 0],
+                    "spherical": True,
+                    "distanceField": "d",
+                    "maxDistance": {"$add": [1, 1]},
+                }
+            }
+        ),
+        14,
+        OK,
+    ),
 ]
 
 
@@ -105,6 +135,19 @@ def test_newer_features_are_rejected(versioned):
     position, db = versioned
     found = [(command, outcome(db, command)) for command, *_ in REJECTED]
     assert found == [(command, (*codes, OK)[position]) for command, *codes in REJECTED]
+
+
+def test_the_filter_of_current_op_is_checked(versioned):
+    position, db = versioned
+    assert outcome(db.client.admin, {"currentOp": 1, "$expr": SIGMOID}) == (168, 168, OK)[position]
+
+
+def test_what_all_versions_share(versioned):
+    _, db = versioned
+    db.upserted.update_one({"_id": 1, "v": None, "n": {"$gt": 0}}, {"$set": {"x": 1}}, upsert=True)
+    assert db.upserted.find_one() == {"_id": 1, "v": None, "x": 1}
+    assert outcome(db, computing({"$trim": {"input": "$s", "chars": "a" * 5000}})) == 12066800
+    assert "serverStatus" in db.client.admin.command("getDiagnosticData")["data"]
 
 
 def test_a_repeated_request_is_checked_too(versioned):
@@ -164,6 +207,19 @@ def test_7_0_needs_the_shard_key():
         assert code_of(c.update_one, {"_id": 1}, change, upsert=True) == 61
         assert code_of(c.delete_one, {"a": 1}) == code_of(c.find_one_and_delete, {"_id": 1}) == 61
         assert c.update_one({"_id": 1}, change).modified_count == 1
+        assert code_of(c.update_one, {"_id": 1}, {"$set": {"k": 20}}) == 31025
+        assert c.update_one({"k": 1}, {"$set": {"k": 20}}).modified_count == 1
+        assert code_of(c.find_one_and_delete, {"a": {"$in": []}}) == 61
+        with client.start_session() as session:
+            for name, code in (("c", OK), ("new", 263)):
+                session.start_transaction()
+                list(c.find(session=session))
+                client.t[name].insert_one({}, session=session)
+                if code:
+                    assert code_of(session.commit_transaction) == code
+                else:
+                    session.commit_transaction()
+        assert (c.count_documents({}), client.t.new.count_documents({})) == (11, 0)
         assert code_of(c.drop_index, "missing") == 27
         c.drop_index(c.create_index("a"))
         join = [{"$lookup": {"from": "c", "as": "j", "pipeline": []}}]

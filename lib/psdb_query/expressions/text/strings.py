@@ -40,6 +40,7 @@ from psdb_query.expressions.core import (
 from psdb_query.expressions.dates.date_strings import iso_text
 from psdb_query.sizes import check_text_length, checked_text
 
+_TRIM_BYTES_MAX: Final = 4096
 _WHITESPACE: Final = (
     "\0\t\n\v\f\r \u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
 )
@@ -318,6 +319,9 @@ def _trim_operator(name: str, *, left: bool, right: bool) -> Operator:
                 return None
             if type(characters) is not str:
                 raise _not_string(name, "'chars'", characters, 50700)
+            if len(characters.encode(errors="replace")) > _TRIM_BYTES_MAX:
+                message = f"{name} accepts at most {_TRIM_BYTES_MAX} bytes in 'chars'"
+                raise MongoError(12066800, message)
             return _trim(text, characters, left=left, right=right)
 
         return derive(evaluate, operands.values())

@@ -11,6 +11,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_query.context import CompileContext, make_env
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -33,6 +34,7 @@ from psdb_server.commands.session_commands import kill_sessions as kill_here
 from psdb_server.commands.session_commands import session_rows
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.replies import document_elements
 
 
 async def list_databases(request: Request[Router]) -> Reply:
@@ -87,13 +89,12 @@ async def is_dbgrid(request: Request[Router]) -> Reply:
     return {"isdbgrid": 1, "hostname": request.node.host}
 
 
-async def replica_set_status(_request: Request[Router]) -> Reply:
+async def replica_set_status(request: Request[Router]) -> Reply:
     """Reject `replSetGetStatus` with the error by which clients recognize a mongos."""
-    raise MongoError(
-        Code.COMMAND_FAILED,
-        "replSetGetStatus is not supported through mongos",
-        extra={"info": "mongos"},
-    )
+    message, extra = "replSetGetStatus is not supported through mongos", {"info": "mongos"}
+    if request.node.parameters.version < Version.V8_3:  # the error had no code
+        return RawReply(document_elements({**extra, "ok": 0.0, "errmsg": message}), has_ok=True)
+    raise MongoError(Code.COMMAND_FAILED, message, extra=extra)
 
 
 async def end_sessions(request: Request[Router]) -> Reply:

@@ -11,6 +11,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
@@ -82,7 +83,10 @@ async def on_all(
 def combined(router: Router, parts: dict[str, Document]) -> Document:
     """Return the first of the shards' replies to a DDL command, with all of them in `raw`."""
     raw = {router.routing.host_of(name): part for name, part in parts.items()}
-    return {**next(iter(parts.values())), "raw": _as_replies(raw)}
+    first = next(iter(parts.values()))
+    if router.parameters.version < Version.V8_0:  # it does not repeat a shard's results
+        first = {name: value for name, value in first.items() if name == "writeConcernError"}
+    return {**first, "raw": _as_replies(raw)}
 
 
 async def on_any_shard(request: Request[Router], chunk_map: ChunkMap) -> Any:

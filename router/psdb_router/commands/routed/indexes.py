@@ -10,10 +10,12 @@ from typing import Any, Final
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_query.describe import text_of
 from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import describe_parts
+from psdb_router.catalog.routing_table import Target
 from psdb_router.commands.routed.catalog import combined, on_all
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
@@ -21,6 +23,19 @@ from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import without_times
 
 _PASSED_ON: Final = ("apiStrict", "apiVersion", "comment", "maxTimeMS", "rawData", "writeConcern")
+
+
+async def unsharded_before_8_0(request: Request[Router]) -> Any:
+    """Reply for an unsharded collection as for a sharded one, as MongoDB 7.0 does."""
+    router, name = request.node, request.target
+    if router.parameters.version >= Version.V8_0 or type(name) is not str:
+        return NotImplemented
+    target = await router.routing.find(request.db, name, create=request.name == "createIndexes")
+    if not isinstance(target, Target) or target.moved is not None:
+        return NotImplemented
+    return await router.forwarder.forward_and_rewrite(
+        request, target, lambda reply: combined(router, {target.shard: reply})
+    )
 
 
 async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:

@@ -291,7 +291,11 @@ def _open_log(request: Request[Member], collection: Collection) -> Any:
     read = compile_find(request, collection)
     assert read.filter is not None
     scan = LogScan(
-        engine, args.get("filter"), backwards=direction < 0, tails=args.get("tailable", False)
+        engine,
+        read.filter.context.version,
+        args.get("filter"),
+        backwards=direction < 0,
+        tails=args.get("tailable", False),
     )
     return OplogSource(scan, engine, read.filter, read.env, read.options["projection"], args)
 

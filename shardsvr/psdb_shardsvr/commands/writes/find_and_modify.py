@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters.shapes import parameterize_simple
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
@@ -32,6 +33,8 @@ async def find_and_modify(request: Request[Member]) -> Reply:
             find_and_modify_reply(statement, earlier, wants_new=wants_new, retried=retried)
         )
     if statement.collection is not None and statement.collection.is_timeseries:
+        feature = "findAndModify on a time series collection"
+        statement.context.require(Version.V8_0, feature, Code.COMMAND_NOT_SUPPORTED_ON_VIEW)
         timeseries.check_find_and_modify(args, retryable=writer.retryable)
     try:
         await StatementRun(executor, request, compiler, writer).execute(statement)

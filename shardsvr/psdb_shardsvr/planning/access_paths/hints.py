@@ -13,8 +13,7 @@ from psdb_query.bounds import intervals
 from psdb_query.bounds.index import IndexBounds, Predicates
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
-from psdb_query.filters import tree
-from psdb_query.filters.normalization import fold_constants
+from psdb_query.filters.normalization import is_known_empty
 from psdb_server.arguments.natural_order import natural_direction
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import enumeration, index_only, wildcard
@@ -57,7 +56,7 @@ def candidates(query: Query, predicates: Predicates) -> list[Candidate] | None:
             return plans
         if unions := enumeration.or_candidates(query, predicates, index):
             return unions
-        if fold_constants(query.filter.tree) == tree.Always(value=False):
+        if is_known_empty(query.filter.tree, query.filter.context.version):
             return [Candidate(nodes.Eof(), sorted=True)]
         unbounded = wildcard.hinted_access(query, index, predicates)
         if unbounded is not None:

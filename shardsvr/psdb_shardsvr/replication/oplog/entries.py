@@ -17,6 +17,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents import diff
 from psdb_base.documents.values import Document
 from psdb_base.limits import DOCUMENT_BYTES_MAX
+from psdb_base.mongodb_versions import Version
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.replication.oplog import catalog_entries
@@ -40,9 +41,9 @@ _NOTES: Final = {
 }
 
 
-def documents_of(entry: LogEntry) -> list[Document]:
+def documents_of(entry: LogEntry, version: Version) -> list[Document]:
     """Return the oplog documents for a log entry, in `ts` order."""
-    operations = _operations(entry)
+    operations = _operations(entry, version)
     first = timestamp_to_int(entry.time)
     if entry.kind == "catalogue" and "built" in entry.effects[0].body["o"]:
         operations, first = catalog_entries.index_build(operations[0], first), first - 1
@@ -53,7 +54,7 @@ def documents_of(entry: LogEntry) -> list[Document]:
     ]
 
 
-def _operations(entry: LogEntry) -> list[Document]:
+def _operations(entry: LogEntry, version: Version) -> list[Document]:
     effects = [] if entry.kind == "prepare" else entry.effects  # shown with the commit instead
     if not effects:
         return [note(_NOTES.get(entry.kind, "no-op"))]
@@ -77,7 +78,7 @@ def _operations(entry: LogEntry) -> list[Document]:
                 operation["needsRetryImage"] = "postImage" if "new" in result else "preImage"
     elif statements:
         operations[-1]["stmtId"] = list(statements)
-    if _is_batch(entry):
+    if _is_batch(entry) and (version >= Version.V8_0 or effects[0].op != "i"):
         count = max(1, min(_BATCH_COUNT, _BATCH_BYTES * len(effects) // len(entry.line)))
         batches = (operations[at : at + count] for at in range(0, len(operations), count))
         operations = [_batch(batch, is_retryable=bool(session)) for batch in batches]
