@@ -132,6 +132,8 @@ def checking_queries(run: Handler) -> Handler:
                 _check_queries(request, body)
             elif request.command.name == "dropIndexes":
                 await _require_indexes(request)
+            elif request.command.name in ("getDefaultRWConcern", "setDefaultRWConcern"):
+                await _require_replication(request)
         return await run(request)
 
     return checked
@@ -178,6 +180,13 @@ async def _require_indexes(request: Request[Any]) -> None:
         if type(wanted) in (str, dict) and not any(order.equal(wanted, each) for each in known):
             feature = f"index not found with name [{wanted}]: dropping a missing index"
             raise unavailable(Code.INDEX_NOT_FOUND, feature, V8_3, request.node.parameters.version)
+
+
+async def _require_replication(request: Request[Any]) -> None:
+    """Reject a command that only PSDB's default version accepts on a standalone server."""
+    hello = await LocalChannel(request.node.handle, lambda: 0).command("admin", {"hello": 1})
+    if hello.keys().isdisjoint(("isreplicaset", "msg", "setName")):
+        raise MongoError(51300, f"{request.name} needs a replica set or a sharded cluster")
 
 
 def _values_at(value: Any, path: list[str]) -> Iterator[Any]:

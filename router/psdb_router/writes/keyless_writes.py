@@ -25,6 +25,7 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.large_requests import paced_repr
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import RoutingMetadata
@@ -147,6 +148,8 @@ class WriteAttempt:
         document = first["document"]
         self.target = document
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
+        if self._writer.contexts.version < Version.V8_0:
+            key_filter = {}  # the shard checks whether the client has specified the key
         # A second condition on `_id` would keep the shard from using a prepared lookup.
         if self._statement.get("collation") or not self.selects_by_id:
             key_filter["_id"] = {"$eq": document.get("_id", MISSING)}

@@ -40,6 +40,8 @@ def check(deployment, area, version=LATEST):
 
 
 def is_error(answer):
+    if "TransientTransactionError" in answer.get("error", {}).get("errorLabels", ()):
+        return False  # the driver repeats the transaction
     return any(answer.get(name) for name in ("error", "writeErrors", "nErrors"))
 
 

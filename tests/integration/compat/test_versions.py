@@ -147,6 +147,11 @@ def test_what_all_versions_share(versioned):
     db.upserted.update_one({"_id": 1, "v": None, "n": {"$gt": 0}}, {"$set": {"x": 1}}, upsert=True)
     assert db.upserted.find_one() == {"_id": 1, "v": None, "x": 1}
     assert outcome(db, computing({"$trim": {"input": "$s", "chars": "a" * 5000}})) == 12066800
+    twice = [{"key": {"z": 1}, "name": "z"}] * 2
+    assert [outcome(db, {"createIndexes": name, "indexes": twice}) for name in ("new", "c")] == [
+        68,
+        96,
+    ]
     assert "serverStatus" in db.client.admin.command("getDiagnosticData")["data"]
 
 
@@ -241,3 +246,4 @@ def test_a_launcher_takes_the_version_from_the_environment(tmp_path, monkeypatch
     assert banner.startswith(b"db version v8.0.0")
     with Launched(["mongod", f"--dbpath={tmp_path}/d"], tmp_path / "d") as server:
         assert pymongo.MongoClient(server.uri).server_info()["version"] == "8.0.0"
+        assert outcome(pymongo.MongoClient(server.uri).admin, {"getDefaultRWConcern": 1}) == 51300

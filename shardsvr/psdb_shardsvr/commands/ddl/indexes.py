@@ -167,7 +167,11 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
     if collection.is_timeseries:
         for spec in checked:
             timeseries.check_index(collection, spec)
-    _check_together([index.spec for index in collection.indexes.values()], checked)
+    _check_together(
+        [index.spec for index in collection.indexes.values()],
+        checked,
+        is_empty=not collection.count,
+    )
     build = member.engine.create_indexes(collection, checked, _progress(request), waiting)
     await member.catalog.change(build, request.op, works=True)
     return _reply(request, collection, before, existed=existed)
@@ -226,14 +230,20 @@ def check_quorum(member: Member, quorum: Any) -> None:
         )
 
 
-def _check_together(present: list[Document], checked: list[Document]) -> None:
+def _check_together(
+    present: list[Document], checked: list[Document], *, is_empty: bool = True
+) -> None:
     """Check for conflicts with existing indexes and within the command, before any build.
 
-    Exact duplicates are not conflicts, and are skipped later.
+    An index that exists is skipped later. As in MongoDB, a new one must not be listed twice.
     """
+    existing = list(present)
     for spec in checked:
         if specifications.same_or_conflict(present, spec) is None:
             present.append(spec)
+        elif list(spec["key"]) != ["_id"] and not specifications.same_or_conflict(existing, spec):
+            code = Code.INDEX_ALREADY_EXISTS if is_empty else Code.OPERATION_FAILED
+            raise MongoError(code, f"The command lists the index {spec['name']} twice")
 
 
 def _progress(request: Request[Member]) -> Callable[[int, int], None]:
