@@ -18,7 +18,8 @@ from psdb.testing.faults import Fault
 
 Address = tuple[str, int | None]
 _ENDS: Final = frozenset({"abortTransaction", "commitTransaction"})
-_TRACKED: Final = _ENDS | {"configureFailPoint", "fsync", "fsyncUnlock"}
+_BLOCK: Final = "setUserWriteBlockMode"
+_TRACKED: Final = _ENDS | {"configureFailPoint", "fsync", "fsyncUnlock", _BLOCK}
 _UNLOCK: Final = {"fsyncUnlock": 1}
 
 
@@ -30,7 +31,7 @@ class Undo(NamedTuple):
 
 
 class Leftovers(monitoring.CommandListener):
-    """The faults, fail points, `fsync` locks and open transactions of the running test."""
+    """The faults, fail points, locks, write blocks and open transactions of the running test."""
 
     def __init__(self, in_test: Callable[[], bool]) -> None:
         self._in_test = in_test
@@ -52,7 +53,10 @@ class Leftovers(monitoring.CommandListener):
     def take(self, database: str | None) -> list[Undo]:
         """Return the commands that undo the rest, or only what can block the drop of a database."""
         with self._lock:
-            undos = sorted(self._undos, key=lambda undo: undo.command == _UNLOCK)
+            # A fail point can prevent an unlock, and a lock the removal of a write block.
+            undos = sorted(
+                self._undos, key=lambda undo: (_BLOCK in undo.command, undo.command == _UNLOCK)
+            )
             self._undos = []
             for session, (undo, databases) in list(self._transactions.items()):
                 if database is None or database in databases:
@@ -81,14 +85,22 @@ class Leftovers(monitoring.CommandListener):
             if name in _ENDS:
                 self._transactions.pop(command["lsid"]["id"], None)
                 return
-            is_fail_point = name == "configureFailPoint"
-            reverse = {name: command[name], "mode": "off"} if is_fail_point else _UNLOCK
+            reverse, obstructs = _reverse_of(name, command)
             undo = Undo(event.connection_id, reverse)
-            if name == "fsyncUnlock" or command.get("mode") == "off":
-                with contextlib.suppress(ValueError):
-                    self._undos.remove(undo)
-            elif self._in_test() and (is_fail_point or command.get("lock")):
+            if obstructs and self._in_test():
                 self._undos.append(undo)
+            elif not obstructs and name != "fsync" and undo in self._undos:
+                self._undos.remove(undo)
 
     def failed(self, event: monitoring.CommandFailedEvent) -> None:
         self._pending.pop(event.request_id, None)
+
+
+def _reverse_of(name: str, command: Any) -> tuple[dict[str, Any], bool]:
+    """Return the command that removes an obstacle, and whether `command` has set it up."""
+    if name == "configureFailPoint":
+        return {name: command[name], "mode": "off"}, command.get("mode") != "off"
+    if name == _BLOCK:
+        reason = {"reason": command["reason"]} if "reason" in command else {}
+        return {name: 1, "global": False, **reason}, bool(command["global"])
+    return _UNLOCK, bool(command.get("lock"))

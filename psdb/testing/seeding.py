@@ -12,8 +12,9 @@ from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ReadOptions, WriteOptions
+from psdb.tools.transfer.sources import COMPRESSION_SUFFIXES
 
-_NOT_DATA: Final = (".", "~$", "README", "Thumbs.db", "desktop.ini")
+_NOT_DATA: Final = (".", "~$", "readme.", "thumbs.db", "desktop.ini")
 """Hidden files, Excel's lock files, descriptions, and the files of Windows Explorer."""
 
 
@@ -27,15 +28,20 @@ def seed(database: Database[Any], directory: Path) -> list[str]:
         raise SeedError(f"{directory} is not a directory")
     warnings = []
     for path in sorted(directory.iterdir()):
-        if path.is_dir() or path.name.startswith(_NOT_DATA):
+        if path.is_dir() or f"{path.name.lower()}.".startswith(_NOT_DATA):
             continue
         result = LoadResult()
         try:
             with read_input(path, ReadOptions()) as checked:
-                load(database[path.name.split(".")[0]], checked, WriteOptions(ordered=True), result)
+                load(database[_collection_of(path)], checked, WriteOptions(ordered=True), result)
         except (OSError, PyMongoError, TransferError) as error:
             raise SeedError(f"{path}: {error}") from None
         if result.errors:
             raise SeedError(f"{path}: {result.errors[0]}")
         warnings += [f"{path}: {warning}" for warning in checked.warnings]
     return warnings
+
+
+def _collection_of(path: Path) -> str:
+    """Remove only the extensions, because a collection's name can have dots, as `fs.files` does."""
+    return Path(path.stem).stem if path.suffix.lower() in COMPRESSION_SUFFIXES else path.stem

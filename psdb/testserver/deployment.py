@@ -16,12 +16,7 @@ from msgspec.structs import replace
 from psdb.cli.options import parse
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import (
-    AS_CLIENT,
-    BootstrapTimeoutError,
-    ClusterBootstrap,
-    member_rows,
-)
+from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap, member_rows
 from psdb.launch.fork_server import Child, Launcher
 from psdb.launch.key_file import read_keys
 from psdb.launch.layout import Layout, Process
@@ -32,7 +27,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_shardsvr.replication.config import ReplSetConfig
-from psdb_wire.handshake import member_handshake
+from psdb_wire.handshake import client_handshake, member_handshake
 from psdb_wire.pool import ConnectionPool
 from psdb_world.real import RealClock, real_world
 from psdb_world.testing.application_clock import ApplicationClock
@@ -148,7 +143,8 @@ class Deployment:
         clock_file = directory.with_suffix(".clock")
         self._options = parse(["up", *spec.flags(), "--testClock", str(clock_file)])
         self._options.auth = bool(spec.users)
-        self._handshake = AS_CLIENT
+        # A fail point on `hello` must not block the connection that removes it.
+        self._handshake = client_handshake({"whatsmyuri": 1})
         self._network = real_world().network
         self._running: dict[str, Child] = {}
         self._pools: dict[str, ConnectionPool] = {}

@@ -143,6 +143,8 @@ class FailCommand:
             return (
                 any(data.get(effect) not in (None, False) for effect in effects)
                 and _selects(data, name)
+                # A server's connection is known as such only after this handshake.
+                and ("internalClient" not in body or bool(data.get("failInternalCommands")))
                 and concerns(data, connection, ns, body.get("client"))
             )
 

@@ -25,7 +25,7 @@ _COMPRESSIONS: Final[dict[str, tuple[bytes, Callable[[BinaryIO], Any]]]] = {
     "bzip2": (b"BZh", bz2.open),
     "xz": (b"\xfd7zXZ\0", lzma.open),
 }
-_COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip")
+COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip")
 _WORKBOOK_MEMBERS: Final = frozenset({"[Content_Types].xml", "mimetype"})
 _UNSUPPORTED: Final = {
     b"%PDF-": "a PDF document",
@@ -73,7 +73,7 @@ def open_source(
         if first_bytes(file).startswith(signature):
             raise TransferError(f"the input is {description}; convert it to JSON or CSV")
     path = PurePath(name.lower())
-    suffix = PurePath(path.stem).suffix if path.suffix in _COMPRESSION_SUFFIXES else path.suffix
+    suffix = PurePath(path.stem).suffix if path.suffix in COMPRESSION_SUFFIXES else path.suffix
     return Source(file, suffix, compression)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import random
 import sys
 
@@ -69,6 +70,35 @@ def untidy_tests(seed):
 )
 def test_no_leftover_reaches_the_next_test(tmp_path, flags):
     assert "21 passed in" in run(tmp_path, *flags.split(), tests=untidy_tests(flags))
+
+
+LOCKED_OUT = """
+def test_handshakes_fail(mongo_db):
+    fail(mongo_db.client, "hello", "isMaster", "insert")
+
+def test_writes_are_blocked(mongo_db):
+    works(mongo_db)
+    mongo_db.client.admin.command({"setUserWriteBlockMode": 1, "global": True})
+
+def test_next(mongo_db):
+    works(mongo_db)
+"""
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("user", ["", "app:secret:root"])
+def test_failing_handshakes_and_write_blocks_end(tmp_path, user):
+    flags = ("-opsdb_members=1", f"-opsdb_users={user}")
+    assert "3 passed in" in run(tmp_path, *flags, tests=PRELUDE + LOCKED_OUT)
+
+
+@pytest.mark.workload
+def test_an_old_driver_is_named(tmp_path):
+    tests = (
+        "import pymongo; vars(pymongo).pop('AsyncMongoClient', None)\n"
+        "def test_it(async_mongo_db): pass"
+    )
+    assert "needs PyMongo 4.9" in run(tmp_path, "--psdb-deployment=standalone", tests=tests)
 
 
 @pytest.mark.workload
@@ -182,11 +212,20 @@ def test_port_users_options_and_seed(tmp_path, flags, monkeypatch):
     assert "missing is not a directory" in output
 
 
-@pytest.mark.parametrize("second", ['{"_id": oops}', '{"_id": 1}'])
+@pytest.mark.parametrize("second", ['{"_id": oops}', '{"_id": 2', '{"_id": 1}'])
 def test_a_bad_seed_file_is_named_with_its_line(tmp_path, standalone, second):
     (tmp_path / "items.json").write_text(f'{{"_id": 1}}\n{second}\n')
     with pytest.raises(SeedError, match=r"items\.json: line 2"):
         seed(standalone.client().seeded, tmp_path)
+    standalone.reset()
+
+
+def test_a_seeded_collection_can_have_dots(tmp_path, standalone):
+    (tmp_path / "fs.files.json").write_text('{"_id": 1}')
+    (tmp_path / "fs.chunks.json.gz").write_bytes(gzip.compress(b'{"_id": 1}'))
+    (tmp_path / "readme.md").write_text("GridFS files")
+    seed(database := standalone.client().seeded, tmp_path)
+    assert sorted(database.list_collection_names()) == ["fs.chunks", "fs.files"]
     standalone.reset()
 
 

@@ -216,7 +216,8 @@ def test_a_long_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.external
 def test_pytest_6(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYTHONPATH", str(python_packages("pytest==6.2.5")))
+    for requirement in ("pytest==6.2.5", "pluggy==0.13.1"):
+        monkeypatch.setenv("PYTHONPATH", str(python_packages(requirement)), prepend=":")
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")  # the other plugins need pytest 7
     tests = (
         "import pytest\n"
@@ -225,3 +226,7 @@ def test_pytest_6(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     )
     flags = ("-p", "psdb.pytest_plugin", "--psdb-deployment=standalone")
     assert "2 passed" in run(tmp_path, *flags, tests=tests)
+    tests += "; mongo_db.c.find_one({'a': 1})"
+    output = run(tmp_path, *flags, "--psdb-forbid-scans", tests=tests)
+    assert "Queries scanned a whole collection" in output
+    assert "1 failed, 1 passed" in output
