@@ -170,8 +170,8 @@ class Ports:
             return pipeline.run(empty(), run)
         self.runner.collections.check_granted(self.op, collection.db, collection.name, Access.READ)
         first = pipeline.spec[0] if pipeline.spec else {}
-        engine, version = self.runner.storage.engine, pipeline.context.expressions.version
-        return pipeline.run(oplog.batches(engine, version, first.get("$match")), run)
+        store, version = self.runner.storage.engine, pipeline.context.expressions.version
+        return pipeline.run(oplog.batches(store, version, first.get("$match")), run)
 
     def state_of(self, collection: Collection) -> State:
         """Return the state of a collection that the pipeline reads."""
