@@ -80,8 +80,10 @@ def _matching_undefined(node: tree.Node) -> tree.Node:
             return replace(node, children=tuple(map(_matching_undefined, node.children)))
         case tree.Not() | tree.ElemMatchObject():
             return replace(node, child=_matching_undefined(node.child))
-        case tree.Compare(op="$eq" | "$gte" | "$lte", value=None):
+        case tree.Compare(op="$eq", value=None):
             return tree.In(node.path, (None, UNDEFINED))
+        case tree.Compare(op="$gte" | "$lte", value=None):
+            return tree.In(node.path, (UNDEFINED, None))  # in this order, an upsert ignores it
         case tree.In() if None in node.values:
             return replace(node, values=(*node.values, UNDEFINED))
     return node

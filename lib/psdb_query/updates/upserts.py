@@ -87,8 +87,8 @@ def _equalities(node: tree.Node, ctx: CompileContext) -> Iterator[tuple[str, Any
         if node.op == "$eq":
             yield node.path, node.value
     elif isinstance(node, tree.In) and node.values and not node.regexes:
-        # For 7.0, the parser adds undefined to an equality with null.
-        first, *others = (value for value in node.values if value is not UNDEFINED)
+        # For 7.0, the parser appends undefined to an equality with null.
+        first, *others = node.values[:-1] if node.values[-1] is UNDEFINED else node.values
         if all(order.equal(first, other, ctx.collation) for other in others):
             yield node.path, first
 

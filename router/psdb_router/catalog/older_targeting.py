@@ -30,7 +30,8 @@ def shards_of_single_write(
     if statement.get("upsert") and (name == "update" or shards[1:]):
         is_named = all(type(spec.get(field, {})) is not dict for field in chunk_map.pattern.names)
         is_false = fold_constants(parse_filter(spec, ctx), ctx.version) == Always(value=False)
-        if (is_named and not is_false) or upsert_key(chunk_map.pattern, spec, ctx) is not None:
+        is_exact = is_named and not is_false and ctx.collation is None
+        if is_exact or upsert_key(chunk_map.pattern, spec, ctx) is not None:
             return shards
     elif not shards[1:]:
         return shards

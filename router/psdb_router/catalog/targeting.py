@@ -65,7 +65,10 @@ def statement_key(
     """Return the `exact_key` of a statement's filter, if it alone selects the shard.
 
     An upsert whose filter can never match takes no fields from it, so it needs `key_ranges`.
+    So does one for a hashed key under a collation; see `upsert_key`.
     """
+    if collation and pattern.hashed and statement.get("upsert"):
+        return None
     if statement.get("upsert") and any(starmap(_may_be_unsatisfiable, spec.items())):
         return None
     return exact_key(pattern, spec, collation)

@@ -144,7 +144,9 @@ def test_the_filter_of_current_op_is_checked(versioned):
 
 def test_what_all_versions_share(versioned):
     _, db = versioned
-    db.upserted.update_one({"_id": 1, "v": None, "n": {"$gt": 0}}, {"$set": {"x": 1}}, upsert=True)
+    db.upserted.update_one(
+        {"_id": 1, "v": None, "n": {"$gte": None}}, {"$set": {"x": 1}}, upsert=True
+    )
     assert db.upserted.find_one() == {"_id": 1, "v": None, "x": 1}
     assert outcome(db, computing({"$trim": {"input": "$s", "chars": "a" * 5000}})) == 12066800
     twice = [{"key": {"z": 1}, "name": "z"}] * 2
@@ -225,6 +227,9 @@ def test_7_0_needs_the_shard_key():
                 else:
                     session.commit_transaction()
         assert (c.count_documents({}), client.t.new.count_documents({})) == (11, 0)
+        assert (
+            code_of(c.update_one, {"k": 2}, change, upsert=True, collation={"locale": "en"}) == 61
+        )
         assert code_of(c.drop_index, "missing") == 27
         c.drop_index(c.create_index("a"))
         join = [{"$lookup": {"from": "c", "as": "j", "pipeline": []}}]
