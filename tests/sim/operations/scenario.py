@@ -11,8 +11,10 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
+from unittest.mock import patch
 
 from psdb_base.errors import MongoError
+from psdb_configsvr.balancer import setbacks
 from sim.client import ConnectionLost
 from sim.operations import checks, model
 from sim.operations.clients import SlowReader, Transactor, Watcher, Writer
@@ -53,6 +55,11 @@ class OperationsScenario(ShardedScenario):
         plan.timeout_seconds = 40.0
         super().__init__(seed, seconds=seconds, plan=plan, **options)
         self.catalog, self.data = model.Catalog(), model.Data()
+
+    def run(self):
+        # A jumbo chunk can gain other keys. The balancer must look again before the checks give up.
+        with patch.object(setbacks, "_JUMBO_SECONDS", CONVERGE_SECONDS_MAX / 3):
+            return super().run()
 
     def parameters(self):
         return super().parameters() | {"ttlMonitorSleepSecs": 2}
