@@ -12,6 +12,7 @@ from psdb_shardsvr.pipelines.ports import Foreign
 from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 from psdb_store.columns import cache
+from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.records.collection import Collection
 
 EVENTS = [{"_id": n, "user": n % 600, "kind": n % 7, "amount": n} for n in range(2400)]
@@ -142,6 +143,27 @@ def shard_users(cluster):
 
 
 @pytest.mark.workload
+def test_orphans_stay_hidden_when_the_mask_does_not_fit(cluster, monkeypatch):
+    def check():
+        total = {"$group": {"_id": None, "n": {"$sum": "$amount"}}}
+        for _ in range(3):
+            assert cluster.aggregate(total) == [{"_id": None, "n": sum(range(2400))}]
+            assert cluster.aggregate({"$count": "n"}) == [{"n": 2400}]
+            assert cluster.run(count="c", query={"kind": 3}) == [343]
+
+    mask = cluster.donor.storage.engine.collection("db", "c").mask
+    check()
+    assert mask.size_bytes
+    with monkeypatch.context() as patch:
+        patch.setattr(COLUMN_BUDGET, "admit", lambda _size: False)
+        mask.evict(COLUMN_BUDGET.scans + 1)
+        check()
+        assert not mask.size_bytes
+    check()
+    assert mask.size_bytes
+
+
+@pytest.mark.workload
 def test_each_shard_joins_its_own_keys(cluster):
     expected = cluster.aggregate(*JOIN)
     shard_users(cluster)
@@ -154,6 +176,17 @@ def test_each_shard_joins_its_own_keys(cluster):
     pushed = {"$group": {"_id": None, "all": {"$push": {"$first": "$u._id"}}}}
     (row,) = cluster.aggregate({"$sort": {"_id": 1}}, JOIN[0], pushed)
     assert row["all"] == [event["user"] for event in EVENTS]
+
+
+@pytest.mark.workload
+def test_shards_join_through_a_hashed_index(cluster):
+    cluster.admin(shardCollection="db.people", key={"number": "hashed"})
+    people = [{"number": n, "country": n % 2, "name": "x" * 400} for n in range(600)]
+    cluster.run(insert="people", documents=people)
+    join = {"$lookup": {**JOIN[0]["$lookup"], "from": "people", "foreignField": "number"}}
+    before = cluster.sent()
+    assert cluster.aggregate(join, *JOIN[1:]) == [{"_id": 0, "n": 1200}, {"_id": 1, "n": 1200}]
+    assert cluster.sent() - before < 30 * len(EVENTS)
 
 
 @pytest.mark.workload

@@ -49,6 +49,8 @@ _VARIABLE: Final = "psdbJoinedBlock"
 _ROUTER: Final = ""
 _ROUTED_TYPES: Final = frozenset((Binary, DatetimeMS, Int64, ObjectId, bytes, int, str))
 """A value of these types has the same shard key as everything that it matches."""
+_COMMON_VALUES: Final = [None, ""]
+"""Values that a hashed index finds, unlike a sparse index or one with another collation."""
 
 
 class Routing(Protocol):
@@ -230,6 +232,7 @@ async def _has_indexes(indexes: IndexCache, partial: Pipeline) -> bool:
     for stage in partial.stages:
         if isinstance(stage, LookupStage) and stage.equality is not None:
             specs = await indexes.of(stage.database, stage.collection)
-            if not any(may_serve(spec, stage.equality[1], [], collation) for spec in specs):
+            path = stage.equality[1]
+            if not any(may_serve(spec, path, _COMMON_VALUES, collation) for spec in specs):
                 return False
     return True

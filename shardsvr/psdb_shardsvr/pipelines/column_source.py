@@ -55,10 +55,8 @@ class ColumnSource:
             return False
         if self.is_cached:
             return True
-        if (
-            self._execution.query.count
-        ):  # its rows may be index entries, and nothing reads their fields
-            return False
+        if self._execution.query.count:
+            return False  # its rows may be index entries, and nothing reads their fields
         await self._gather(op, rows_min or _ROWS_MIN)
         is_enough = rows_min is not None and len(self._plan.found) >= rows_min
         return (is_enough or not self._execution.done) and has_numpy()
