@@ -71,6 +71,8 @@ nav:
       - internals/architecture.md
       - internals/source-map.md
       - internals/requests.md
+      - internals/prepared-statements.md
+      - internals/write-path.md
       - internals/vectorized-execution.md
       - internals/storage.md
       - internals/replication.md

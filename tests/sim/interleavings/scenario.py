@@ -2,7 +2,7 @@
 
 Thresholds are small, so operations yield after every document or so. Each iteration of the event
 loop takes virtual time, so other clients' requests arrive at any of those points, and `loop` delays
-an operation at some of them. `model` has the rules for results, and docs/internals/requests.md
+an operation at some of them. `model` has the rules for results, and docs/internals/write-path.md
 those for the server's code.
 """
 
