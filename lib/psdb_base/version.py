@@ -2,4 +2,4 @@
 
 from typing import Final
 
-PSDB_VERSION: Final = "0.4.2"
+PSDB_VERSION: Final = "0.5.0"
