@@ -493,6 +493,7 @@ class WriteBatch:
     async def _run_keyless(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
         """Update, delete or upsert one document with the two-phase protocol."""
         document, retries = write.document, Retries(self.passthrough.op)
+        follows_sort = self._writer.contexts.version >= Version.V8_3  # 8.0 ignores it here
         while True:
             attempt = WriteAttempt(
                 self._writer.keyless,
@@ -502,7 +503,7 @@ class WriteBatch:
                 chunk_map,
                 {
                     "filter": document.get("q", {}),
-                    "sort": document.get("sort"),
+                    "sort": document.get("sort") if follows_sort else None,
                     "collation": document.get("collation") or chunk_map.collation,
                     "hint": document.get("hint"),
                     "let": self.options.get("let"),

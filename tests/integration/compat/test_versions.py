@@ -238,6 +238,16 @@ def test_7_0_needs_the_shard_key():
             assert code_of(c.aggregate, join, session=session) == 28769
 
 
+@pytest.mark.workload
+def test_8_0_ignores_the_sort_of_an_update_without_the_shard_key():
+    with ShardedCluster(mongodb_version="8.0") as cluster:
+        db = cluster.client().t
+        db.client.admin.command("shardCollection", "t.c", key={"k": "hashed"})
+        db.c.insert_many({"_id": n, "k": n} for n in range(20))
+        db.command("update", "c", updates=[{"q": {}, "u": {"$set": {"x": 1}}, "sort": {"_id": -1}}])
+        assert db.c.find_one({"x": 1})["_id"] < 19
+
+
 def test_other_versions_are_refused():
     with pytest.raises(ValueError, match=r"one of 7\.0, 8\.0, 8\.3, not '6\.0'"):
         Standalone(mongodb_version="6.0")
