@@ -238,7 +238,8 @@ class ShardVersionCheck:
     async def admit_renaming(self, request: Request, *namespaces: str) -> None:
         """Wait out critical sections, then raise StaleConfig (13388) if a namespace is sharded."""
         sections = self._state.sections
-        while closed := [ns for ns in namespaces if ns in sections.closed]:
+        scopes = [*namespaces, *(ns.partition(".")[0] for ns in namespaces)]
+        while closed := [ns for ns in scopes if ns in sections.closed]:
             await sections.wait(request, closed[0])
         for ns in namespaces:
             self.require_unsharded(ns)

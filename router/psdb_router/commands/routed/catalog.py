@@ -12,6 +12,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import Version
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
@@ -173,13 +174,21 @@ async def rename_collection(request: Request[Router]) -> Any:
                 "primaryShard": placement.shard,
             }
         )
-    destination = await router.routing.primary_target(target_db, create=False)
+    destination = placement  # a second lookup could see the same database after a move
+    if target_db != source_db:
+        destination = await router.routing.primary_target(target_db, create=False)
     if destination.channel is not placement.channel:
         raise MongoError(
             Code.COMMAND_FAILED, "Source and destination collections must be on same shard"
         )
+    versions = [  # the command runs on `admin`, so it names the databases that must not move
+        {"ns": ns, "databaseVersion": one.routed.database}
+        for ns, one in ((source, placement), (target, destination))
+        if one.routed is not None and one.routed.database is not None
+    ]
+    routed = RoutingMetadata(sources=versions) if versions else None
     try:
-        return await router.forwarder.forward(request, placement.channel)
+        return await router.forwarder.forward(request, placement.channel, routed)
     finally:
         router.routing.forget_dropped(source)
 
