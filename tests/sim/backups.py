@@ -13,6 +13,7 @@ from psdb.cli.argument_types import set_address
 from psdb.recovery import backup
 from psdb.recovery.journals import Source
 from psdb.recovery.new_cluster import Placement
+from psdb.recovery.new_config import seed_of
 from psdb.recovery.restore import Restore
 from psdb.recovery.times import Limit, parse_limit
 from psdb_base.errors import Code, MongoError
@@ -108,7 +109,7 @@ class RestoredCluster:
         return f"{shard}/{','.join(hosts)}"
 
     async def restore(self, stored, sources=(), until=None):
-        """Restore a backup, and put each set's directory on the machine of its first member."""
+        """Restore a backup, and put each set's directory on its first electable member."""
         machine = self._machine("operator")
         limit = Limit(until, is_wall=False) if type(until) is int else until
         work = Restore(machine.world(), stored.disk, "/backup", self.said.append)
@@ -118,7 +119,9 @@ class RestoredCluster:
         for name, member in restored.items():
             make = self.trial.groups[name][0].make
             group = [SimNode(self._machine(f"{name}-{n}"), PORT, make) for n in range(self.members)]
-            load_restored(group[0], machine.disk, member.dbpath)
+            load_restored(
+                group[seed_of(member.config) if member.config else 0], machine.disk, member.dbpath
+            )
             self.groups[name] = group
 
     def _machine(self, name):
