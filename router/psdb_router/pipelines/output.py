@@ -83,6 +83,10 @@ class PipelineOutput:
             await self._replace(primary, placement, f"{db}.{name}", target, before)
         except BaseException:
             await primary.channel.command(db, {"drop": name})
+            self._routing.forget(db)  # the inserts follow a database that has moved
+            current = await self._routing.primary_target(db, create=False)
+            if current.channel is not primary.channel:
+                await current.channel.command(db, {"drop": name})
             raise
 
     async def _replace(

@@ -8,8 +8,10 @@ refreshes from the config server.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
     from psdb_store.records.collection import Collection
     from psdb_store.records.record import Record
+
+T = TypeVar("T")
 
 _REFRESHES_MAX: Final = 2
 _APPLY_POLLS: Final = 20
@@ -234,6 +238,32 @@ class ShardVersionCheck:
         own = self._state.ownership(ns)
         if own is not None:
             raise self._stale(ns, UNSHARDED, own.version)
+
+    async def write_output(self, request: Request, ns: str, work: Callable[[], Awaitable[T]]) -> T:
+        """Run the `work` of a command that writes its results to another collection.
+
+        A router's versions describe only the source. The target must be here too, and stay here.
+        """
+        routed = request.message.routed or request.generic.routed
+        if routed is None or routed.database is None:
+            return await work()
+
+        async def checked() -> T:
+            await self.require_primary_shard(ns.partition(".")[0])
+            self.require_unsharded(ns)
+            return await work()
+
+        await self._state.sections.wait(request, ns)
+        return await self._state.sections.multi_write(ns, checked)
+
+    async def require_primary_shard(self, db: str) -> None:
+        """Raise StaleDbVersion (249) if a database of the cluster is not on this shard."""
+        if db in INTERNAL_DATABASES or self._identity.config_host is None:
+            return
+        if not await self._state.is_primary_shard(db):
+            raise MongoError(
+                Code.STALE_DB_VERSION, f"this is not the primary shard of {db}", extra={"db": db}
+            )
 
     async def admit_renaming(self, request: Request, *namespaces: str) -> None:
         """Wait out critical sections, then raise StaleConfig (13388) if a namespace is sharded."""

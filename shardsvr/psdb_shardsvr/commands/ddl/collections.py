@@ -214,6 +214,9 @@ async def rename_collection(request: Request[Member]) -> Reply:
     to_db, to_name = _split(request.args["to"], "target")
     check_new_collection_name(to_db, to_name)
     await member.versions.admit_renaming(request, request.target, request.args["to"])
+    if request.name == "_shardsvrRenameIfUnchanged":  # a router's `$out` sends no version
+        await member.versions.require_primary_shard(to_db)
+        await member.versions.admit_renaming(request, request.target)  # that may have waited
     if member.collections.latest(request.op, source_db, source_name) is None:
         check_database_name(source_db)  # only if missing: existing names are always accepted
     request.node.collections.check_uuid(

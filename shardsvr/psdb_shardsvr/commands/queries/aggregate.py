@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from psdb_base.encoding import bson_codec
@@ -64,7 +65,8 @@ async def aggregate(request: Request[Member]) -> Reply:
         return await first_batch(request, source, size)
     check_output_read_concern(request.generic.read_concern.get("level"), writing.name)
     # A pipeline with an output stage runs even if the batch size is 0.
-    return await _write(request, lambda: first_batch(request, source, size or 1))
+    run, target = partial(first_batch, request, source, size or 1), ".".join(writing.foreign[0])
+    return await _write(request, partial(request.node.versions.write_output, request, target, run))
 
 
 _PREPARED_OPTIONS: Final = frozenset(

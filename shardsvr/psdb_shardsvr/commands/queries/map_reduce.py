@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_server.arguments.namespaces import check_collection_name
@@ -35,7 +37,10 @@ async def map_reduce(request: Request[Member]) -> Reply:
         await job.take_all(source.run())
         return {"results": [result async for batch in job.results() for result in batch]}
     member.write_admission.check_primary()
-    return await member.write_layers.write_through(request, lambda: _write(source, job, output))
+    run, target = partial(_write, source, job, output), f"{output.database}.{output.collection}"
+    return await member.write_layers.write_through(
+        request, partial(member.versions.write_output, request, target, run)
+    )
 
 
 async def _write(source: Aggregation, job: Job, output: Output) -> Reply:
