@@ -41,7 +41,7 @@ def test_optimizations_and_thresholds_change_no_answer():
 @pytest.mark.workload
 @pytest.mark.timeout(900)
 def test_generated_reads_equal_the_reference_and_use_every_optimization():
-    assert tester.main(["--count", "14"]) == 0
+    assert tester.main(["--count", "20"]) == 0
 
 
 @pytest.mark.workload

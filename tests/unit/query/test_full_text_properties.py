@@ -298,7 +298,7 @@ def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
 def test_pages_and_facets_merge_across_shards(seed: int) -> None:
     rng = random.Random(seed)
     shards = {name: Index([random_document(rng) for _ in range(15)], DEFINITION) for name in "ab"}
-    orphans = frozenset({3, 4})
+    orphans = [3, 4]
 
     def search(spec: Doc) -> tuple[list[tuple[str, int]], list[str], Doc]:
         streams, summaries = [], []
