@@ -101,6 +101,9 @@ class ColumnScan(CollectionScan):
         has_limit = self._query.limit is not None and self._query.sort is None
         is_cautious = rest is not None or (has_limit and 8 * self.advanced > self.works)
         limit = want if is_cautious else None if is_long else max(want, self.works)
+        if limit is None and not self._debt:
+            # End the executor's step first. Its last pull can nearly double that step.
+            self._debt = 2 * _PULL_MAX
         if (limit is None or limit > _PULL_MAX) and self.is_resting(want):
             return []
         batch = self._pull_columns(limit)
