@@ -147,6 +147,7 @@ def test_a_disk_that_does_not_sync_is_detected(spoil: Callable[[SimNode], None])
 
 
 @pytest.mark.long
+@pytest.mark.timeout(360)  # the search takes nearly a minute of CPU time
 def test_a_reply_before_the_commit_is_detected() -> None:
     with reply_before_commit():
         assert broken_seed(None)
