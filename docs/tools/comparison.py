@@ -189,7 +189,7 @@ def _large(run: Results | None) -> list[str]:
     method = (
         f"`make bench ARGS=--publish-large` runs the analytics on {run['documents']:,} orders and "
         f"repeats them once. Afterward PSDB uses {memory['psdb']:,.0f} MiB of memory, and MongoDB "
-        f"{memory['mongodb']:,.0f} MiB."
+        f"{memory['mongodb']:,.0f} MiB. This run used PSDB {run['psdbVersion']}."
     )
     return ["### A large collection", method, table(("Workloads", "Geometric mean", "Worst"), rows)]
 
