@@ -12,7 +12,7 @@ from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.importing.loader import LoadResult, load
 from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ReadOptions, WriteOptions
-from psdb.tools.transfer.sources import COMPRESSION_SUFFIXES
+from psdb.tools.transfer.sources import uncompressed_name
 
 _NOT_DATA: Final = (".", "~$", "readme.", "thumbs.db", "desktop.ini")
 """Hidden files, Excel's lock files, descriptions, and the files of Windows Explorer."""
@@ -30,18 +30,14 @@ def seed(database: Database[Any], directory: Path) -> list[str]:
     for path in sorted(directory.iterdir()):
         if path.is_dir() or f"{path.name.lower()}.".startswith(_NOT_DATA):
             continue
+        name = uncompressed_name(path.name).stem  # it can have dots, as `fs.files` does
         result = LoadResult()
         try:
             with read_input(path, ReadOptions()) as checked:
-                load(database[_collection_of(path)], checked, WriteOptions(ordered=True), result)
+                load(database[name], checked, WriteOptions(ordered=True), result)
         except (OSError, PyMongoError, TransferError) as error:
             raise SeedError(f"{path}: {error}") from None
         if result.errors:
             raise SeedError(f"{path}: {result.errors[0]}")
         warnings += [f"{path}: {warning}" for warning in checked.warnings]
     return warnings
-
-
-def _collection_of(path: Path) -> str:
-    """Remove only the extensions, because a collection's name can have dots, as `fs.files` does."""
-    return Path(path.stem).stem if path.suffix.lower() in COMPRESSION_SUFFIXES else path.stem

@@ -25,7 +25,7 @@ _COMPRESSIONS: Final[dict[str, tuple[bytes, Callable[[BinaryIO], Any]]]] = {
     "bzip2": (b"BZh", bz2.open),
     "xz": (b"\xfd7zXZ\0", lzma.open),
 }
-COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip")
+_COMPRESSION_SUFFIXES: Final = (".bz2", ".gz", ".xz", ".zip")
 _WORKBOOK_MEMBERS: Final = frozenset({"[Content_Types].xml", "mimetype"})
 _UNSUPPORTED: Final = {
     b"%PDF-": "a PDF document",
@@ -72,9 +72,13 @@ def open_source(
     for signature, description in _UNSUPPORTED.items():
         if first_bytes(file).startswith(signature):
             raise TransferError(f"the input is {description}; convert it to JSON or CSV")
-    path = PurePath(name.lower())
-    suffix = PurePath(path.stem).suffix if path.suffix in COMPRESSION_SUFFIXES else path.suffix
-    return Source(file, suffix, compression)
+    return Source(file, uncompressed_name(name.lower()).suffix, compression)
+
+
+def uncompressed_name(name: str) -> PurePath:
+    """Return the name of a file without the extension of its compression."""
+    path = PurePath(name)
+    return PurePath(path.stem) if path.suffix.lower() in _COMPRESSION_SUFFIXES else path
 
 
 def first_bytes(file: BinaryIO, count: int = 16) -> bytes:
