@@ -112,6 +112,12 @@ class RoutingMetadata:
         self.sources = sources
         self._elements: bytes | None = None
 
+    @staticmethod
+    def of_sources(versions: dict[str, RoutingMetadata]) -> RoutingMetadata:
+        """Return the metadata of a request that depends on the versions of several namespaces."""
+        rows = [{"ns": ns, **routed.document} for ns, routed in versions.items()]
+        return RoutingMetadata(sources=rows)
+
     @property
     def document(self) -> Document:
         """The metadata as command fields."""

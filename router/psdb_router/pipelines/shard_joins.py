@@ -45,7 +45,7 @@ _BLOCK_BYTES: Final = 128 * 1024
 _SENT_BYTES_MAX: Final = 2 * 1024 * 1024
 """Sizes are estimates, which count a character as one byte."""
 _VARIABLE: Final = "psdbJoinedBlock"
-"""Holds a block, so that the shard compiles the pipeline once."""
+"""Holds a block, which the shard would otherwise parse as a part of the pipeline."""
 _ROUTER: Final = ""
 _ROUTED_TYPES: Final = frozenset((Binary, DatetimeMS, Int64, ObjectId, bytes, int, str))
 """A value of these types has the same shard key as everything that it matches."""
@@ -92,7 +92,10 @@ class ShardJoin(Struct, frozen=True):
         if isinstance(first := next(iter(placements.values())), ChunkMap):
             name, route = "joinByShardKey", _route_by_shard_key(parts[0], first)
             owners = first.owners if route else ()
-            targets = {shard: _sources({first.ns: first.routed(shard)}) for shard in owners}
+            targets = {
+                shard: RoutingMetadata.of_sources({first.ns: first.routed(shard)})
+                for shard in owners
+            }
         else:
             name, route, targets = "joinOnShard", None, _primary_shard(placements)
         if targets and await _has_indexes(ports.indexes, parts[0]) and context.uses(name):
@@ -163,9 +166,8 @@ class ShardJoin(Struct, frozen=True):
         try:
             target = await self.ports.routing.shard(shard), self.targets[shard]
             if run.report is not None or run.work is not None:
-                self._record(
-                    (await statistics_of(passthrough, body["$db"], command, [target]))[0], run
-                )
+                (explained,) = await statistics_of(passthrough, body["$db"], command, [target])
+                self._record(explained, run)
             return (await open_shard_cursors(passthrough, body["$db"], command, [target]))[0][0]
         except MongoError as error:
             ns = ".".join(self.partial.foreign[0])
@@ -184,10 +186,6 @@ class ShardJoin(Struct, frozen=True):
                 run.report.add(stage, shown)
 
 
-def _sources(versions: dict[str, RoutingMetadata]) -> RoutingMetadata:
-    return RoutingMetadata(sources=[{"ns": ns, **each.document} for ns, each in versions.items()])
-
-
 def _primary_shard(placements: dict[str, ChunkMap | Target]) -> dict[str, RoutingMetadata]:
     """Return the primary shard as the only target if it has all the collections, or else none."""
     shards, versions = set(), {}
@@ -196,7 +194,7 @@ def _primary_shard(placements: dict[str, ChunkMap | Target]) -> dict[str, Routin
             return {}
         shards.add(target.shard)
         versions[ns] = target.routed
-    return {shards.pop(): _sources(versions)} if len(shards) == 1 else {}
+    return {shards.pop(): RoutingMetadata.of_sources(versions)} if len(shards) == 1 else {}
 
 
 def _route_by_shard_key(partial: Pipeline, chunks: ChunkMap) -> Callable[[Batch], list[str]] | None:

@@ -48,11 +48,11 @@ async def bulk_write(request: Request[Router]) -> Any:
         target for target in placements if isinstance(target, Target) and not target.is_foreign
     ]
     if len(targets) == len(placements) and len({target.shard for target in targets}) <= 1:
-        sources = [
-            {"ns": f"{namespace[0]}.{namespace[1]}", **target.routed.document}
+        sources = {
+            ".".join(namespace): target.routed
             for namespace, target in zip(namespaces, targets, strict=True)
             if target.routed is not None
-        ]
+        }
         reply = await _forward_whole(request, targets, sources)
         if reply is None or not _has_stale_rows(reply):
             return reply
@@ -85,14 +85,16 @@ def _has_stale_rows(reply: bytes) -> bool:
 
 
 async def _forward_whole(
-    request: Request[Router], targets: list[Target], sources: list[Any] | None = None
+    request: Request[Router],
+    targets: list[Target],
+    sources: dict[str, RoutingMetadata] | None = None,
 ) -> bytes | None:
     router = request.node
     target = targets[0] if targets else await router.routing.primary_target("test", create=False)
     return await router.forwarder.forward(
         request,
         target.channel,
-        RoutingMetadata(sources=sources) if sources else None,
+        RoutingMetadata.of_sources(sources) if sources else None,
         opens_cursor=True,
     )
 

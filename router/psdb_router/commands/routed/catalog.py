@@ -181,12 +181,12 @@ async def rename_collection(request: Request[Router]) -> Any:
         raise MongoError(
             Code.COMMAND_FAILED, "Source and destination collections must be on same shard"
         )
-    versions = [  # the command runs on `admin`, so it names the databases that must not move
-        {"ns": ns, "databaseVersion": one.routed.database}
+    versions = {  # the command runs on `admin`, so it names the databases that must not move
+        ns: RoutingMetadata(database=one.routed.database)
         for ns, one in ((source, placement), (target, destination))
         if one.routed is not None and one.routed.database is not None
-    ]
-    routed = RoutingMetadata(sources=versions) if versions else None
+    }
+    routed = RoutingMetadata.of_sources(versions) if versions else None
     try:
         return await router.forwarder.forward(request, placement.channel, routed)
     finally:
