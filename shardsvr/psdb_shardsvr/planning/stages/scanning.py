@@ -199,7 +199,8 @@ class Selector:
 
     def candidates(self, rids: list[int]) -> list[int]:
         """Drop the ids of known orphans, whose records then need not be read."""
-        return rids if self._guard is None else list(compress(rids, self.flags_of(rids)))
+        flags = None if self._guard is None else self._guard.flags(self._state)
+        return rids if flags is None else list(filter(flags.__getitem__, rids))
 
     @pausable
     def matches(self, record: Record) -> bool:
