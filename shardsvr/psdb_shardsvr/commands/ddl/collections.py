@@ -216,7 +216,8 @@ async def rename_collection(request: Request[Member]) -> Reply:
     await member.versions.admit_renaming(request, request.target, request.args["to"])
     if request.name == "_shardsvrRenameIfUnchanged":  # a router's `$out` sends no version
         await member.versions.require_primary_shard(to_db)
-        await member.versions.admit_renaming(request, request.target)  # that may have waited
+        # That may have waited for the config servers.
+        await member.versions.admit_renaming(request, request.target, request.args["to"])
     if member.collections.latest(request.op, source_db, source_name) is None:
         check_database_name(source_db)  # only if missing: existing names are always accepted
     request.node.collections.check_uuid(
