@@ -87,14 +87,18 @@ def two_routers(cluster, other):
             yield hosts
 
 
-def use_a_session(hosts):
+def use_a_session(hosts, *, after_restart=False):
     root = MongoClient(hosts, username="root", password="p", localThresholdMS=60_000)
     with root, root.start_session() as session:
         wait_until(lambda: len(root.nodes) == 2)
         for name in "ab" * 15:
             root.a.c.insert_one({}, session=session)
             assert root.b.c.find_one(session=session)
-            session.with_transaction(lambda one, c=root[name].c: c.insert_one({}, session=one))
+            if after_restart:  # a router may still have to reconnect
+                session.with_transaction(lambda one, c=root[name].c: c.insert_one({}, session=one))
+            else:
+                with session.start_transaction():
+                    root[name].c.insert_one({}, session=session)
 
 
 def read_after(server, reply, ahead=0):
@@ -169,8 +173,8 @@ def test_sessions_work_at_each_step_of_an_upgrade(tmp_path, authority, mode):
     other.wrapper, other.program = cluster.router.wrapper, cluster.router.program
     with two_routers(cluster, other) as hosts:
         for server in (*cluster.servers.values(), cluster.router, other):
-            use_a_session(hosts)
+            use_a_session(hosts, after_restart=True)
             assert server.stop() == 0
             server.wrapper, server.program = (), Server.program
             server.start()
-        use_a_session(hosts)
+        use_a_session(hosts, after_restart=True)
