@@ -6,6 +6,7 @@ import gc
 import os
 import random
 import re
+import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from unittest import mock
@@ -76,6 +77,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if not WHOLE and MemoryScratch.is_available():
         config.pluginmanager.register(MemoryScratch())
+    if sys.platform == "linux":
+        config.pluginmanager.import_plugin("support.network_changes")
     if is_worker(config):
         config.pluginmanager.register(FewerReports())
     else:

@@ -113,6 +113,7 @@ def primary_of(network: Network, *names: str) -> Service:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.long
+@pytest.mark.changes_network
 def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> None:
     # Initialisation is idempotent.
     network["init"].run()
@@ -165,6 +166,7 @@ def test_a_cluster_of_services(network: Network, client: MongoClient[Any]) -> No
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.long
+@pytest.mark.changes_network
 def test_a_third_shard_joins(network: Network, client: MongoClient[Any]) -> None:
     added = [
         network.declare(name, spec)
@@ -187,6 +189,7 @@ def test_a_third_shard_joins(network: Network, client: MongoClient[Any]) -> None
 @pytest.mark.slow
 @pytest.mark.timeout(120)
 @pytest.mark.long
+@pytest.mark.changes_network
 def test_mongosh_sees_the_shards(network: Network, client: MongoClient[Any]) -> None:
     import subprocess
 

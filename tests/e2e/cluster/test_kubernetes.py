@@ -89,6 +89,7 @@ def network(tmp_path: Any) -> Iterator[Network]:
 
 @pytest.mark.timeout(300)
 @pytest.mark.long
+@pytest.mark.changes_network
 def test_a_router_is_ready_only_with_a_working_cluster(network: Network) -> None:
     for service in network.daemons():
         service.start()

@@ -12,7 +12,7 @@ from e2e.cluster.name_server import DnsNetwork
 from e2e.cluster.namespaces import ip, why_not
 from support.waiting import wait_until
 
-pytestmark = [pytest.mark.external, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.changes_network, pytest.mark.external, pytest.mark.timeout(300)]
 
 
 def service(role, *flags):

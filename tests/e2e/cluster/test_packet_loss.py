@@ -39,6 +39,7 @@ RECOVERY_SECONDS_MAX = 12
 
 @pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
 @pytest.mark.long
+@pytest.mark.changes_network
 def test_a_request_fails_within_seconds_under_packet_loss(tmp_path: Path) -> None:
     async def ask(address: str, cut_off: object) -> float:
         greeting = client_handshake({"hello": 1})
@@ -61,6 +62,7 @@ def test_a_request_fails_within_seconds_under_packet_loss(tmp_path: Path) -> Non
 
 
 @pytest.mark.soak
+@pytest.mark.changes_network
 @pytest.mark.skipif(why_not() is not None, reason=str(why_not()))
 def test_a_set_has_a_primary_soon_after_an_outage_of_all_its_links(tmp_path: Path) -> None:
     def write(client: MongoClient[Any], seconds: float) -> float:
