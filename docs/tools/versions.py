@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
+from psdb_base.former_behavior import Former, Restriction
 from psdb_base.mongodb_versions import OLDEST, Version
 from psdb_query.accumulators import table as accumulators
 from psdb_query.expressions.core import find_operator
@@ -41,4 +42,7 @@ def page() -> str:
             )
     rows = [f"| {since} | {kind} | {', '.join(names)} |" for (since, kind), names in groups.items()]
     template = Path(__file__).with_name("versions.md.in").read_text(encoding="utf-8")
+    for mark, table in (("@ANSWERS@", Former), ("@RESTRICTIONS@", Restriction)):
+        lines = [f"| {row.changed_in} | {row.description} |" for row in table]
+        template = template.replace(mark, "\n".join(lines))
     return template.replace("@FEATURES@", "\n".join(sorted(rows)))

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 from psdb_base.mongodb_versions import Version
 from psdb_query.context import CompileContext
@@ -115,7 +116,7 @@ def check_size(raw: bytes, limit: int = DOCUMENT_INTERNAL_BYTES_MAX) -> None:
 
 def with_full_document(event: Document, document: Document | None, version: Version) -> Document:
     """Add `fullDocument` in MongoDB's place: last, or before 8.3 ahead of `ns`."""
-    if version < Version.V8_3:
+    if Former.EARLY_FULL_DOCUMENT.applies(version):
         head = dict(takewhile(lambda field: field[0] != "ns", event.items()))
         return {**head, "fullDocument": document, **event}
     return {**event, "fullDocument": document}

@@ -14,7 +14,8 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import MISSING, UNDEFINED
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import LATEST, Version
+from psdb_base.former_behavior import Former
+from psdb_base.mongodb_versions import Version
 from psdb_base.version_errors import unavailable
 from psdb_query.context import CompileContext
 from psdb_query.describe import type_name
@@ -99,7 +100,7 @@ def check_conversion(version: Version, source: str, target: str) -> None:
 
 def date_error_ms(version: Version, start_ms: int, unit: str) -> int:
     """Return the error in a sum of a date and a duration: before 1970, a second can be lost."""
-    is_affected = version < LATEST and unit != "millisecond"
+    is_affected = Former.LOST_SECOND.applies(version) and unit != "millisecond"
     return -1000 if is_affected and start_ms < 0 and start_ms % 1000 else 0
 
 
@@ -141,7 +142,7 @@ def _mod(function: Function, _version: Version, dividend: Any, divisor: Any) -> 
 
 _FORMER_FUNCTIONS: Final[dict[str, tuple[Version, Function]]] = {
     "$dateTrunc": (V8_3, _with_former_codes),
-    "$mod": (V8_0, _mod),
+    "$mod": (Former.INTEGER_REMAINDER.changed_in, _mod),
     "$replaceAll": (V8_3, _replace),
     "$replaceOne": (V8_3, _replace),
     "$split": (V8_3, _split),

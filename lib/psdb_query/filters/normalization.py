@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from psdb_base.former_behavior import Former
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
@@ -70,14 +71,16 @@ def normalize_filter(node: tree.Node) -> tree.Node:
 
 def is_known_empty(node: tree.Node, version: Version) -> bool:
     """Return whether a filter needs no plan and no shard. 7.0 plans even a false one."""
-    return version >= Version.V8_0 and fold_constants(node, version) == _FALSE
+    return (
+        not Former.FALSE_FILTER_SCANS.applies(version) and fold_constants(node, version) == _FALSE
+    )
 
 
 def fold_constants(node: tree.Node, version: Version = LATEST) -> tree.Node:
     """Return an equivalent filter without subconditions that are always true or always false."""
     if isinstance(node, (tree.And, tree.Or, tree.Nor)):
         return _fold_list(node, version)
-    if version < Version.V8_0:
+    if Former.FALSE_FILTER_SCANS.applies(version):
         return node
     if isinstance(node, tree.Not):
         child = fold_constants(node.child)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import OLDEST
+from psdb_base.former_behavior import Former
 from psdb_base.scheduling.pausing import paced
 from psdb_query import geo, jsonschema
 from psdb_query.context import CompileContext
@@ -70,7 +70,9 @@ def parse_filter(spec: Any, ctx: CompileContext, *, literal: bool = False) -> tr
     With `literal`, nested `$and`s and an `$or` with one child are not simplified.
     """
     node = parse_document(spec, Scope(ctx, literal=literal))
-    return node if literal or ctx.version > OLDEST else _matching_undefined(node)
+    if not literal and Former.NULL_MATCHES_UNDEFINED.applies(ctx.version):
+        return _matching_undefined(node)
+    return node
 
 
 def _matching_undefined(node: tree.Node) -> tree.Node:

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
-from psdb_base.mongodb_versions import LATEST, Version
+from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.describe import type_name
@@ -34,9 +35,7 @@ async def merge_all(
     written. The first error is then raised.
     """
     key = await ports.merge_key(target)
-    if (
-        target.version < Version.V8_3
-    ):  # every key needed a value, as that of a sparse index still does
+    if Former.MERGE_NEEDS_KEY.applies(target.version):  # as with a sparse index
         key = replace(key, sparse=True)
     failed: MongoError | None = None
     count = 0

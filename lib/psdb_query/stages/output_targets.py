@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr
@@ -123,7 +124,8 @@ class MergeTarget(Struct, frozen=True):
     def _statement(self, doc: Document, query: Document, env: Env) -> MergeStatement:
         if self.when_matched == "fail":
             return MergeStatement("insert", doc, query)
-        if self.version < Version.V8_3 and self.when_matched in ("keepExisting", "merge"):
+        uses_operators = self.when_matched in ("keepExisting", "merge")
+        if uses_operators and Former.MERGE_SORTS_FIELDS.applies(self.version):
             # The document was inserted by the operators' upsert, which orders fields by name.
             doc = {name: doc[name] for name in ("_id", *query, *sorted(doc)) if name in doc}
         update: Document | list[Document] = doc

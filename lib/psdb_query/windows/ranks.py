@@ -9,7 +9,7 @@ from typing import Any, Final
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import values_of
 from psdb_query.context import Collation
@@ -62,7 +62,10 @@ def _ranking(compute: Compute) -> Callable[[Any, WindowContext], WindowFunction]
                 f"{context.name} must be specified with a top level sortBy expression with exactly "
                 "one element",
             )
-        if context.expressions.version < Version.V8_0 and context.sort_path is not None:
+        if (
+            Former.RANKS_BY_VALUE.applies(context.expressions.version)
+            and context.sort_path is not None
+        ):
             by_values = partial(_by_values, compute, context.expressions.collation)
             return WindowFunction(None, by_values, frozenset(), wants_sort_values=True)
         return WindowFunction(None, compute, frozenset(), wants_sort_keys=True)

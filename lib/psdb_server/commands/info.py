@@ -11,7 +11,7 @@ from bson.int64 import Int64
 from psdb_base import limits
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import LATEST, Version
+from psdb_base.former_behavior import Former
 from psdb_base.version import PSDB_VERSION
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.accounts import role_documents
@@ -35,6 +35,7 @@ async def build_info(request: Request) -> Reply:
     is_anonymous = request.node.enforces_auth and request.connection.account is None
     if is_anonymous and request.node.parameters["buildInfoAuthMode"] == "versionOnlyIfPreAuth":
         return {"version": version.release, "versionArray": version.array}
+    size_type = int if Former.INT32_SIZE_LIMIT.applies(version) else Int64
     return {
         "version": version.release,
         "gitVersion": "psdb",
@@ -47,7 +48,7 @@ async def build_info(request: Request) -> Reply:
         "buildEnvironment": process_info.build_environment(),
         "bits": 64,
         "debug": False,
-        "maxBsonObjectSize": (Int64 if version is LATEST else int)(limits.DOCUMENT_BYTES_MAX),
+        "maxBsonObjectSize": size_type(limits.DOCUMENT_BYTES_MAX),
         "storageEngines": ["psdb"],
         "psdb": {"version": PSDB_VERSION},
     }
@@ -95,7 +96,7 @@ async def connection_status(request: Request) -> Reply:
         privileges = {} if account is None else account.effective.privileges
         info["authenticatedUserPrivileges"] = describe(privileges)
     state = request.connection.state
-    if request.node.parameters.version < Version.V8_3:
+    if Former.NO_CONNECTION_UUID.applies(request.node.parameters.version):
         return {"authInfo": info}
     if "uuid" not in state:
         state["uuid"] = Binary(request.node.world.random.uuid(), 4)

@@ -6,7 +6,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.version_errors import unavailable
 from psdb_query.context import CompileContext
@@ -41,4 +41,5 @@ def shards_of_single_write(
         return shards
     elif name == "update":
         code = Code.INVALID_OPTIONS
-    raise unavailable(code, f"This {name} without the shard key", Version.V8_0, ctx.version)
+    since = Former.SINGLE_SHARD_WRITES.changed_in
+    raise unavailable(code, f"This {name} without the shard key", since, ctx.version)

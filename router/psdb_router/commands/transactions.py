@@ -11,7 +11,7 @@ from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_router.foreign.database import ForeignDatabase, outcome_unknown
 from psdb_router.foreign.transactions import ForeignTransaction
@@ -81,7 +81,7 @@ async def _commit_participants(request: Request[Router], transaction: RoutedTran
         return {}
     if len(participants) == 1:
         return await router.forwarder.forward(request, next(iter(participants)))
-    if writers and router.parameters.version < Version.V8_0:  # it prepares the readers too
+    if writers and Former.READERS_PREPARE.applies(router.parameters.version):
         readers = [one for one in participants.values() if one.begun and not one.writes]
         if readers and writers[0].shard != CONFIG_SHARD:
             return await _coordinate(

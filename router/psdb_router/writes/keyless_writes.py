@@ -25,7 +25,7 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Restriction
 from psdb_base.scheduling.large_requests import paced_repr
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import RoutingMetadata
@@ -148,7 +148,7 @@ class WriteAttempt:
         document = first["document"]
         self.target = document
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
-        if self._writer.contexts.version < Version.V8_0:
+        if Restriction.UNNAMED_KEY_CHANGE.applies(self._writer.contexts.version):
             key_filter = {}  # the shard checks whether the client has specified the key
         # A second condition on `_id` would keep the shard from using a prepared lookup.
         if self._statement.get("collation") or not self.selects_by_id:

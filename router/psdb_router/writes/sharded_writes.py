@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, is_interruption
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_base.scheduling.pausing import chunks, pace, paced, pausable
 from psdb_base.sharding.shard_keys import cross_shard_upsert_error
 from psdb_base.sharding.shard_versions import RoutingMetadata, original_uuid
@@ -251,7 +251,7 @@ class WriteBatch:
         pace(30)
         ranges = targeting.prepared_ranges(contexts, placement, spec, options)
         shards = placement.shards_of(ranges) or placement.owners[:1]
-        if contexts.version < Version.V8_0 and not write.multi:
+        if Former.SINGLE_SHARD_WRITES.applies(contexts.version) and not write.multi:
             context = contexts.for_command(options)[0]
             shards = shards_of_single_write(write.kind, write.document, placement, shards, context)
         return placement.owners if write.document.get("upsert") and shards[1:] else shards
@@ -493,7 +493,7 @@ class WriteBatch:
     async def _run_keyless(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
         """Update, delete or upsert one document with the two-phase protocol."""
         document, retries = write.document, Retries(self.passthrough.op)
-        follows_sort = self._writer.contexts.version >= Version.V8_3  # 8.0 ignores it here
+        follows_sort = not Former.UNSORTED_UPDATE.applies(self._writer.contexts.version)
         while True:
             attempt = WriteAttempt(
                 self._writer.keyless,

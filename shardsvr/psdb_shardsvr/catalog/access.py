@@ -13,8 +13,7 @@ from typing import Any, Protocol
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
-from psdb_base.version_errors import unavailable
+from psdb_base.former_behavior import Restriction
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
@@ -111,12 +110,9 @@ class CollectionAccess:
             return found
         if op.name in WRITES or op.name == "bulkWrite":
             return self._to_write(op, db, name)
-        if found is not None and found.is_capped and self._parameters.version < Version.V8_0:
-            if op.snapshot.reads_at_time:
-                feature = "A snapshot read of a capped collection"
-                raise unavailable(
-                    Code.SNAPSHOT_UNAVAILABLE, feature, Version.V8_0, self._parameters.version
-                )
+        if found is not None and found.is_capped and op.snapshot.reads_at_time:
+            if Restriction.CAPPED_SNAPSHOT.applies(version := self._parameters.version):
+                raise Restriction.CAPPED_SNAPSHOT.error(Code.SNAPSHOT_UNAVAILABLE, version)
         return self._snapshots.for_read(op.snapshot, f"{db}.{name}", found)
 
     def _to_write(self, op: Operation, db: str, name: str) -> Collection | None:

@@ -9,9 +9,9 @@ from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.identifiers import resume_tokens
 from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX, YIELD_DOCUMENTS
-from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
@@ -332,7 +332,7 @@ class ChangeStreamSource:
     def _shown(self, change: Change, current: Record | None) -> Document:
         """Return an event with the full documents and images that the stream requests."""
         event = change.document(expanded=self._wanted.expanded)
-        if self._wanted.version < Version.V8_0:
+        if Former.NO_NAMESPACE_TYPE.applies(self._wanted.version):
             event.pop("nsType", None)
         if self._wanted.needs_images and change.key is not None and change.kind != "insert":
             event = images.added(event, change, self._wanted, self._images_since())

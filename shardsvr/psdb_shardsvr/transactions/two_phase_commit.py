@@ -27,8 +27,8 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.mongodb_versions import Version
 from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.parameters import Parameters
@@ -164,7 +164,8 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
             self._abort(error)
         else:
             writers = [vote for vote in votes if "readOnly" not in vote]
-            counted = votes if self.context.parameters.version < Version.V8_0 else writers
+            version = self.context.parameters.version
+            counted = votes if Former.READERS_PREPARE.applies(version) else writers
             if len(counted) > 1 and any("creates" in vote for vote in writers):
                 self._abort(
                     not_supported("Cannot create new collections inside distributed transactions")

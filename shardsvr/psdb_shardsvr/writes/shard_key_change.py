@@ -14,9 +14,8 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Restriction
 from psdb_base.sharding.shard_keys import KeyPattern, cross_shard_upsert_error
-from psdb_base.version_errors import unavailable
 from psdb_query.filters import Filter
 from psdb_query.updates.upserts import equalities
 from psdb_shardsvr.sharding.scope import Scope
@@ -81,8 +80,7 @@ class KeyChanges(Struct, frozen=True):
 
 def _require_whole_key(pattern: KeyPattern, given: Filter) -> None:
     if not dict(equalities(given.tree, given.context)).keys() >= set(pattern.names):
-        feature = "Changing a shard key that the filter does not specify"
-        raise unavailable(31025, feature, Version.V8_0, given.context.version)
+        raise Restriction.UNNAMED_KEY_CHANGE.error(31025, given.context.version)
 
 
 def _new_key(pattern: KeyPattern, document: Document) -> bytes:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.wide_documents import WideDocument, fields_of
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Restriction
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter
@@ -202,7 +202,8 @@ class Statement(Struct):
         target = Target(c, self.command.validators, env, owned)
         if owned is not None and (names is None or not names.isdisjoint(target.key_fields[1:])):
             command = self.command
-            key_filter = self.filter if self.context.version < Version.V8_0 else None
+            needs_key = Restriction.UNNAMED_KEY_CHANGE.applies(self.context.version)
+            key_filter = self.filter if needs_key else None
             target.leaves_shard = KeyChanges(
                 self.scope, self.multi, command.is_retryable, command.in_transaction, key_filter
             ).leaves_shard

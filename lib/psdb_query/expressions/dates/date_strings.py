@@ -7,7 +7,7 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_query.context import CompileContext, Env
 from psdb_query.dates.format import ISO_LOCAL, ISO_UTC, TO_STRING_LETTERS, format_date, parse_format
 from psdb_query.dates.format_parser import LETTERS, read_date
@@ -69,7 +69,7 @@ def _compile_to_string(spec: Any, ctx: CompileContext) -> Expr:
     form = operands.get("format")
     read_zone = zone_reader(operands)
     on_null = operands.get("onNull")
-    local_format = ISO_LOCAL if ctx.version >= Version.V8_0 else ISO_UTC
+    local_format = ISO_UTC if Former.UTC_SUFFIX.applies(ctx.version) else ISO_LOCAL
 
     def evaluate(doc: Any, env: Env) -> Any:
         value = date(doc, env)

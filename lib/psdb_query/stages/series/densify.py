@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query import numeric, older_versions
 from psdb_query.accumulators.keys import key_of
@@ -321,7 +322,7 @@ def _parse_densify(spec: Any, context: StageContext) -> list[Stage]:
             "partitionByFields. You may have meant to specify 'full' bounds.",
         )
     range_ = replace(range_, version=context.expressions.version)
-    if range_.version < Version.V8_0 and type(range_.bounds) is tuple:
+    if Former.DENSIFIED_BOUND.applies(range_.version) and type(range_.bounds) is tuple:
         low, high = range_.bounds
         if order.equal(low, high):  # an empty range generated its bound
             range_ = replace(range_, bounds=(low, range_.after(low)))

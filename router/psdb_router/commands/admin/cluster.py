@@ -11,7 +11,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_query.context import CompileContext, make_env
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -92,7 +92,7 @@ async def is_dbgrid(request: Request[Router]) -> Reply:
 async def replica_set_status(request: Request[Router]) -> Reply:
     """Reject `replSetGetStatus` with the error by which clients recognize a mongos."""
     message, extra = "replSetGetStatus is not supported through mongos", {"info": "mongos"}
-    if request.node.parameters.version < Version.V8_3:  # the error had no code
+    if Former.UNCODED_STATUS_ERROR.applies(request.node.parameters.version):
         return RawReply(document_elements({**extra, "ok": 0.0, "errmsg": message}), has_ok=True)
     raise MongoError(Code.COMMAND_FAILED, message, extra=extra)
 

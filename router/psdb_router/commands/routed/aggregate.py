@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Restriction
 from psdb_base.scheduling.pausing import pausable
-from psdb_base.version_errors import unavailable
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.namespaces import foreign_names
@@ -31,11 +30,10 @@ async def aggregate(request: Request[Router]) -> Any:
         return NotImplemented
     if request.generic.autocommit is not None:
         check_in_transaction(pipeline)
-        if (version := router.parameters.version) < Version.V8_0:
+        if Restriction.SHARDED_JOIN.applies(version := router.parameters.version):
             for names in foreign_names(pipeline, db):
                 if isinstance(await router.routing.find(*names), ChunkMap):
-                    feature = "A join with a sharded collection in a transaction"
-                    raise unavailable(28769, feature, Version.V8_0, version)
+                    raise Restriction.SHARDED_JOIN.error(28769, version)
     if is_change_stream(pipeline):
         return await routed.change_streams.open_stream(request)
     first = row_of(pipeline[0])

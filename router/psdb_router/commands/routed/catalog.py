@@ -11,7 +11,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
@@ -85,7 +85,7 @@ def combined(router: Router, parts: dict[str, Document]) -> Document:
     """Return the first of the shards' replies to a DDL command, with all of them in `raw`."""
     raw = {router.routing.host_of(name): part for name, part in parts.items()}
     first = next(iter(parts.values()))
-    if router.parameters.version < Version.V8_0:  # it does not repeat a shard's results
+    if Former.ONLY_RAW_RESULTS.applies(router.parameters.version):
         first = {name: value for name, value in first.items() if name == "writeConcernError"}
     return {**first, "raw": _as_replies(raw)}
 

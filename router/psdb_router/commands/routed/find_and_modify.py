@@ -7,7 +7,7 @@ from typing import Any
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.older_targeting import shards_of_single_write
 from psdb_router.catalog.stale_retry import retry_on_stale
@@ -67,7 +67,7 @@ async def _run(request: Request[Router], chunk_map: ChunkMap) -> Any:
     router, body = request.node, request.body
     spec = body.get("query", {})
     shards = shards_for(router.contexts, chunk_map, spec, body)
-    if router.contexts.version < Version.V8_0:
+    if Former.SINGLE_SHARD_WRITES.applies(router.contexts.version):
         context = router.contexts.for_command(body)[0]
         shards = shards_of_single_write("findAndModify", body, chunk_map, shards, context)
     upsert = bool(body.get("upsert")) and "update" in body and not body.get("remove")

@@ -10,7 +10,7 @@ from typing import Any, Final
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.former_behavior import Former
 from psdb_query.describe import text_of
 from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -28,7 +28,7 @@ _PASSED_ON: Final = ("apiStrict", "apiVersion", "comment", "maxTimeMS", "rawData
 async def unsharded_before_8_0(request: Request[Router]) -> Any:
     """Reply for an unsharded collection as for a sharded one, as MongoDB 7.0 does."""
     router, name = request.node, request.target
-    if router.parameters.version >= Version.V8_0 or type(name) is not str:
+    if not Former.ONLY_RAW_RESULTS.applies(router.parameters.version) or type(name) is not str:
         return NotImplemented
     target = await router.routing.find(request.db, name, create=request.name == "createIndexes")
     if not isinstance(target, Target) or target.moved is not None:

@@ -7,8 +7,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
-from psdb_base.version_errors import unavailable
+from psdb_base.former_behavior import Former, Restriction
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import Field, is_number, type_name
@@ -92,11 +91,10 @@ def _check_before_creation(
     """Return the validated specifications, so that a failed command creates no collection."""
     specs = request.args["indexes"]
     version = request.node.parameters.version
-    if version < Version.V8_0 and collection is not None and collection.is_capped:
+    if Restriction.CAPPED_TTL.applies(version) and collection is not None and collection.is_capped:
         if any("expireAfterSeconds" in spec for spec in specs):
-            feature = "A TTL index on a capped collection"
-            raise unavailable(Code.CANNOT_CREATE_INDEX, feature, Version.V8_0, version)
-    if version < Version.V8_3:
+            raise Restriction.CAPPED_TTL.error(Code.CANNOT_CREATE_INDEX, version)
+    if Former.SPHERE_INDEX_3.applies(version):
         for spec in specs:
             if type(spec.get("key")) is dict and "2dsphere" in spec["key"].values():
                 spec.setdefault("2dsphereIndexVersion", 3)

@@ -16,6 +16,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents import diff
 from psdb_base.documents.values import Document
+from psdb_base.former_behavior import Former
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.mongodb_versions import Version
 from psdb_server.auth.client_login import LOGINS
@@ -78,7 +79,9 @@ def _operations(entry: LogEntry, version: Version) -> list[Document]:
                 operation["needsRetryImage"] = "postImage" if "new" in result else "preImage"
     elif statements:
         operations[-1]["stmtId"] = list(statements)
-    if _is_batch(entry) and (version >= Version.V8_0 or effects[0].op != "i"):
+    if _is_batch(entry) and (
+        not Former.SINGLE_INSERT_ENTRIES.applies(version) or effects[0].op != "i"
+    ):
         count = max(1, min(_BATCH_COUNT, _BATCH_BYTES * len(effects) // len(entry.line)))
         batches = (operations[at : at + count] for at in range(0, len(operations), count))
         operations = [_batch(batch, is_retryable=bool(session)) for batch in batches]
