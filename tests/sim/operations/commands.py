@@ -23,11 +23,16 @@ INDEXES = ("x", "y")
 
 @dataclass
 class Order:
-    """A command, and the values that it sets if it succeeds."""
+    """A command, and the values that it sets if it succeeds.
+
+    Attributes:
+        overwrites: The registers that it may unset if another command sets them while it runs.
+    """
 
     command: dict
     effects: dict = field(default_factory=dict)
     db: str = "admin"
+    overwrites: tuple = ()
 
     @property
     def name(self):
@@ -161,10 +166,10 @@ class Generator:
             return Order({"refineCollectionShardKey": ns, "key": key}, {("key", ns): key})
         key = self.rng.choice(SHARD_KEYS)
         command = {"reshardCollection": ns, "key": key, "numInitialChunks": 1}
-        if self.rng.random() < 0.5:  # this needs another key and no zones, or does nothing
-            return Order(command, {("key", ns): key})
-        command |= {"zones": [], "forceRedistribution": True}
         ranges = {("range", ns, number): None for number in range(len(ZONE_RANGES))}
+        if self.rng.random() < 0.5:  # this needs another key and no zones, or does nothing
+            return Order(command, {("key", ns): key}, overwrites=tuple(ranges))
+        command |= {"zones": [], "forceRedistribution": True}
         return Order(command, {("key", ns): key, **ranges})
 
     def index(self, name, ns):

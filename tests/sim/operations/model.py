@@ -27,6 +27,9 @@ class Catalog:
             earlier = self._values.get(register, [None]) if register in self._overlapped else []
             self._values[register] = [*earlier, value]
 
+    def unset_overlapped(self, registers):
+        self.set({register: None for register in registers if register in self._overlapped})
+
     def may_set(self, effects):
         for register, value in effects.items():
             self._unanswered[register].append(value)

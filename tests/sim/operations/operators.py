@@ -42,14 +42,14 @@ class Operator(Application):
         """Return the reply to a command, or None if it was refused. Raises ConnectionLost."""
         catalog, removal = self.trial.catalog, _removal(order)
         self.was_repeated = False
-        with catalog.running(order.effects | removal):
+        with catalog.running([*(order.effects | removal), *order.overwrites]):
             while True:
                 try:
                     reply = await self._ask(order)
                     break
                 except ConnectionLost:
                     catalog.may_set(order.effects)
-                    catalog.may_set(removal)
+                    catalog.may_set(removal | dict.fromkeys(order.overwrites))
                     self.was_repeated = True
                     if order.name not in REPEATED:
                         raise
@@ -57,6 +57,7 @@ class Operator(Application):
             if reply is not None:
                 self.done[order.name] += 1
                 catalog.set(removal if reply.get("state") == "completed" else order.effects)
+                catalog.unset_overlapped(order.overwrites)
         return reply
 
     async def _ask(self, order):
