@@ -7,6 +7,8 @@ from bson import Int64, MaxKey, MinKey
 
 from parity.reads import scripts
 from parity.simulated import simulated
+from psdb_base.encoding import bson_codec
+from psdb_query.stages import sources
 from psdb_shardsvr.migration.range_deletion import Readers
 from psdb_shardsvr.pipelines.ports import Foreign
 from psdb_shardsvr.reads.source import Source
@@ -277,3 +279,23 @@ def test_uneven_deletes_leave_no_fragments(monkeypatch):
             send("db", {"delete": "c", "deletes": [{"q": {"a": {"$gt": kept}}, "limit": 0}]})
             send("db", {"aggregate": "c", "pipeline": [total], "cursor": {}})
             assert len(collection.column_cache._segments) <= 1.5 * collection.count / 512 + 1
+
+
+@pytest.mark.workload
+def test_a_router_decodes_a_block_only_for_a_shard_that_declines_it(cluster, monkeypatch):
+    expected = [{"_id": 0, "n": 1200}, {"_id": 1, "n": 1200}]
+    decoded, decode, stage = [], bson_codec.try_decode_batch, sources.DocumentsStage
+    monkeypatch.setattr(bson_codec, "try_decode_batch", lambda b: decoded.extend(b) or decode(b))
+    assert cluster.aggregate(*JOIN) == expected
+    assert len(decoded) < 10
+    monkeypatch.setattr(sources, "DocumentsStage", lambda *a, **_: stage(*a, is_from_router=False))
+    assert cluster.aggregate(*JOIN) == expected
+    assert len(decoded) > len(EVENTS)
+
+
+@pytest.mark.workload
+def test_a_client_cannot_give_encoded_documents(cluster):
+    inner = [{"$documents": bson_codec.array_of([bson_codec.encode({})])}]
+    for name, stages in ((1, inner), ("c", [{"$unionWith": {"pipeline": inner}}, {"$count": "n"}])):
+        reply = cluster.send("db", {"aggregate": name, "pipeline": stages, "cursor": {}})
+        assert reply["code"] == 5858203

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression
@@ -21,14 +22,20 @@ from psdb_query.stages.model import (
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.specs import check_object, read_object
 
+NOT_AN_ARRAY: Final = 5858203
+
 
 class DocumentsStage(Stage):
-    """Outputs the elements of an array expression."""
+    """Outputs the elements of an array expression.
+
+    A router may give the array's BSON instead, so that it need not decode what it passes on.
+    """
 
     name = "$documents"
     reads_exhaustive = True
 
-    def __init__(self, spec: Any, expression: Expr) -> None:
+    def __init__(self, spec: Any, expression: Expr, *, is_from_router: bool) -> None:
+        self._is_from_router = is_from_router
         self.spec = spec
         self.expression = expression
         self.reads = NOTHING
@@ -39,8 +46,10 @@ class DocumentsStage(Stage):
         run: Run,
     ) -> AsyncIterator[Batch]:
         found = self.expression.evaluate({}, run.env)
+        if self._is_from_router and type(found) is bytes:
+            found = list(bson_codec.decode(found).values())
         if type(found) is not list:
-            raise MongoError(5858203, "an array is expected")
+            raise MongoError(NOT_AN_ARRAY, "an array is expected")
         for element in found:
             if type(element) is not dict:
                 raise MongoError(
@@ -85,7 +94,8 @@ class ServerStage(Stage):
 
 
 def _parse_documents(spec: Any, context: StageContext) -> list[Stage]:
-    return [DocumentsStage(spec, compile_expression(spec, context.expressions))]
+    expression = compile_expression(spec, context.expressions)
+    return [DocumentsStage(spec, expression, is_from_router=context.place == "internal")]
 
 
 def _empty(name: str, code: int, message: str) -> Callable[[Any, StageContext], list[Stage]]:

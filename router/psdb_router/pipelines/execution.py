@@ -40,7 +40,12 @@ from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.output import PipelineOutput
 from psdb_router.pipelines.row_ports import RowPorts
-from psdb_router.pipelines.shard_batches import BATCH_DOCUMENTS, documents_of, statistics_of
+from psdb_router.pipelines.shard_batches import (
+    BATCH_DOCUMENTS,
+    batches_of,
+    documents_of,
+    statistics_of,
+)
 from psdb_router.pipelines.shard_joins import ShardJoin
 from psdb_router.query_context import QueryContexts, as_literals
 from psdb_router.reads.collection_options import options_of
@@ -433,7 +438,8 @@ async def open_pipeline(
         ):
             raise
         return await open_pipeline(ports, body, placement, shards, plain, run, shape_hash)
-    merged = merge_streams([documents_of(stream, ports) for stream in streams], split.sort, run.env)
+    read = documents_of if join is None or split.sort is not None else batches_of
+    merged = merge_streams([read(stream, ports) for stream in streams], split.sort, run.env)
     if join is not None:
         return join.run(_closing(merged, streams), run)
     if split.merges_columns and any(stream.cursor_id for stream in streams) and has_numpy():

@@ -9,7 +9,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.meta import with_scores
-from psdb_query.stages.ports import Batch, PipelinePorts
+from psdb_query.stages.ports import Batch, EncodedBatch, PipelinePorts
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.merged_cursors import ShardCursor
 from psdb_server.arguments.generic import GENERIC_FIELDS
@@ -19,7 +19,13 @@ BATCH_DOCUMENTS: Final = 1000
 
 
 async def documents_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterator[Batch]:
-    """Yield the decoded batches of a shard cursor, prefetching the next one."""
+    """Yield the decoded batches of a shard cursor."""
+    async for raws in batches_of(stream, ports):
+        yield with_scores(bson_codec.decode_all(raws))
+
+
+async def batches_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterator[EncodedBatch]:
+    """Yield the batches of a shard cursor, prefetching the next one."""
     while True:
         if not stream.batch and not stream.at_end:
             await stream.fill()
@@ -29,7 +35,7 @@ async def documents_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterat
         stream.batch.clear()
         stream.prefetch()
         for start in range(0, len(raws), BATCH_DOCUMENTS):
-            yield with_scores(bson_codec.decode_all(raws[start : start + BATCH_DOCUMENTS]))
+            yield EncodedBatch(raws[start : start + BATCH_DOCUMENTS])
             await ports.yield_point(min(BATCH_DOCUMENTS, len(raws) - start))
 
 

@@ -1,7 +1,7 @@
 """Runs a `$lookup`, and the `$group` behind it, on the shards that have the joined documents.
 
 The router sends blocks of its input there, and receives only partial groups. It thus never handles
-the joined documents, and no shard routes a request. A block is an ordinary `aggregate` over
+the joined documents, and no shard routes a request. A block is sent, still encoded, to
 `$documents`. A join on a shard key has one block for each shard. The router runs the same stages
 itself on documents whose matches may lie on several shards, or have moved meanwhile.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable
 from itertools import compress
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
@@ -21,11 +21,12 @@ from msgspec import Struct
 
 from psdb_base.documents import paths
 from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import array_of, decode_all
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.accumulators.table import UNORDERED
 from psdb_query.pipeline_split import SplitPipeline, split_join
-from psdb_query.sizes import size_of
+from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.joins.hash_join import local_values
 from psdb_query.stages.joins.lookup import LookupStage
@@ -33,6 +34,7 @@ from psdb_query.stages.joins.subqueries import may_serve
 from psdb_query.stages.model import Run, close, rechunk
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
+from psdb_query.stages.sources import NOT_AN_ARRAY
 from psdb_query.stages.statistics import Report
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache
@@ -43,7 +45,8 @@ from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 
 _BLOCK_BYTES: Final = 128 * 1024
 _SENT_BYTES_MAX: Final = 2 * 1024 * 1024
-"""Sizes are estimates, which count a character as one byte."""
+_DECLINED: Final = (Code.SHARD_NOT_FOUND, NOT_AN_ARRAY)
+"""A shard with an earlier version of PSDB does not accept an encoded block."""
 _VARIABLE: Final = "psdbJoinedBlock"
 """Holds a block, which the shard would otherwise parse as a part of the pipeline."""
 _ROUTER: Final = ""
@@ -51,6 +54,8 @@ _ROUTED_TYPES: Final = frozenset((Binary, DatetimeMS, Int64, ObjectId, bytes, in
 """A value of these types has the same shard key as everything that it matches."""
 _COMMON_VALUES: Final = [None, ""]
 """Values that a hashed index finds, unlike a sparse index or one with another collation."""
+
+Block: TypeAlias = list[bytes]
 
 
 class Routing(Protocol):
@@ -114,10 +119,10 @@ class ShardJoin(Struct, frozen=True):
 
     async def _partial_groups(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         try:
-            async for shard, block in self._blocks(source):
+            async for shard, block in self._blocks(encode_batches(run.ports, source)):
                 cursor = None if shard == _ROUTER else await self._send(shard, block, run)
                 if cursor is None:
-                    async for batch in self.partial.run(rechunk(block), run):
+                    async for batch in self.partial.run(rechunk(decode_all(block)), run):
                         yield batch
                     continue
                 try:
@@ -128,36 +133,36 @@ class ShardJoin(Struct, frozen=True):
         finally:
             await close(source)
 
-    async def _blocks(self, source: AsyncIterator[Batch]) -> AsyncIterator[tuple[str, Batch]]:
+    async def _blocks(self, source: AsyncIterator[Block]) -> AsyncIterator[tuple[str, Block]]:
         """Regroup batches into blocks, and yield each with the server that is to join it."""
-        blocks: dict[str, Batch] = defaultdict(list)
+        blocks: dict[str, Block] = defaultdict(list)
         sizes: Counter[str] = Counter()
         async for batch in source:
             for shard, part in self._partition(batch).items():
                 blocks[shard] += part
-                sizes[shard] += size_of(part)
+                sizes[shard] += sum(map(len, part))
                 if sizes[shard] >= _BLOCK_BYTES:
                     is_small = sizes.pop(shard) <= _SENT_BYTES_MAX
                     yield shard if is_small else _ROUTER, blocks.pop(shard)
         for shard, block in blocks.items():
             yield shard, block
 
-    def _partition(self, batch: Batch) -> dict[str, Batch]:
+    def _partition(self, batch: Block) -> dict[str, Block]:
         if self.route is None:
             return dict.fromkeys(self.targets, batch)
-        parts: dict[str, Batch] = defaultdict(list)
-        for shard, document in zip(self.route(batch), batch, strict=True):
+        parts: dict[str, Block] = defaultdict(list)
+        for shard, document in zip(self.route(decode_all(batch)), batch, strict=True):
             parts[shard].append(document)
         return parts
 
-    async def _send(self, shard: str, block: Batch, run: Run) -> ShardCursor | None:
-        """Open a cursor on the partial groups of a block. Return None if `targets` is stale."""
+    async def _send(self, shard: str, block: Block, run: Run) -> ShardCursor | None:
+        """Open a cursor on the partial groups of a block. Return None if the shard declines."""
         body, passthrough = self.body, self.ports.passthrough
         variables: Document = body.get("let") or {}
         command: Document = {
             "aggregate": 1,
             "pipeline": [{"$documents": f"$${_VARIABLE}"}, *self.partial.spec],
-            "let": {**variables, _VARIABLE: {"$literal": block}},
+            "let": {**variables, _VARIABLE: array_of(block)},
             "cursor": {"batchSize": BATCH_DOCUMENTS},
             "fromRouter": True,
             **{name: body[name] for name in ("allowDiskUse", "collation") if name in body},
@@ -171,7 +176,7 @@ class ShardJoin(Struct, frozen=True):
             return (await open_shard_cursors(passthrough, body["$db"], command, [target]))[0][0]
         except MongoError as error:
             ns = ".".join(self.partial.foreign[0])
-            if error.code == Code.SHARD_NOT_FOUND or self.ports.routing.invalidate_for(error, ns):
+            if error.code in _DECLINED or self.ports.routing.invalidate_for(error, ns):
                 return None
             raise
 
