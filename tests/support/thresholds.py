@@ -282,6 +282,7 @@ _BY_MODULE = {
         "_GROWTH_IDS": FEW,
         "_GROWTH_RECORDS": FEW,
     },
+    "psdb_store.columns.chunk": {"_COMPARED_BYTES_MAX": SIZES},
     "psdb_store.columns.packing": {"_SMALL_DICTIONARY": FEW},
     "psdb_store.columns.reader": {
         "_ENCODED_BYTES_MIN": SIZES,

@@ -68,6 +68,7 @@ class Segment:
         """Make the next version of the chunk; see `Chunk.revised`. `added` is from `_existing`."""
         make = Chunk.of if collection.pages is None else Chunk.of_ids
         old, self.chunk = self.chunk, self.chunk.revised(removed, make(added, self._next_stamp))
+        self.chunk.keep_columns_of(old)
         old.is_latest, self.chunk.is_latest = False, True
         COLUMN_BUDGET.used_bytes += self.chunk.size_bytes - old.size_bytes
         self._next_stamp += len(added)

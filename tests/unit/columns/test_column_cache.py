@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 from bson import DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Timestamp
 
+from psdb_base.documents.values import MISSING
 from psdb_base.encoding.bson_codec import encode
 from psdb_query.columnar.column import IN_HEAP, batch_of
 from psdb_store.columns import cache, reader
@@ -168,6 +169,25 @@ def test_columns_of_evicted_records_equal_those_of_their_documents(seed):
                 assert found == columns_below(wanted.field(name), names, 2)
             engine.record_cache.make_room(10**9)
         assert [record.raw for record in c.scan(None, 700)] == list(map(encode, documents))
+
+    run(scenario, SimDisk(1))
+
+
+@pytest.mark.parametrize("change", [{"a": 7.0}, {"a": Int64(7)}, {"a": [7]}, {}])
+def test_an_update_affects_only_the_columns_of_its_fields(extracted, change):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": n, "b": n} for n in range(100)))
+        assert read(c, "a") == read(c, "b")
+        (earlier,) = batches_of(c)
+        for other in range(2):  # the second update must not hide the first from the column `a`
+            rewrite(engine, c, [{"_id": 7, "b": 7, "other": other, **change}])
+            assert read(c, "b") == list(range(100))
+        assert sum(extracted) == 200
+        assert repr(read(c, "a")[7]) == repr(change.get("a", MISSING))
+        assert repr(earlier.field("a").values()[7]) == "7"
+        assert earlier.field("b").values() == list(range(100))
 
     run(scenario, SimDisk(1))
 
