@@ -2,9 +2,9 @@
 
     .venv/bin/python bench/startup.py [RUNS]
 
-Prints the table in `docs/guides/pytest.md`. Each run is a new Python process and measures the time
-to the first `ping` reply; the best run is reported. mongomock is included if it is installed, and
-mongo-java-server if its jars are on `CLASSPATH`.
+Each run is a new Python process and measures the time to the first `ping` reply; the best run is
+reported. mongomock is included if it is installed, and mongo-java-server if its jars are on
+`CLASSPATH`.
 """
 
 from __future__ import annotations
