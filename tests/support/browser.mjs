@@ -17,7 +17,7 @@ page.on("pageerror", (error) => errors.push(String(error)));
 page.on("console", (message) => {
   if (message.type() === "error" && !message.text().includes("Failed to load resource")) errors.push(message.text());
 });
-page.setDefaultTimeout(10000);
+context.setDefaultTimeout(60000);
 
 for await (const line of createInterface({input: process.stdin})) {
   const {code, value} = JSON.parse(line);

@@ -15,12 +15,8 @@ from psdb.cli.messages import error_summary
 from psdb.dashboard.monitoring.balance import read_balance
 from psdb.dashboard.monitoring.catalog import Catalog
 from psdb.dashboard.monitoring.operation_rows import APP_NAME, without_router_copies
-from psdb.dashboard.monitoring.server_monitor import (
-    KINDS,
-    POLL_SECONDS,
-    OwnReadCounter,
-    ServerMonitor,
-)
+from psdb.dashboard.monitoring.schedule import POLL_SECONDS, Step
+from psdb.dashboard.monitoring.server_monitor import KINDS, OwnReadCounter, ServerMonitor
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
 from psdb.tools import topology
 from psdb_base.documents.values import Document
@@ -126,7 +122,9 @@ class ClusterMonitor:
     # -- every second ---------------------------------------------------------------------------
 
     def _run(self) -> None:
-        while not self._stopping.wait(POLL_SECONDS / 2 if self._tick < 4 else POLL_SECONDS):
+        while not self._stopping.wait(
+            POLL_SECONDS / 2 if self._tick < 4 else Step.PUBLISH.delay(time.monotonic())
+        ):
             self._update_monitors()
             self._collect_operations(wanted=self._has_viewer())
             state, point = self._build_state(), self._point()
@@ -295,7 +293,7 @@ class ClusterMonitor:
     def _read_catalog(self) -> None:
         """Refresh the catalog every second if the deployment has a router."""
         client = self._connect(event_listeners=[self._own_reads])
-        while not self._stopping.wait(POLL_SECONDS):
+        while not self._stopping.wait(Step.READ_CATALOG.delay(time.monotonic())):
             if not self._has_router():
                 continue
             try:

@@ -32,12 +32,12 @@ from psdb.dashboard.monitoring.operation_rows import (
     operation_row,
     slow_row,
 )
+from psdb.dashboard.monitoring.schedule import Step
 from psdb.dashboard.monitoring.timeline import ServerHistory
 from psdb.tools import balancing, topology
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
-POLL_SECONDS: Final = 1.0
 SLOW_KEPT: Final = 200
 _CONNECT_MS: Final = 1500
 _STATUS_MS: Final = 10_000
@@ -148,7 +148,6 @@ class ServerMonitor:
         )
         with client:
             while not self._stopping.is_set():
-                started = time.monotonic()
                 try:
                     self._poll(client)
                 except PyMongoError as error:
@@ -157,7 +156,7 @@ class ServerMonitor:
                     # One unexpected reply must not end the monitoring of this server.
                     print_error(f"{self.address}: cannot read a reply: {error!r}", APP_NAME)
                 self.polled.set()
-                self._stopping.wait(max(0.1, POLL_SECONDS - (time.monotonic() - started)))
+                self._stopping.wait(Step.POLL_SERVERS.delay(time.monotonic()))
 
     def _failed(self, error: PyMongoError) -> None:
         self.health = {}
