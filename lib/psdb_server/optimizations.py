@@ -19,6 +19,7 @@ DISABLED: Final = "disabledOptimizations"
 Name: TypeAlias = Literal[
     "bulkInsert",
     "fastPath",
+    "keptColumns",
     "orphanMask",
     "plainMerges",
     "preparedStatements",
@@ -33,6 +34,7 @@ Name: TypeAlias = Literal[
 OPTIMIZATIONS: Final[dict[Name, str]] = {
     "bulkInsert": "Checks, indexes and logs the documents of an insert together",
     "fastPath": "Serves a repeated request without parsing it",
+    "keptColumns": "Keeps the cached columns of the fields that an update leaves unchanged",
     "plainMerges": "Merges the shards' results by their sort keys, without decoding the rest",
     "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
     "requestTemplates": "Parses only the varying fields of a repeated request with no fast path",

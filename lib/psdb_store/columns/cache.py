@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -68,7 +68,6 @@ class Segment:
         """Make the next version of the chunk; see `Chunk.revised`. `added` is from `_existing`."""
         make = Chunk.of if collection.pages is None else Chunk.of_ids
         old, self.chunk = self.chunk, self.chunk.revised(removed, make(added, self._next_stamp))
-        self.chunk.keep_columns_of(old)
         old.is_latest, self.chunk.is_latest = False, True
         COLUMN_BUDGET.used_bytes += self.chunk.size_bytes - old.size_bytes
         self._next_stamp += len(added)
@@ -115,7 +114,9 @@ class ColumnCache:
             if segments[at].is_worn:
                 segments.pop(at).chunk.is_latest = False
 
-    def segment_after(self, collection: Collection, after: int) -> Segment | None:
+    def segment_after(
+        self, collection: Collection, after: int, uses: Callable[[str], bool]
+    ) -> Segment | None:
         """Return the up-to-date segment with the next record id, or None at the end."""
         self._idle_passes = 0
         following = next(collection.rid_slices(after, 1), None)
@@ -125,8 +126,11 @@ class ColumnCache:
         while True:
             at = bisect_left(segments, rid, key=_LAST)
             if at < len(segments) and rid > segments[at].after:
-                if self._refresh(collection, segments[at]):
-                    return segments[at]
+                segment, old = segments[at], segments[at].chunk
+                if self._refresh(collection, segment):
+                    if segment.chunk is not old and old.columns.size_bytes and uses("keptColumns"):
+                        segment.chunk.keep_columns_of(old)
+                    return segment
                 segments.pop(at).chunk.is_latest = False
             self._fill_gap(collection, at, after)
 

@@ -50,10 +50,10 @@ class Slice(Struct, frozen=True):
 
 
 class ColumnReader:
-    """Reads one state of a collection for one scan."""
+    """Reads one state of a collection for one scan. `uses` is `CompileContext.uses`."""
 
-    def __init__(self, state: State) -> None:
-        self._state = state
+    def __init__(self, state: State, uses: Callable[[str], bool] = lambda _name: True) -> None:
+        self._state, self._uses = state, uses
         self._collection = state.collection
         self._cache: ColumnCache | None = None
         self._opened: tuple[Chunk, BsonValues | Column | ExcerptColumns] | None = None
@@ -76,7 +76,7 @@ class ColumnReader:
             collection.column_cache = ColumnCache()
         whole = collection.column_cache
         self._cache = whole.narrowed(collection.mask) if is_masked else whole
-        segment = self._cache.segment_after(collection, after)
+        segment = self._cache.segment_after(collection, after, self._uses)
         if segment is None:  # a transaction's own inserts follow the stored records
             records = self._state.scan(after, limit or _UNCACHED_ROWS)
             return Slice(self.batch_of(records), records[-1].rid) if records else None

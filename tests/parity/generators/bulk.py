@@ -50,4 +50,7 @@ def bulk(source, shared):
         {"aggregate": "c", "pipeline": pipeline, "cursor": {}},
     )
     contents = Step({"find": "c"}, leeway=(Leeway.ORDER,))
-    return [Step(random.choice(commands)), contents], Effect.DOCUMENTS
+    # The first scan caches columns, which the command may outdate for the second.
+    sums = {"$group": {"_id": None, "u": {"$sum": "$u"}, "z": {"$sum": "$z"}}}
+    scan = Step({"aggregate": "c", "pipeline": [sums], "cursor": {}})
+    return [scan, Step(random.choice(commands)), scan, contents], Effect.DOCUMENTS

@@ -192,6 +192,20 @@ def test_an_update_affects_only_the_columns_of_its_fields(extracted, change):
     run(scenario, SimDisk(1))
 
 
+def test_keeping_columns_can_be_switched_off(extracted):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "b": n} for n in range(100)))
+        read(c, "b")
+        rewrite(engine, c, [{"_id": 7, "b": 7, "other": 1}])
+        reader.ColumnReader(c, lambda name: name != "keptColumns").slice_after(0)
+        assert read(c, "b") == list(range(100))
+        assert sum(extracted) == 101
+
+    run(scenario, SimDisk(1))
+
+
 def test_a_write_makes_a_scan_read_only_the_changed_records(extracted):
     async def scenario(world):
         engine = await open_engine(world)

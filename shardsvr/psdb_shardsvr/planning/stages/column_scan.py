@@ -72,8 +72,9 @@ class ColumnScan(CollectionScan):
 
     @cached_property
     def reader(self) -> ColumnReader:
-        self._query.filter.context.note_use("vectorized")
-        return columns.reader.ColumnReader(self._collection)
+        context = self._query.filter.context
+        context.note_use("vectorized")
+        return columns.reader.ColumnReader(self._collection, context.uses)
 
     @property
     @pausable
