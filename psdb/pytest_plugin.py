@@ -350,9 +350,26 @@ def _host_for(request: pytest.FixtureRequest, *, needs_own: bool) -> Host:
     return _host(request.config, deployment.uri, deployment)
 
 
+@pytest.fixture(scope="session")
+def _psdb_uri_check(request: pytest.FixtureRequest) -> None:
+    """Check the server of `--psdb-uri`. pytest repeats a failure without another timeout."""
+    try:
+        actual = _host_for(request, needs_own=False).admin.server_info()["version"]
+    except libraries.pymongo.errors.PyMongoError as error:
+        message = f"cannot use the server of --psdb-uri: {error}"
+        raise pytest.fail.Exception(message, pytrace=False) from None
+    wanted = settings.mongodb_version(request.config)
+    if wanted is not None and not actual.startswith(f"{wanted}."):
+        message = f"psdb_mongodb_version is {wanted}, but the server of --psdb-uri is {actual}"
+        with warnings.catch_warnings(action="always"):  # `-W error` would fail every test
+            warnings.warn(message, stacklevel=1)
+
+
 @pytest.fixture
 def _psdb_server(request: pytest.FixtureRequest) -> Host:
     """The server that hosts this test's database."""
+    if settings.text(request.config, "psdb_uri", ""):
+        request.getfixturevalue("_psdb_uri_check")  # after any fixture that starts that server
     return _host_for(request, needs_own="_psdb_breakable" in request.fixturenames)
 
 

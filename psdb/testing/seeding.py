@@ -36,8 +36,14 @@ def seed(database: Database[Any], directory: Path) -> list[str]:
             with read_input(path, ReadOptions()) as checked:
                 load(database[name], checked, WriteOptions(ordered=True), result)
         except (OSError, PyMongoError, TransferError) as error:
-            raise SeedError(f"{path}: {error}") from None
+            raise SeedError(_message(path, error)) from None
         if result.errors:
-            raise SeedError(f"{path}: {result.errors[0]}")
-        warnings += [f"{path}: {warning}" for warning in checked.warnings]
+            raise SeedError(_message(path, result.errors[0]))
+        warnings += [_message(path, warning) for warning in checked.warnings]
     return warnings
+
+
+def _message(path: Path, problem: object) -> str:
+    """Name the file, and qualify any advice that a reader gives for the command line."""
+    note = " (only psdb import has options; a seed file must load without any)"
+    return f"{path}: {problem}{note if ' --' in str(problem) else ''}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import random
+import socket
 import sys
 
 import pytest
@@ -218,6 +219,35 @@ def test_a_bad_seed_file_is_named_with_its_line(tmp_path, standalone, second):
     with pytest.raises(SeedError, match=r"items\.json: line 2"):
         seed(standalone.client().seeded, tmp_path)
     standalone.reset()
+
+
+def test_a_seed_error_explains_the_options_that_it_mentions(tmp_path, standalone):
+    (tmp_path / "items.json").write_text('{"a":}')
+    with pytest.raises(SeedError, match=r"--legacy.*only psdb import has options"):
+        seed(standalone.client().seeded, tmp_path)
+
+
+TWO_TESTS = "def test_a(mongo_db): pass\ndef test_b(mongo_uri): pass"
+
+
+@pytest.mark.workload
+def test_an_unreachable_server_is_tried_once(tmp_path):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        uri = f"mongodb://127.0.0.1:{closed.getsockname()[1]}/?serverSelectionTimeoutMS=50"
+        output = run(tmp_path, "--psdb-uri", uri, "--setup-show", tests=TWO_TESTS)
+    assert "\n2 errors in" in output
+    assert "cannot use the server of --psdb-uri" in output
+    assert output.count("SETUP    S _psdb_uri_check") == 1
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize(("version", "warns"), [("7.0", True), ("8.3", False)])
+def test_a_server_of_another_version_is_reported(tmp_path, standalone, version, warns):
+    flags = "--psdb-uri", standalone.uri, "--psdb-mongodb-version", version, "-Werror:psdb_mongodb"
+    output = run(tmp_path, *flags, tests=TWO_TESTS)
+    assert "2 passed" in output
+    assert (f"is {version}, but the server of --psdb-uri is 8.3.0" in output) == warns
 
 
 def test_a_seeded_collection_can_have_dots(tmp_path, standalone):
