@@ -1,6 +1,5 @@
 """The schedule of the monitoring threads, on a simulated clock."""
 
-
 import pytest
 
 from psdb.dashboard.monitoring.schedule import Step
