@@ -16,7 +16,7 @@ BEGIN: Final = "<!-- figures:begin"
 END: Final = "<!-- figures:end -->"
 _GENERATED: Final = (
     "PSDB is tuned for the listed workloads. Generated queries cost a median of 1.5 times "
-    "MongoDB's CPU time, and up to 8 times."
+    "MongoDB's CPU time, and up to 7 times."
 )
 Results = Mapping[str, Any]
 
