@@ -196,7 +196,7 @@ def test_the_last_config_server_is_one_that_replaced_another(tmp_path) -> None:
         ) as successor,
     ):
         old, new = cluster.addresses("config"), f"127.0.0.1:{successor.port}"
-        primary = wait_until(lambda: cluster.primary(old))
+        primary = cluster.wait_for_primary(old)
         replaced = next(one for one in old if one != primary)
         kept = [one for one in old if one != replaced]
         with MongoClient(kept, replicaSet="config") as client:

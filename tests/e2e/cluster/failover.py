@@ -150,30 +150,25 @@ class Workload:
 
 def kill_primary(cluster: Cluster, members: list[str]) -> None:
     """Kill the primary's process."""
-    cluster.signal(_primary(cluster, members), signal.SIGKILL)
+    cluster.signal(cluster.wait_for_primary(members), signal.SIGKILL)
 
 
 def stop_primary(cluster: Cluster, members: list[str]) -> None:
     """Freeze the primary's process for some time."""
-    address = _primary(cluster, members)
+    address = cluster.wait_for_primary(members)
     cluster.signal(address, signal.SIGSTOP)
     threading.Timer(STOP_SECONDS, lambda: cluster.signal(address, signal.SIGCONT)).start()
 
 
 def step_down(cluster: Cluster, members: list[str]) -> None:
     """Make the primary transfer leadership."""
-    cluster.direct(_primary(cluster, members)).admin.command("replSetStepDown", 10)
+    cluster.direct(cluster.wait_for_primary(members)).admin.command("replSetStepDown", 10)
 
 
 def restart_all(cluster: Cluster, members: list[str]) -> None:
     """Kill all members simultaneously. The supervisor restarts them."""
     for address in members:
         cluster.signal(address, signal.SIGKILL)
-
-
-def _primary(cluster: Cluster, members: list[str]) -> str:
-    found: str = wait_until(lambda: cluster.primary(members), "a primary")
-    return found
 
 
 FAULTS: dict[str, Callable[[Cluster, list[str]], None]] = {

@@ -163,7 +163,7 @@ def kill(cluster: Cluster, client: Client, role: str, pause: float) -> None:
     begun = client.config.changelog.count_documents({"what": "moveChunk.start"})
     details = wait_until(lambda: migration_after(client, begun), "a migration", seconds=90)
     members = cluster.addresses("config" if role == "config" else details[role])
-    address = wait_until(lambda: cluster.primary(members), "a primary")
+    address = cluster.wait_for_primary(members)
     time.sleep(pause)
     cluster.signal(address, signal.SIGKILL)
 
@@ -326,7 +326,7 @@ def change_over_failover(
         "moveChunk": {"moveChunk": ns, "find": {"k": 1}, "to": target},
     }[change]
     members = cluster.addresses({"from": source, "to": target, "config": "config"}[victim])
-    address = wait_until(lambda: cluster.primary(members), "a primary")
+    address = cluster.wait_for_primary(members)
     adders = Adders([router[name].items for router in routers], documents)
 
     def fail() -> None:
@@ -352,7 +352,7 @@ def change_over_failover(
         adders.check(router[name].items)
         assert router[name].other.count_documents({}) == 100
     if change == "movePrimary":
-        primary = wait_until(lambda: cluster.primary(cluster.addresses(source)), "a primary")
+        primary = cluster.wait_for_primary(cluster.addresses(source))
         left = cluster.direct(primary)[name].list_collection_names()
         assert left == [], f"{source} still has {left}"
     client.drop_database(name)

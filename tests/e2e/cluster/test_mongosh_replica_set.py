@@ -83,9 +83,9 @@ def test_rs_helpers_that_print(replica_set: Cluster) -> None:
 def test_step_down_and_freeze(replica_set: Cluster) -> None:
     members = replica_set.addresses("rs0")
     wait_until(lambda: replica_set.all_serve(members), "all serve")
-    before = wait_until(lambda: replica_set.primary(members))
+    before = replica_set.wait_for_primary(members)
     mongosh(f"mongodb://{before}/?directConnection=true", "rs.stepDown(5, 2)")
-    after = wait_until(lambda: replica_set.primary(members), "a primary")
+    after = replica_set.wait_for_primary(members)
     assert after != before
     other = next(one for one in members if one not in (before, after))
     assert last_json(

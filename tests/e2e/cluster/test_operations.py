@@ -50,7 +50,7 @@ def test_members_have_equal_digests(replica_set: Cluster) -> None:
 
 def test_default_write_concern_and_profiling_on_members(replica_set: Cluster) -> None:
     addresses = replica_set.addresses("rs0")
-    primary = wait_until(lambda: replica_set.primary(addresses))
+    primary = replica_set.wait_for_primary(addresses)
     secondary = next(address for address in addresses if address != primary)
     with replica_set.client() as client, replica_set.direct(secondary) as direct:
         concern = {"w": 5, "wtimeout": 300}

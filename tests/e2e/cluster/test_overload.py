@@ -54,7 +54,7 @@ def test_a_stalled_shard_makes_the_clients_of_a_router_wait(tmp_path):
         router, addresses = cluster.client(retryWrites=False), cluster.addresses("shard0")
         c = router.shop.get_collection("c", write_concern=WriteConcern(2))
         c.insert_one({})
-        leader = wait_until(lambda: cluster.primary(addresses))
+        leader = cluster.wait_for_primary(addresses)
         secondary, primary = map(cluster.direct, sorted(addresses, key=leader.__eq__))
         secondary.admin.command("configureFailPoint", "stopReplProducer", mode="alwaysOn")
         writes = [pool.submit(c.insert_many, batch()) for _ in range(9)]

@@ -189,6 +189,9 @@ class Cluster:
                     continue
         return None
 
+    def wait_for_primary(self, addresses: list[str]) -> str:
+        return wait_until(lambda: self.primary(addresses), f"one of {addresses} is primary")
+
     def all_serve(self, addresses: list[str]) -> bool:
         """Return whether a set has a primary and all others are secondaries."""
         states = []

@@ -62,14 +62,14 @@ def test_cluster_changes_appear_without_a_reload(
         list(client.shop.orders.find(slow).limit(50))
         browser.waits_for("section[aria-label='Slow operations'] td.plan:has-text('COLLSCAN')")
         members = cluster.addresses("shard0")
-        primary = wait_until(lambda: cluster.primary(members), "the shard has a primary")
+        primary = cluster.wait_for_primary(members)
         browser.waits_for(f".set li.primary:has-text('{primary}')")
         # A killed member could restart and win the election between two polls.
         cluster.signal(primary, signal.SIGSTOP)
         try:
             browser.waits_for(f".set li.bad:has-text('{primary}')")
             others = [host for host in members if host != primary]
-            elected = wait_until(lambda: cluster.primary(others), "another member is primary")
+            elected = cluster.wait_for_primary(others)
             browser.waits_for(f".set li.primary:has-text('{elected}')")
         finally:
             cluster.signal(primary, signal.SIGKILL)

@@ -370,7 +370,7 @@ def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
     with Cluster(directory, "--replset", "rs0", "--replicas", str(len(ports))) as cluster:
         hosts = [f"127.0.0.1:{port}" for port in ports]
         assert cluster.addresses("rs0") == hosts
-        primary = wait_until(lambda: cluster.primary(hosts), "a primary")
+        primary = cluster.wait_for_primary(hosts)
         address = ("127.0.0.1", int(primary.partition(":")[2]))
         asyncio.run(check_and_use(stored, address, first=True))
         wait_until(lambda: cluster.same_data(hosts, "shop"), "equal members")
