@@ -127,7 +127,7 @@ def test_slow_writes_show_their_filter_only(dashboard: Dashboard, db: Database[A
         rows = {row["command"]: row for row in rows if row["ns"] == "work.writes" and row["plan"]}
         return rows if {"update", "aggregate"} <= rows.keys() else {}
 
-    rows = wait_until(slow, "both operations are listed")
+    rows = wait_until(slow, "both operations are listed", seconds=20)
     assert rows["update"]["filter"].startswith("{ n: 1, $where")
     assert rows["update"]["suggestedIndexes"] == ["{ n: 1 }"]
     assert rows["aggregate"]["truncated"]

@@ -80,6 +80,8 @@ def test_cluster_changes_appear_without_a_reload(
             browser.waits_for(
                 f".timeline .election:has-text('{host} was elected primary of shard0')"
             )
+        elections = ".timeline .election:has-text('elected primary of shard0')"
+        assert f"{cluster.wait_for_primary(members)} was elected" in browser.text(elections)
 
 
 @pytest.mark.long
@@ -103,7 +105,7 @@ def test_a_running_operation_is_stopped(
         browser.waits_for(f"{button}:disabled")
         browser.does("await page.goto(value)", writing.url)
         browser.does("await page.locator(value).click()", f"{button}:enabled")
-        wait_until(lambda: ended, "the operation has ended")
+        wait_until(lambda: ended, "the operation has ended", seconds=10)
     thread.join()
     assert ended == [11601]
 
