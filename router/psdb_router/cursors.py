@@ -14,6 +14,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import CURSOR_IDLE_SECONDS_MAX
+from psdb_router.housekeeping import Housekeeping
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.replies import cursor_id_of
 from psdb_server.peers.shards import Shard
@@ -101,7 +102,8 @@ class CursorOwners:
 class CursorDirectory:
     """Operations on any cursor of a router, whether it is merged here or lives on one shard."""
 
-    def __init__(self, merged: Cursors, owners: CursorOwners) -> None:
+    def __init__(self, merged: Cursors, owners: CursorOwners, housekeeping: Housekeeping) -> None:
+        self._housekeeping = housekeeping
         self._merged = merged
         self._owners = owners
 
@@ -122,8 +124,10 @@ class CursorDirectory:
         }
 
     async def close(self, cursor_id: int, db: str, collection: str) -> None:
-        await self._merged.kill(cursor_id)
+        if cursor_id in self._merged.open:
+            await self._housekeeping.release(self._merged.kill(cursor_id))
         owner = self._owners.owner(cursor_id)
         if owner is not None:
             self._owners.forget(cursor_id)
-            await owner.command(db, {"killCursors": collection, "cursors": [Int64(cursor_id)]})
+            command = {"killCursors": collection, "cursors": [Int64(cursor_id)]}
+            await self._housekeeping.send(owner, db, command)

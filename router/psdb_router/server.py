@@ -25,6 +25,7 @@ from psdb_router.fast_path.transactions import TransactionFastPath
 from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.forwarder import Forwarder
 from psdb_router.heartbeat import Heartbeat
+from psdb_router.housekeeping import Housekeeping
 from psdb_router.middleware import is_statement, run_in_transaction
 from psdb_router.pins import Pins
 from psdb_router.query_context import QueryContexts
@@ -90,7 +91,8 @@ class Router(Node):
         self.owners = CursorOwners(world.clock)
         self.forwarder = Forwarder(routing, self.owners)
         history = ShardHistory(routing, world.clock, clock)
-        self.transactions = RoutedTransactions(routing, clock, history, self.services)
+        self.housekeeping = housekeeping = Housekeeping(self.services)
+        self.transactions = RoutedTransactions(routing, clock, history, self.services, housekeeping)
         self.writer = ShardedWriter(
             routing,
             self.contexts,
@@ -101,8 +103,10 @@ class Router(Node):
         self.heartbeat = Heartbeat(
             world, routing, self.sampler, lambda: self.host, self.parameters.version
         )
-        self._all_cursors = CursorDirectory(self.cursors, self.owners)
-        self._refresher = SessionRefresher(world.clock, routing, self.sessions, self._all_cursors)
+        self._all_cursors = CursorDirectory(self.cursors, self.owners, housekeeping)
+        self._refresher = SessionRefresher(
+            world.clock, routing, self.sessions, self._all_cursors, housekeeping
+        )
         self._pins = Pins(self._all_cursors, self.transactions, self.services)
         self._fast_paths = FastPathSelector(routing, TransactionFastPath(self.transactions))
         in_transaction = partial(run_in_transaction, self.transactions, self._pins)

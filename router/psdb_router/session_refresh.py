@@ -10,6 +10,7 @@ from typing import Final
 
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.cursors import CursorDirectory
+from psdb_router.housekeeping import Housekeeping
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_world.ports import Clock
 
@@ -24,7 +25,9 @@ class SessionRefresher:
         routing: RoutingTable,
         sessions: LogicalSessions,
         cursors: CursorDirectory,
+        housekeeping: Housekeeping,
     ) -> None:
+        self._housekeeping = housekeeping
         self._clock = clock
         self._routing = routing
         self._sessions = sessions
@@ -37,7 +40,6 @@ class SessionRefresher:
         self._refreshed = self._clock.monotonic()
         with_cursors = self._cursors.sessions()
         lsids = [lsid.document for lsid in self._sessions.last_use if lsid in with_cursors]
-        for _, shard in await self._routing.shards() if lsids else ():
-            for at in range(0, len(lsids), SESSIONS_PER_COMMAND):
-                batch = lsids[at : at + SESSIONS_PER_COMMAND]
-                await shard.command("admin", {"refreshSessions": batch})
+        for at in range(0, len(lsids), SESSIONS_PER_COMMAND):
+            command = {"refreshSessions": lsids[at : at + SESSIONS_PER_COMMAND]}
+            await self._housekeeping.broadcast(self._routing.channels(), command)

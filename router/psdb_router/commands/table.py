@@ -16,7 +16,7 @@ _SHARD_ONLY: Final = ("cleanupOrphaned", "replSet", "shardingState")
 
 def _connections() -> Iterable[Command]:
     # The router's session and operation commands replace the common ones, and also reach shards.
-    return (*modules(_PACKAGE, "admin.cluster", "admin.settings")(), *COMMON)
+    return (*modules(_PACKAGE, "admin.cluster", "admin.sessions", "admin.settings")(), *COMMON)
 
 
 _FORWARDED: Final = modules(_PACKAGE, "routes", "transactions")

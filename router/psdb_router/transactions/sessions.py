@@ -22,6 +22,7 @@ from psdb_base.sharding.shard_versions import CONFIG_SHARD
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
 from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
+from psdb_router.housekeeping import Housekeeping
 from psdb_router.transactions.history import ShardHistory
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.peers.messages import is_error
@@ -281,7 +282,9 @@ class RoutedTransactions:
         clock: HybridClock,
         history: ShardHistory,
         tasks: BackgroundTasks,
+        housekeeping: Housekeeping,
     ) -> None:
+        self._housekeeping = housekeeping
         self._history = history
         self._routing = routing
         self._clock = clock
@@ -310,8 +313,8 @@ class RoutedTransactions:
             begun = self.create(request.body["lsid"], generic.txn_number, generic.read_concern)
             earlier = self.latest.get(begun.lsid)
             self.latest[begun.lsid] = begun
-            if earlier is not None:
-                await self.abort(earlier)
+            if earlier is not None and not earlier.ended:
+                await self._housekeeping.release(self.abort(earlier))
             if begun.chooses_time and await self._history.enable():
                 begun.choose_time()
             return begun

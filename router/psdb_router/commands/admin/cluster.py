@@ -1,10 +1,9 @@
-"""Cluster-wide listing and control commands: databases, shards, operations and sessions."""
+"""Cluster-wide listing and control commands: databases, shards and operations."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
@@ -29,8 +28,6 @@ from psdb_server.commands.operation_commands import (
     operation_rows,
     stage_options,
 )
-from psdb_server.commands.session_commands import end_sessions as end_here
-from psdb_server.commands.session_commands import kill_sessions as kill_here
 from psdb_server.commands.session_commands import session_rows
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.command import Command, RawReply, Reply, Request
@@ -95,30 +92,6 @@ async def replica_set_status(request: Request[Router]) -> Reply:
     if Former.UNCODED_STATUS_ERROR.applies(request.node.parameters.version):
         return RawReply(document_elements({**extra, "ok": 0.0, "errmsg": message}), has_ok=True)
     raise MongoError(Code.COMMAND_FAILED, message, extra=extra)
-
-
-async def end_sessions(request: Request[Router]) -> Reply:
-    """End sessions on the router and on every shard."""
-    await end_here(request)
-    await _sessions_on_shards(request)
-    return {}
-
-
-async def kill_sessions(request: Request[Router]) -> Reply:
-    """Kill the operations and cursors of sessions, on the router and on every shard."""
-    await kill_here(request)
-    await _sessions_on_shards(request)
-    return {}
-
-
-async def _sessions_on_shards(request: Request[Router]) -> None:
-    command: Document = {request.command.name: request.target}
-    account = request.connection.account
-    if request.command.name == "killSessions" and not request.target and account is not None:
-        # An empty list means the sessions of the current user.
-        command = {"killAllSessionsByPattern": [{"uid": Binary(account.digest)}]}
-    for _name, channel in await request.node.routing.shards():
-        await channel.command("admin", command)
 
 
 async def current_op(request: Request[Router]) -> Reply:
@@ -236,10 +209,8 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
 
 COMMANDS = (
     Command("currentOp", current_op, admin_only=True),
-    Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
     Command("isdbgrid", is_dbgrid, help="Confirm that this server is a router."),
     Command("killOp", kill_op, admin_only=True),
-    Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
     Command(
         "listDatabases",
         list_databases,

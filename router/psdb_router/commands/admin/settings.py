@@ -6,17 +6,15 @@ shard fails the command, which can then be repeated. A new shard receives the cu
 
 from __future__ import annotations
 
+import asyncio
 from typing import Final
 
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import MongoError
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.commands.session_commands import kill_all_sessions as kill_all_here
-from psdb_server.commands.session_commands import kill_all_sessions_by_pattern as kill_matching_here
 from psdb_server.commands.settings_fields import (
     DEFAULT_CONCERNS,
     IN_MEMORY,
@@ -48,8 +46,8 @@ async def run_everywhere(request: Request[Router]) -> Reply:
     """Run a command on the config server, then on every shard; return the first reply."""
     router, command = request.node, command_of(request)
     reply = await router.routing.config.command("admin", command)
-    for _name, channel in await router.routing.shards():
-        await channel.command("admin", command)
+    shards = await router.routing.shards()
+    await asyncio.gather(*(channel.command("admin", command) for _name, channel in shards))
     return without_times(reply)
 
 
@@ -95,31 +93,6 @@ async def validate_db_metadata(request: Request[Router]) -> Reply:
     return {"apiVersionErrors": [row for _, reply in replies for row in reply["apiVersionErrors"]]}
 
 
-async def kill_all_sessions(request: Request[Router]) -> Reply:
-    """Kill the sessions of the given users, on the router and on every shard."""
-    await kill_all_here(request)
-    await _run_on_shards(request)
-    return {}
-
-
-async def kill_all_sessions_by_pattern(request: Request[Router]) -> Reply:
-    """Kill the sessions that match the patterns, on the router and on every shard."""
-    await kill_matching_here(request)
-    await _run_on_shards(request)
-    return {}
-
-
-async def _run_on_shards(request: Request[Router]) -> None:
-    failure: MongoError | None = None
-    for _name, channel in await request.node.routing.shards():
-        try:
-            await channel.command("admin", command_of(request))
-        except MongoError as error:
-            failure = error
-    if failure is not None:
-        raise failure
-
-
 COMMANDS = (
     Command(
         "getClusterParameter",
@@ -135,13 +108,6 @@ COMMANDS = (
         IN_MEMORY,
         admin_only=True,
         help="Return the default read and write concerns.",
-    ),
-    Command("killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions."),
-    Command(
-        "killAllSessionsByPattern",
-        kill_all_sessions_by_pattern,
-        strict=False,
-        help="Kill the sessions that match the given patterns.",
     ),
     Command(
         "removeQuerySettings",

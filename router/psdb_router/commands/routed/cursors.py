@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any, Final
 
 from bson.int64 import Int64
@@ -89,22 +90,27 @@ async def kill_cursors(request: Request[Router]) -> Any:
     cursors = [cursor_id for cursor_id in cursors if cursor_id is not None]
     if any(type(cursor_id) is not Int64 for cursor_id in cursors):
         return NotImplemented
-    by_owner: dict[int, tuple[Shard, list[Any]]] = {}
+    by_owner: dict[Shard, list[Any]] = {}
     not_found: list[Any] = []
     killed: list[Any] = []
+    merged: dict[int, None] = {}
     for cursor_id in cursors:
-        owner = router.owners.owner(cursor_id)
-        if owner is None:
-            merged = await router.cursors.kill(int(cursor_id))
-            (killed if merged else not_found).append(cursor_id)
-            continue
-        by_owner.setdefault(id(owner), (owner, []))[1].append(cursor_id)
-        router.owners.forget(cursor_id)
-    for owner, ids in by_owner.values():
+        if (owner := router.owners.owner(cursor_id)) is not None:
+            by_owner.setdefault(owner, []).append(cursor_id)
+            router.owners.forget(cursor_id)
+        elif cursor_id in router.cursors.open and cursor_id not in merged:
+            merged[int(cursor_id)] = None
+            killed.append(cursor_id)
+        else:
+            not_found.append(cursor_id)
+    await asyncio.gather(*(router.housekeeping.release(router.cursors.kill(one)) for one in merged))
+    for owner, ids in by_owner.items():
         command = {"killCursors": request.target, "cursors": ids}
-        reply = await owner.command(request.db, command)
-        killed += reply["cursorsKilled"]
-        not_found += reply["cursorsNotFound"]
+        if (reply := await router.housekeeping.send(owner, request.db, command)) is None:
+            killed += ids  # no client can reach them through this router any more
+        else:
+            killed += reply["cursorsKilled"]
+            not_found += reply["cursorsNotFound"]
     return {
         "cursorsKilled": killed,
         "cursorsNotFound": not_found,
