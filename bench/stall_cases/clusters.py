@@ -57,6 +57,7 @@ _BATCHES: list[tuple[str, Data, Callable[[int], Document]]] = [
 _MOVES: list[list[Document]] = [
     [_SHARD, {"moveChunk": _NAMESPACE, "find": {"n": 0}, "to": "shard1", "_waitForDelete": True}],
     [_SHARD, {"moveRange": _NAMESPACE, "min": {"n": 0}, "toShard": "shard1"}],
+    [_SHARD, {"psdbRecoverStranded": _NAMESPACE}],
     [_SHARD, {"clearJumboFlag": _NAMESPACE, "find": {"n": 0}}],
     [_SHARD, {"cleanupReshardCollection": _NAMESPACE}],
     [{"moveCollection": _NAMESPACE, "toShard": "shard1"}],

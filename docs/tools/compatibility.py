@@ -279,6 +279,7 @@ REMOVED: Final = {
 UNLISTED: Final = {
     "commands": (
         "psdbHealth",
+        "psdbRecoverStranded",
         "analyze",
         "coordinateCommitTransaction",
         "deleteIndexes",

@@ -17,6 +17,7 @@ _OTHERS: Final = modules(
     "metadata_check",
     "resharding",
     "shard_collection",
+    "stranded",
     "zones",
 )
 

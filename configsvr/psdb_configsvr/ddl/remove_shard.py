@@ -15,6 +15,7 @@ from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.shards.participants import shard_row
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.core.peers import ClusterPeers
+from psdb_shardsvr.migration import stranded
 from psdb_world.hybrid_clock import timestamp_to_int
 
 TOPOLOGY: Final = "$shards"
@@ -96,7 +97,7 @@ async def _start(store: CatalogStore, row: Document, verb: str) -> None:
 async def _is_drained(cluster: ClusterContext, row: Document) -> bool:
     if any(_remaining(cluster.store, row["_id"]).values()):
         return False
-    return "engine" in row or await _may_leave(cluster.peers, row["host"])
+    return "engine" in row or await _may_leave(cluster.peers, row)
 
 
 async def _remove(cluster: ClusterContext, row: Document) -> bool:
@@ -161,12 +162,14 @@ def _databases_of(store: CatalogStore, shard: str) -> list[str]:
     return [row["_id"] for row in store.documents("databases") if row["primary"] == shard]
 
 
-async def _may_leave(peers: ClusterPeers, host: str) -> bool:
+async def _may_leave(peers: ClusterPeers, row: Document) -> bool:
     """Return whether a drained shard has finished its migrations, or is unreachable."""
     try:
-        reply = await peers.peer(host).command("admin", {"_shardsvrMayLeave": 1})
+        reply = await peers.peer(row["host"]).command("admin", {"_shardsvrMayLeave": 1})
     except MongoError:
         return True
+    if "stranded" in reply:
+        raise stranded.refusal(reply["stranded"], row["_id"])
     return bool(reply["mayLeave"])
 
 

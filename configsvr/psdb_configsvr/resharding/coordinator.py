@@ -43,6 +43,7 @@ from psdb_shardsvr.coordination.coordinator import (
     Phase,
     database_and_own_lock,
 )
+from psdb_shardsvr.migration import stranded
 from psdb_shardsvr.resharding.recipient import temporary_ns
 
 _ATTEMPTS: Final = 100
@@ -116,6 +117,7 @@ class Resharding(Coordinator[ClusterContext]):
         attempt = await self.new_attempt(blocked=[row["_id"] for row in cluster.store.shards()])
         self._transfer = transfer = Transfer(source, attempt, self.document["key"], parts)
         await participants.check_upgraded(self)
+        await self._check_nothing_stranded()
         for shard in sorted({source.primary, *transfer.recipients}):
             await participants.command_on(
                 cluster,
@@ -137,6 +139,19 @@ class Resharding(Coordinator[ClusterContext]):
         participants.check_registered(cluster.store, transfer.recipients)
         self._enter("committing")
         self._commit(source, attempt, parts)
+
+    async def _check_nothing_stranded(self) -> None:
+        """Refuse to replace a collection with documents that no donor owns and would copy."""
+        command = {"_shardsvrCountStranded": 1, "ns": self.ns}
+        for shard in [row["_id"] for row in self.context.store.shards()]:
+            try:
+                reply = await participants.command_on(self.context, shard, command)
+            except MongoError as error:
+                if error.code == Code.COMMAND_NOT_FOUND:  # the shard is not upgraded yet
+                    continue
+                raise
+            if reply["count"]:
+                raise stranded.refusal(self.ns, shard)
 
     def _enter(self, state: str) -> None:
         if self.document.get("aborted"):

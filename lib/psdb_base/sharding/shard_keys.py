@@ -212,6 +212,7 @@ class KeyPattern:
         """Return whether an index, unless it is multikey, orders all documents by this key."""
         return (
             self.is_prefix_of(spec["key"])
+            and not is_implicitly_sparse(spec["key"])
             and spec.get("collation", {}).get("locale", "simple") == "simple"
             and not spec.get("sparse")
             and not spec.get("hidden")
@@ -227,6 +228,14 @@ class KeyPattern:
             key_field == other and _same_kind(self.spec[key_field], pattern[other])
             for key_field, other in pairs
         )
+
+
+def is_implicitly_sparse(index_key: Document) -> bool:
+    """Return whether an index's type lets it omit documents: geospatial, text and wildcard."""
+    return any(
+        name.endswith("$**") or (type(kind) is str and kind != HASHED)
+        for name, kind in index_key.items()
+    )
 
 
 def _same_kind(key_field: Any, other: Any) -> bool:

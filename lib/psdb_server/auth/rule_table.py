@@ -189,6 +189,7 @@ RULES: Final[dict[str, Rule]] = {
     "planCacheSetFilter": _on_collection("planCacheIndexFilter"),
     "profile": server.PROFILE,
     "psdbHealth": _on_cluster("serverStatus"),
+    "psdbRecoverStranded": _on_namespace("moveChunk"),
     "reIndex": _on_collection("reIndex"),
     "refineCollectionShardKey": _on_namespace("refineCollectionShardKey"),
     "refreshSessions": AUTHENTICATED,

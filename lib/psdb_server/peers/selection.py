@@ -181,6 +181,7 @@ _IDEMPOTENT: Final = frozenset(
         "moveChunk",
         "movePrimary",
         "moveRange",
+        "psdbRecoverStranded",
         "refineCollectionShardKey",
         "removeShard",
         "removeShardFromZone",

@@ -65,6 +65,7 @@ _OTHERS: Final = modules(
     "accounts.roles",
     "cluster.sharding",
     "diagnostics.stats",
+    "cluster.stranded",
     "maintenance.testing",
     "accounts.users",
     "maintenance.validate",

@@ -32,7 +32,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Kind, Phase, PrimaryOnlyService
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.migration import outcomes
+from psdb_shardsvr.migration import outcomes, stranded
 from psdb_shardsvr.migration.cloning import records_in, size_of
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.definitions import secondary_indexes
@@ -499,6 +499,7 @@ async def finish(migrations: Migrations, spec: Document) -> None:
         "keyPattern": spec["keyPattern"],
         "whenToClean": "now" if spec.get("waitForDelete") else "delayed",
         "timestamp": migrations.clock.tick(),
+        stranded.ONLY_COPIES: spec.get(stranded.ONLY_COPIES, False),
     }
     engine = migrations.storage.engine
     with engine.unit() as unit:

@@ -20,7 +20,7 @@ from psdb_server.dispatch.operations import Operations
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.core.role import ReplicationRole
-from psdb_shardsvr.migration import recipient
+from psdb_shardsvr.migration import recipient, stranded
 from psdb_shardsvr.migration.cloning import records_in
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.orphans import delete_orphans
@@ -164,12 +164,18 @@ class RangeDeleter:
         """Return whether a range is within its delay. The wall clock covers restarts."""
         if task["whenToClean"] == "now":
             return False
+        collection = self._collection_of(task)
+        if collection is not None and stranded.suspect_indexes(collection, task):
+            return False  # only those indexes identify stranded documents, and they may be dropped
         clock = self._migrations.world.clock
         age = max(
             clock.monotonic() - self._first_seen[bytes(task["_id"])],
             clock.now_ms() / 1000 - task["timestamp"].time - 1,  # which is rounded down
         )
         return bool(age < self._parameters["orphanCleanupDelaySecs"])
+
+    def _collection_of(self, task: Document) -> Collection | None:
+        return self._migrations.storage.engine.catalog.by_uuid.get(bytes(task["collectionUuid"]))
 
     def _abandon_silent(self) -> None:
         """Abandon incoming migrations whose donor has been silent for too long."""
@@ -191,20 +197,20 @@ class RangeDeleter:
         """Delete a range. Return False if it still has readers."""
         pattern = KeyPattern(task["keyPattern"])
         low, high = pattern.range_of(task["range"])
-        collection = self._migrations.storage.engine.catalog.by_uuid.get(
-            bytes(task["collectionUuid"])
-        )
+        collection = self._collection_of(task)
         if collection is not None:
             if self._readers.has_readers(task):
                 return False
             self._migrations.orphan_sizes.pop(bytes(task["_id"]), None)
+            suspects = stranded.suspect_indexes(collection, task)
             await self._announce(task)
             op = self._operations.begin(None, "rangeDeleter", collection.db)
             try:
                 async for found in records_in(collection, pattern, low, high, op.yield_point):
                     if collection.dropped:
                         break
-                    await self._delete(collection, found)
+                    copies = [r for r in found if stranded.was_copied(r, suspects, (low, high))]
+                    await self._delete(collection, copies)
             finally:
                 self._operations.end(op)
         await self._migrations.sharding.records.write(remove=[(names.DELETIONS, task["_id"])])

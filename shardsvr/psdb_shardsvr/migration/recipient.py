@@ -22,7 +22,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.migration import outcomes
+from psdb_shardsvr.migration import outcomes, stranded
 from psdb_shardsvr.migration.context import IncomingMigration, Migrations
 from psdb_shardsvr.migration.copies import Copies, insert_copies
 from psdb_shardsvr.migration.definitions import make_collection
@@ -80,6 +80,8 @@ async def _prepare(migrations: Migrations, args: Document) -> None:
             )
     earlier = [task for task in migrations.sharding.tasks(ns) if task["_id"] != args["id"]]
     await _delete_first(migrations, ns, [t for t in earlier if _is_in_way(t, args, low, high)])
+    if await stranded.has_stranded(migrations, ns, lambda _count: yield_point(), (low, high)):
+        raise stranded.refusal(ns, migrations.identity.shard_name)
     definition = ns, args["uuid"], args["options"], args["indexes"]
     try:
         await make_collection(migrations, *definition)
@@ -102,6 +104,7 @@ async def _prepare(migrations: Migrations, args: Document) -> None:
                     "whenToClean": "now",
                     "timestamp": migrations.clock.tick(),
                     "pending": True,
+                    stranded.ONLY_COPIES: True,
                 },
             )
         ]

@@ -155,26 +155,30 @@ def test_a_rolling_upgrade_loses_no_write(release, version, tmp_path):
             assert list(member.dbpath.glob("derived/*/*"))
 
 
+def start_cluster(stack, release, tmp_path):
+    """Start a config server, two routers, and the sets `a` and `b`, which are not added yet."""
+
+    def start(name, *arguments):
+        server = Server(list(arguments), tmp_path / name)
+        server.wrapper, server.program = release, ("-P", *PSDB)
+        return stack.enter_context(server)
+
+    sets, hosts = {}, {}
+    for name, role in [("config", "configsvr"), ("a", "shardsvr"), ("b", "shardsvr")]:
+        member = sets[name] = start(name, role, "--replSet", name, "--dbpath", f"{tmp_path}/{name}")
+        rows = [{"_id": 0, "host": f"127.0.0.1:{member.port}"}]
+        config = {"_id": name, "members": rows, "configsvr": name == "config"}
+        ask(member, {"replSetInitiate": config})
+        hosts[name] = f"{name}/{rows[0]['host']}"
+    routers = [start(name, "router", "--configdb", hosts["config"]) for name in ("r0", "r1")]
+    return sets, hosts, routers
+
+
 @pytest.mark.workload
 @pytest.mark.timeout(300)
 def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp_path):
     with ExitStack() as stack:
-
-        def start(name, *arguments):
-            server = Server(list(arguments), tmp_path / name)
-            server.wrapper, server.program = release, ("-P", *PSDB)
-            return stack.enter_context(server)
-
-        sets, hosts = {}, {}
-        for name, role in [("config", "configsvr"), ("a", "shardsvr"), ("b", "shardsvr")]:
-            member = sets[name] = start(
-                name, role, "--replSet", name, "--dbpath", f"{tmp_path}/{name}"
-            )
-            rows = [{"_id": 0, "host": f"127.0.0.1:{member.port}"}]
-            config = {"_id": name, "members": rows, "configsvr": name == "config"}
-            ask(member, {"replSetInitiate": config})
-            hosts[name] = f"{name}/{rows[0]['host']}"
-        routers = [start(name, "router", "--configdb", hosts["config"]) for name in ("r0", "r1")]
+        sets, hosts, routers = start_cluster(stack, release, tmp_path)
         client = stack.enter_context(MongoClient([f"127.0.0.1:{one.port}" for one in routers]))
         db, admin = client.shop, client.admin
         for name in "ab":
@@ -223,3 +227,40 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp
         assert db.old.count_documents({}) == 1
         report = admin.command("checkMetadataConsistency", checkIndexes=True)
         assert report["cursor"]["firstBatch"] == []
+
+
+@pytest.mark.workload
+def test_documents_that_a_release_stranded_are_recovered(tmp_path):
+    at = datetime(2020, 1, 1)
+    documents = [{"_id": k, "k": k, "at": at} for k in range(1500)]
+    documents[0] |= {"loc": {"type": "Point", "coordinates": [1, 2]}, "t": "word"}
+    documents[1]["large"] = "x" * 16_000_000
+    indexes = {"geo": ("loc", "2dsphere"), "text": ("t", "text")}
+    with ExitStack() as stack:
+        sets, hosts, routers = start_cluster(stack, checkout_of("3792afb1", tmp_path), tmp_path)
+        client = stack.enter_context(MongoClient(routers[0].uri))
+        db, admin = client.d, client.admin
+        for name in "ab":
+            admin.command("addShard", hosts[name])
+        admin.command("balancerStop")
+        admin.command("enableSharding", "d", primaryShard="a")
+        for name, field in indexes.items():
+            db[name].create_index([("k", 1), field])
+            admin.command("shardCollection", f"d.{name}", key={"k": 1})
+            db[name].insert_many(documents)
+            move = {"moveChunk": f"d.{name}", "find": {"k": 0}, "to": "b"}
+            admin.command(move, _waitForDelete=name == "text")
+            assert db[name].count_documents({}) == 1
+        for server in (*sets.values(), routers[0]):
+            assert server.stop() == 0
+            server.wrapper = ()
+            server.start()
+        wait_until(db.geo.find_one, "the client has reconnected")
+        rows = admin.cursor_command("checkMetadataConsistency")
+        counts = [row["details"]["count"] for row in rows if row["type"] == "StrandedDocuments"]
+        assert counts == [1499] * len(indexes)
+        for name in indexes:
+            assert admin.command("psdbRecoverStranded", f"d.{name}")["restored"] == 1499
+            assert list(db[name].find().sort("_id")) == documents
+            db[name].create_index("k")
+        assert not list(admin.cursor_command("checkMetadataConsistency"))

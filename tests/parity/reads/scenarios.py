@@ -89,12 +89,17 @@ class Scenario:
         field, has_orphans = source.expand(("k", "_id")), source.chance(0.5)
         key = {field: kind} if field == "k" or kind == "hashed" else {"k": 1, "_id": 1}
         index = {"key": key, "name": "shard key", "collation": SIMPLE}
+        if "hashed" not in key.values():  # an earlier index with the same prefix, and no entries
+            empty = {"key": {**key, "absent": "2dsphere"}, "name": "empty", "collation": SIMPLE}
+            self.placed.append((DATABASE, {"createIndexes": name, "indexes": [empty]}))
         self.placed.append((DATABASE, {"createIndexes": name, "indexes": [index]}))
         self._admin(shardCollection=ns, key=key, collation=SIMPLE)
         low, high = (dict.fromkeys(key, bound) for bound in (Int64(3), MaxKey()))
         self._admin(
             moveRange=ns, min=low, max=high, toShard="shard1", waitForDelete=not has_orphans
         )
+        if "hashed" not in key.values():
+            self.placed.append((DATABASE, {"dropIndexes": name, "index": "empty"}))
         if is_moving := source.chance(0.4):
             move = {"moveRange": ns, "min": low, "max": high}
             self.moves += [move | {"toShard": shard} for shard in ("shard0", "shard1")]

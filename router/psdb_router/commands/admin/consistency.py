@@ -7,6 +7,7 @@ from typing import Any
 from psdb_base.collection_definitions import changed_fields
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import describe_parts
 from psdb_router.server import Router
@@ -59,6 +60,47 @@ async def _shard_differences(router: Router, request: Request[Router]) -> list[D
             indexes = {shard: part["indexes"] for shard, part in parts.items()}
             rows += differences(ns, placement.row["uuid"], indexes)
         rows += _option_differences(ns, parts)
+        rows += _missing_key_indexes(ns, placement, parts)
+        rows += await _stranded(router, ns)
+    return rows
+
+
+def _missing_key_indexes(
+    ns: str, placement: ChunkMap, parts: dict[str, Document]
+) -> list[Document]:
+    pattern = placement.pattern
+    if pattern.hashed is not None or placement.row.get("unsplittable"):
+        return []
+    return [
+        {
+            "type": "MissingShardKeyIndex",
+            "description": "Found a sharded collection without an index that supports its key",
+            "details": {"namespace": ns, "shard": shard, "shardKey": pattern.spec},
+        }
+        for shard, part in parts.items()
+        if not any(map(pattern.is_supported_by, part["indexes"]))
+    ]
+
+
+async def _stranded(router: Router, ns: str) -> list[Document]:
+    """Ask every shard for stranded documents, since one without chunks can have them too."""
+    rows: list[Document] = []
+    for shard, channel in await router.routing.shards():
+        try:
+            reply = await channel.command("admin", {"_shardsvrCountStranded": 1, "ns": ns})
+        except MongoError as error:
+            if error.code == Code.COMMAND_NOT_FOUND:  # the shard is not upgraded yet
+                continue
+            raise
+        if reply["count"]:
+            rows.append(
+                {
+                    "type": "StrandedDocuments",
+                    "description": "Found documents on a shard that does not own them. Run "
+                    f'db.adminCommand({{psdbRecoverStranded: "{ns}"}})',
+                    "details": {"namespace": ns, "shard": shard, "count": reply["count"]},
+                }
+            )
     return rows
 
 

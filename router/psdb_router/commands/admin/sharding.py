@@ -185,6 +185,7 @@ COMMANDS = (
     _config("moveCollection", "Move an unsharded collection."),
     _config("movePrimary", "Move a database's primary shard."),
     _config("moveRange", "Move a range to another shard."),
+    _config("psdbRecoverStranded", "Move stranded documents to the shards that own them."),
     _config("refineCollectionShardKey", "Add fields to a shard key."),
     _config("removeShard", "Drain and remove a shard."),
     _config("removeShardFromZone", "Remove a shard from a zone."),

@@ -20,6 +20,7 @@ from psdb_shardsvr.core.shard_identity import (
     is_of_cluster,
 )
 from psdb_shardsvr.member import Member
+from psdb_shardsvr.migration import stranded
 from psdb_shardsvr.resharding.recipient import PREFIX
 from psdb_shardsvr.sharding import documents
 from psdb_store.engine import Engine
@@ -96,6 +97,9 @@ async def data_size(request: Request[Member]) -> Reply:
 async def may_leave(request: Request[Member]) -> Reply:
     """Report whether no migration, resharding or DDL operation is unfinished on this shard."""
     state = request.node.sharding
+    for row in state.records.all(documents.COLLECTIONS):
+        if await stranded.has_stranded(request.node.migrations, row["_id"], request.op.yield_point):
+            return {"mayLeave": False, "stranded": row["_id"]}
     busy = (
         request.node.migrations.donating is not None
         or request.node.migrations.incoming
@@ -108,7 +112,8 @@ async def may_leave(request: Request[Member]) -> Reply:
 async def clear_identity(request: Request[Member]) -> Reply:
     """Remove the shard identity, the sharding metadata and the sharded collections.
 
-    All ranges have migrated away, so these collections contain only orphans.
+    All ranges have migrated away, so these collections contain only orphans. One with stranded
+    documents is kept: a shard that was unreachable during its removal has not been checked.
     """
     member = request.node
     for row in member.sharding.records.all(documents.COLLECTIONS):
@@ -116,6 +121,8 @@ async def clear_identity(request: Request[Member]) -> Reply:
         part = member.engine.collection(db, name)
         own = member.sharding.ownership(row["_id"])
         if part is not None and own is not None and not own.ranges:
+            if await stranded.has_stranded(member.migrations, part.ns, request.op.yield_point):
+                continue
             await member.catalog.change(member.engine.drop_collection(part, "migration"))
     collection = await member.catalog.for_write("admin", VERSION_COLLECTION)
     with member.engine.unit() as unit:

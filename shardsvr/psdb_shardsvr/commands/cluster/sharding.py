@@ -23,6 +23,7 @@ from psdb_shardsvr.migration import (
     database_recipient,
     participant_block,
     recipient,
+    stranded,
 )
 from psdb_shardsvr.migration.definitions import make_collection
 from psdb_shardsvr.migration.donor import MOVE_RANGE
@@ -44,6 +45,7 @@ async def move_range(request: Request[Member]) -> Reply:
         "keyPattern": args["keyPattern"],
         "toShard": args["toShard"],
         "toHost": args["toHost"],
+        stranded.ONLY_COPIES: True,
     } | {key: args[key] for key in ("bytesMax", "forceJumbo", "waitForDelete") if key in args}
     await recipient.resolve_incoming(request.node.migrations)
     running = request.node.migrations.donating

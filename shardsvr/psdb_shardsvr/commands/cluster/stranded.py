@@ -1,0 +1,79 @@
+"""Internal commands that count, read and delete a shard's stranded documents."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from typing import Final
+
+from bson.binary import Binary
+from bson.int64 import Int64
+
+from psdb_base.encoding import bson_codec
+from psdb_base.errors import Code, MongoError
+from psdb_server.arguments.fields import Field
+from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.dispatch.command import Reply, Request
+from psdb_shardsvr.commands.cluster.sharding import internal
+from psdb_shardsvr.member import Member
+from psdb_shardsvr.migration.orphans import delete_orphans
+from psdb_shardsvr.migration.stranded import stranded_records
+
+_BATCH_DOCUMENTS: Final = 1000
+_BATCH_BYTES: Final = 2**20
+_NS: Final = Field("ns", "string", required=True)
+
+
+async def count(request: Request[Member]) -> Reply:
+    records = stranded_records(request.node.migrations, request.args["ns"], request.op.yield_point)
+    total = 0
+    async for _ in records:
+        total += 1
+    return {"count": Int64(total)}
+
+
+async def read(request: Request[Member]) -> Reply:
+    """Return the first batch of stranded documents, and their record ids."""
+    records = stranded_records(request.node.migrations, request.args["ns"], request.op.yield_point)
+    batch: dict[int, bytes] = {}
+    size = 0
+    async with aclosing(records):
+        async for record in records:
+            size += len(record.raw)
+            if batch and (size > _BATCH_BYTES or len(batch) == _BATCH_DOCUMENTS):
+                break
+            batch[record.rid] = record.raw
+    return {"rids": list(batch), "documents": Binary(b"".join(batch.values()))}
+
+
+async def release(request: Request[Member]) -> Reply:
+    """Delete a batch that is now stored elsewhere, unless a client has changed it since `read`."""
+    member, args = request.node, request.args
+    collection = member.engine.collection(*split_namespace(args["ns"]))
+    if collection is None:
+        return {}
+    saved = dict(zip(args["rids"], bson_codec.split(bytes(args["documents"])), strict=True))
+
+    def check() -> None:
+        if any(record.raw != saved[record.rid] for record in collection.get_all(args["rids"])):
+            raise MongoError(
+                Code.CONFLICTING_OPERATION_IN_PROGRESS,
+                "a stranded document was updated during its recovery: repeat the command",
+            )
+
+    records = collection.get_all(args["rids"])
+    await delete_orphans(
+        member.sharding, member.engine, collection, records, "rangeDeletion", check
+    )
+    return {}
+
+
+COMMANDS = (
+    internal("_shardsvrCountStranded", count, (_NS,), "count stranded documents"),
+    internal("_shardsvrReadStranded", read, (_NS,), "read a batch of stranded documents"),
+    internal(
+        "_shardsvrReleaseStranded",
+        release,
+        (_NS, Field("rids", "array", required=True), Field("documents", "any", required=True)),
+        "delete stranded documents that have been recovered",
+    ),
+)

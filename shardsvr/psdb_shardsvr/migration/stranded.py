@@ -1,0 +1,116 @@
+"""Stranded documents: those that a shard does not own, and that their owner may lack.
+
+Up to version 0.5.0, a migration could read its range through an implicitly sparse index. The
+documents that the index omitted were neither copied nor deleted. A write through a direct
+connection can strand a document too.
+
+An unowned document is an ordinary orphan only if a range deletion accounts for it. Any other may be
+the only copy, so the range deleter keeps it, and resharding, the shard's removal and the return of
+its range are refused. It may also be an outdated copy of a document that has since been deleted, so
+recovery is the operator's decision: see `psdbRecoverStranded`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import Any, Final
+
+from psdb_base.documents.values import Document
+from psdb_base.errors import Code, MongoError
+from psdb_base.sharding.shard_keys import KeyPattern, Range, Ranges, is_implicitly_sparse
+from psdb_shardsvr.migration.cloning import records_in
+from psdb_shardsvr.migration.context import Migrations
+from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.shard_index import shard_index
+from psdb_store.indexes.index import Index
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+
+ONLY_COPIES: Final = "onlyCopies"
+"""Marks a migration, and its range deletion, that cannot have stranded a document."""
+
+
+def suspect_indexes(collection: Collection, task: Document) -> list[Index]:
+    """Return the implicitly sparse indexes that a range deletion's migration may have read."""
+    if task.get(ONLY_COPIES) or task.get("pending"):
+        return []
+    pattern = KeyPattern(task["keyPattern"])
+    return [
+        index
+        for index in collection.indexes.values()
+        if pattern.is_prefix_of(index.key_pattern) and is_implicitly_sparse(index.key_pattern)
+    ]
+
+
+def was_copied(record: Record, suspects: list[Index], bounds: Range) -> bool:
+    """Return whether a migration of a range found a record, whichever index it read."""
+    low, high = bounds
+    return all(
+        any(low <= key < high for key in index.keys_of(record.document())) for index in suspects
+    )
+
+
+async def stranded_records(
+    migrations: Migrations, ns: str, pause: Callable[[int], Any], within: Range | None = None
+) -> AsyncGenerator[Record, None]:
+    """Yield the stranded documents of a collection, or of one of its ranges."""
+    db, _, name = ns.partition(".")
+    collection, sharding = migrations.storage.engine.collection(db, name), migrations.sharding
+    own = sharding.ownership(ns)
+    if collection is None or own is None or bytes(own.row["uuid"]) != bytes(collection.uuid):
+        return
+    pattern = own.pattern
+    within = within or pattern.range_of({"min": pattern.lowest, "max": pattern.highest})
+    ranges = list(Ranges([within]).minus(_accounted(migrations, collection, own)).pairs)
+    if ranges and shard_index(collection, pattern) is None:
+        ranges = [within]  # each range would cost a collection scan
+    for low, high in ranges:
+        async for records in records_in(collection, pattern, low, high, pause):
+            for record in _stranded_among(migrations, collection, records):
+                yield record
+
+
+def _accounted(migrations: Migrations, collection: Collection, own: Ownership) -> Ranges:
+    """Return the ranges that hold only owned documents or ordinary orphans."""
+    tasks = migrations.sharding.tasks(own.ns)
+    copied = [own.pattern.range_of(t["range"]) for t in tasks if not suspect_indexes(collection, t)]
+    return Ranges([*own.ranges.pairs, *copied])
+
+
+def _stranded_among(
+    migrations: Migrations, collection: Collection, records: list[Record]
+) -> list[Record]:
+    """Judge records by the current metadata, which a migration can change during a scan."""
+    own = migrations.sharding.ownership(collection.ns)
+    if own is None or collection.dropped:
+        return []
+    deletions = [
+        (own.pattern.range_of(task["range"]), suspect_indexes(collection, task))
+        for task in migrations.sharding.tasks(own.ns)
+    ]
+
+    def is_stranded(record: Record) -> bool:
+        key = own.pattern.key(record.document())
+        return not own.ranges.contains(key) and not any(
+            low <= key < high and was_copied(record, suspects, (low, high))
+            for (low, high), suspects in deletions
+        )
+
+    return list(filter(is_stranded, records))
+
+
+async def has_stranded(
+    migrations: Migrations, ns: str, pause: Callable[[int], Any], within: Range | None = None
+) -> bool:
+    async with aclosing(stranded_records(migrations, ns, pause, within)) as records:
+        return await anext(records, None) is not None
+
+
+def refusal(ns: str, shard: str | None) -> MongoError:
+    """Return the error of an operation that could delete stranded documents."""
+    return MongoError(
+        Code.OPERATION_FAILED,
+        f"shard {shard} holds documents of {ns} outside its chunks, which may be the only copies. "
+        f'Recover them first, on a router: db.adminCommand({{psdbRecoverStranded: "{ns}"}})',
+    )

@@ -1,0 +1,124 @@
+"""A migration moves every document, and those that an earlier release left behind are recovered."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import patch
+
+import pytest
+
+from psdb_base.sharding import shard_keys
+from psdb_shardsvr.migration import stranded
+from sim.operations.scripted import DB, NS, A, B, scripted
+
+pytestmark = pytest.mark.slow
+GEO = {"k": 1, "x.loc": "2dsphere"}
+SPARSE = [GEO, {"k": 1, "x.t": "text"}, {"k": 1, "x.t.$**": 1}]
+INDEXED = {"x": {"loc": {"type": "Point", "coordinates": [1, 2]}, "t": "word"}}
+DOCUMENTS = [{"_id": k, "k": k, **(INDEXED if k < 2 else {})} for k in range(6)]
+
+
+def accepting_sparse_indexes():
+    return patch.object(shard_keys, "is_implicitly_sparse", lambda _key: False)
+
+
+async def index(cluster, key, name="sparse"):
+    await cluster.data(createIndexes="c", indexes=[{"key": key, "name": name}])
+
+
+async def strand(cluster, key=GEO, documents=DOCUMENTS, **options):
+    """Shard the collection and move it as version 0.5.0 did."""
+    await index(cluster, key)
+    with accepting_sparse_indexes(), patch.object(stranded, "ONLY_COPIES", "unknown"):
+        await cluster.shard(documents)
+        await cluster.move(0, B, **options)
+
+
+async def contents(cluster, name="c"):
+    return await cluster.inner.find_all(DB, {"find": name, "sort": {"_id": 1}})
+
+
+async def reported(cluster):
+    rows = (await cluster.admin(checkMetadataConsistency=1))["cursor"]["firstBatch"]
+    return {row["type"]: row["details"].get("count") for row in rows}
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("key", SPARSE)
+@scripted
+async def test_an_implicitly_sparse_index_supports_no_shard_key(cluster, key):
+    await index(cluster, key)
+    await cluster.data(insert="c", documents=DOCUMENTS)
+    assert (await cluster.reply("admin", shardCollection=NS, key={"k": 1}))["code"] == 72
+    await cluster.data(delete="c", deletes=[{"q": {}, "limit": 0}])
+    await cluster.shard(DOCUMENTS)
+    assert (await cluster.reply(DB, dropIndexes="c", index="k_1"))["code"] == 370
+    hidden = {"name": "k_1", "hidden": True}
+    assert (await cluster.reply(DB, collMod="c", index=hidden))["code"] == 72
+    await cluster.move(0, B)
+    assert await contents(cluster) == DOCUMENTS
+    assert (await cluster.owned(), await reported(cluster)) == ({B: 6}, {})
+    await cluster.direct(cluster.primary(A)).command("admin", {"cleanupOrphaned": NS})
+    assert cluster.part(A).count == 0
+
+
+@scripted
+async def test_refining_and_resharding_need_a_complete_index(cluster):
+    await cluster.shard(DOCUMENTS)
+    key = {"k": 1, "j": 1}
+    await index(cluster, key | GEO)
+    assert (await cluster.reply("admin", refineCollectionShardKey=NS, key=key))["code"] == 72
+    await cluster.admin(reshardCollection=NS, key=key, numInitialChunks=1)
+    assert "k_1_j_1" in cluster.indexes(A)
+
+
+@scripted
+async def test_a_collection_with_only_such_an_index_splits_and_moves_whole(cluster):
+    await index(cluster, GEO)
+    with accepting_sparse_indexes():
+        await cluster.shard(DOCUMENTS)
+    await cluster.admin(split=NS, find={"k": 0})
+    await cluster.move(5, B, _waitForDelete=True)
+    assert (cluster.part(A).count, cluster.part(B).count) == (3, 3)
+    assert await reported(cluster) == {"MissingShardKeyIndex": None}
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("is_cleaned", [False, True])
+@pytest.mark.parametrize("key", SPARSE[:2])
+@scripted
+async def test_nothing_deletes_stranded_documents(cluster, key, is_cleaned):
+    await strand(cluster, key, _waitForDelete=is_cleaned)
+    assert (await reported(cluster))["StrandedDocuments"] == 4
+    await asyncio.sleep(2)
+    await index(cluster, {"k": 1}, "k_1")
+    await cluster.data(dropIndexes="c", index="sparse")
+    await cluster.direct(cluster.primary(A)).command("admin", {"cleanupOrphaned": NS})
+
+    async def refused(**command):
+        reply = await cluster.reply("admin", **command)
+        assert (reply["code"], "psdbRecoverStranded" in reply["errmsg"]) == (96, True)
+
+    await refused(moveChunk=NS, find={"k": 0}, to=A)
+    await refused(reshardCollection=NS, key={"_id": 1}, numInitialChunks=1)
+    await refused(unshardCollection=NS, toShard=B)
+    await cluster.admin(movePrimary=DB, to=B)
+    await cluster.admin(removeShard=A)
+    await refused(removeShard=A)
+    assert await reported(cluster) == {"StrandedDocuments": 4}
+    assert (await cluster.admin(psdbRecoverStranded=NS))["restored"] == 4
+    assert (await contents(cluster), await reported(cluster)) == (DOCUMENTS, {})
+    assert (await cluster.admin(removeShard=A))["state"] == "completed"
+
+
+@pytest.mark.parametrize("restore", [True, False])
+@scripted
+async def test_recovery_overwrites_nothing(cluster, restore):
+    await strand(cluster)
+    newer = {"_id": 3, "k": 30}
+    await cluster.data(insert="c", documents=[DOCUMENTS[2], newer])
+    reply = await cluster.admin(psdbRecoverStranded=NS, restore=restore)
+    restored, aside = (DOCUMENTS[4:], DOCUMENTS[3:4]) if restore else ([], DOCUMENTS[3:])
+    assert (reply["identical"], reply["setAsideIn"]) == (1, [f"{NS}.stranded.{A}"])
+    assert await contents(cluster) == [*DOCUMENTS[:3], newer, *restored]
+    assert await contents(cluster, f"c.stranded.{A}") == aside
