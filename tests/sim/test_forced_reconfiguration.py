@@ -42,6 +42,17 @@ async def force(replicas, on, nodes, **options):
     await command(replicas, on, {"replSetReconfig": config, "force": True})
 
 
+async def force_at_any_cost(replicas, on):
+    """Force a configuration of all members, and empty each one whose writes prevent that."""
+    while True:
+        try:
+            return await force(replicas, on, replicas.nodes)
+        except MongoError as refusal:
+            (ahead,) = [n for n in replicas.nodes if refusal.message.startswith(address(n))]
+            ahead.wipe()
+            await ahead.start()
+
+
 def ids_in(engine):
     c = engine.collection("db", "c")
     return set() if c is None else {record.peek()["_id"] for record in c.scan(None, 10**6)}
@@ -164,6 +175,8 @@ def test_forcing_a_copy_leaves_the_original_set_alone():
         await insert(replicas, copy, "copy")
         await asyncio.sleep(10)
         await insert(replicas, primary, 2)
+        with pytest.raises(MongoError, match="has writes that"):
+            await force(replicas, copy, replicas.nodes)
         assert (ids(primary), ids(empty)) == ({1, 2}, {1, "copy"})
 
     SimReplicas(3).run(script)
@@ -228,13 +241,34 @@ def test_a_standalone_that_wrote_rejoins_only_explicitly(way_back):
         assert set_of(node).state == states.REMOVED
         assert (ids(node), ids(primary)) == ({1, "alone", "again"}, {1, 2})
         if way_back == "seed":
+            with pytest.raises(MongoError, match="has writes that"):
+                await force(replicas, node, replicas.nodes)
+            await asyncio.gather(primary.stop(), other.stop())
             await force(replicas, node, replicas.nodes)
+            await asyncio.gather(primary.start(), other.start())
         else:
             node.wipe()
             await node.start()
         await replicas.settled()
         expected = {1, "alone", "again"} if way_back == "seed" else {1, 2}
         assert [ids(one) for one in replicas.nodes] == [expected] * 3
+
+    SimReplicas(3).run(script)
+
+
+@pytest.mark.workload
+def test_a_standalone_can_become_the_seed_of_a_running_set_that_took_no_write():
+    async def script(replicas):
+        await insert(replicas, replicas.primary(), 1)
+        await replicas.settled()
+        await (node := replicas.primary()).stop()
+        async with standalone(node):
+            await insert(replicas, node, "alone")
+        await asyncio.sleep(30)
+        await node.start()
+        await force(replicas, node, replicas.nodes)
+        await replicas.settled()
+        assert [ids(one) for one in replicas.nodes] == [{1, "alone"}] * 3
 
     SimReplicas(3).run(script)
 
@@ -294,7 +328,7 @@ def test_forced_reconfigurations_under_faults(seed):
                     node.wipe()
                     await node.start()
         kept = ids(seed_node)
-        await force(replicas, seed_node, replicas.nodes)
+        await force_at_any_cost(replicas, seed_node)
         await replicas.settled()
         await insert(replicas, replicas.primary(), "last")
         await replicas.settled()

@@ -1,7 +1,7 @@
 """The changes that a primary makes to the configuration itself, in response to heartbeats.
 
 It admits a new data directory at a member's address as a learner, makes a learner that has caught
-up a voter, and records the addresses that members have exchanged.
+up a voter, withdraws a temporary vote, and records the addresses that members have exchanged.
 
 A stale name can show any server at any address. A member is therefore replaced only once it has
 fallen silent or its name has stayed with the newcomer, and only if the remaining voters can commit
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from psdb_base.errors import MongoError
 from psdb_shardsvr.replication import identity, log_format, placement
 from psdb_shardsvr.replication.config import ReplSetConfig
-from psdb_shardsvr.replication.member_config import MemberConfig
+from psdb_shardsvr.replication.member_config import TEMPORARY_VOTE, MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 
@@ -27,7 +27,11 @@ async def on_heartbeat(replica_set: ReplicaSet, host: str, view: PeerView) -> No
     row = config.by_host(host)
     if row is None or driver is None:
         return
-    if view.member_id != row.member_id:
+    if seed := next((one for one in config.members if TEMPORARY_VOTE in one.tags), None):
+        tags = {name: value for name, value in seed.tags.items() if name != TEMPORARY_VOTE}
+        votes = int(seed.priority > 0)  # an operator may have made it electable since
+        await _replace_row(replica_set, config, replace(seed, votes=votes, tags=tags))
+    elif view.member_id != row.member_id:
         await _admit(replica_set, config, row, view)
     elif row.newly_added:
         progress = driver.core.progress.get(row.member_id)

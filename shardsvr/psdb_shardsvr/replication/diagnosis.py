@@ -10,6 +10,8 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from psdb_server.diagnostics.findings import ERROR, WARNING, Finding, of_connection
 from psdb_shardsvr.core.storage_findings import of_storage
 from psdb_shardsvr.replication import placement, states, witness
@@ -49,6 +51,8 @@ def findings(replica_set: ReplicaSetState) -> list[Finding]:
     elif replica_set.leader is None:
         explain = _no_majority if lacks_majority else _no_primary
         found.insert(0, explain(replica_set, config, absent))
+        if any(one.kind == "refusedLogin" for one in found):  # that member may be the primary
+            found[0] = replace(found[0], remedy="Correct the logins", command="", run_on="")
     return found
 
 
@@ -61,11 +65,11 @@ def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
     found = list(of_storage(engine, host, obstacle))
     if replica_set.has_standalone_writes:
         cause, _, remedy = states.STANDALONE_WRITES.partition(". ")
-        found.append(Finding("standaloneWrites", host, cause, remedy, ERROR, FORCE, host))
+        found.append(Finding("standaloneWrites", host, cause, remedy, ERROR))
     elif replica_set.state == states.REMOVED:
         cause = "its data directory is not in the set's current configuration"
-        remedy = "Add it again on the primary. If the set has none, force the configuration"
-        found.append(Finding("removed", host, cause, remedy, ERROR, FORCE, host))
+        remedy = "Add it again on the primary"
+        found.append(Finding("removed", host, cause, remedy, ERROR))
     if driver is not None and driver.core.stalled >= driver.core.settings.disk_ticks:
         cause = f"its disk has finished no write for {driver.core.stalled * TICK_SECONDS:.0f} s"
         found.append(Finding("stalledDisk", host, cause, "Check the disk or its volume", ERROR))

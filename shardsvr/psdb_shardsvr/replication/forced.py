@@ -2,9 +2,9 @@
 
 The member that receives the command chooses the number of the next incarnation (see
 `incarnations`), and has every reachable member of the new configuration stop taking part in the old
-one. Their logs are then final. The most up-to-date voter becomes the seed, which logs the new
-configuration. Addresses that are only in the old configuration do not learn of the new one: they
-may belong to the set of which this member is a copy.
+one. Their logs are then final. The most up-to-date member becomes the seed, which logs the new
+configuration. Only a voter can pass its entries on, so a seed without a vote has one until the set
+has a primary. `force_guard` refuses the command if any other running member would lose writes.
 """
 
 from __future__ import annotations
@@ -17,9 +17,16 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication import incarnations, log_format, membership, placement, states
-from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, ReplSetConfig
-from psdb_shardsvr.replication.member_config import MemberConfig
+from psdb_shardsvr.replication import (
+    force_guard,
+    incarnations,
+    log_format,
+    membership,
+    placement,
+    states,
+)
+from psdb_shardsvr.replication.config import NO_LINEAGE, VOTERS_MAX, Fork, ReplSetConfig
+from psdb_shardsvr.replication.member_config import TEMPORARY_VOTE, MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_world.futures import shield
 
@@ -61,26 +68,44 @@ async def reconfigure(replica_set: ReplicaSet, document: Document) -> None:
     await shield(replica_set.tasks.keep(_force(replica_set, new)))
     with suppress(TimeoutError):
         async with asyncio.timeout(_ELECTION_SECONDS):
-            while replica_set.leader is None or replica_set.lineage == NO_LINEAGE:
+            while not _is_complete(replica_set):
                 await replica_set.waiters.progress()
+
+
+def _is_complete(replica_set: ReplicaSet) -> bool:
+    config = replica_set.current_config
+    if config is None or replica_set.leader is None:
+        return False
+    return not any(TEMPORARY_VOTE in row.tags for row in config.members)
 
 
 async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
     try:
-        views = await _poll(replica_set, new.members)
+        await asyncio.gather(
+            *(force_guard.check_newcomer(replica_set, r.host) for r in new.members)
+        )
+        outsiders = await force_guard.affected_outsiders(replica_set, new)
+        views = await _poll(replica_set, [row.host for row in new.members])
         for row in new.members:
             membership.check_not_other_set(replica_set, row.host)
+            failure = replica_set.heartbeats.view(row.host).failure
+            force_guard.check_comparable(replica_set, row.host, failure)
         _check_members(replica_set, new, views)
         new = _follow_directories(replica_set, new, views)
-        await _check_witnesses(replica_set, new, views)
+        views |= await _poll(replica_set, outsiders)
+        await _check_no_loss(replica_set, new, views)
         known = max(replica_set.latest_incarnation, *(v.latest_incarnation for v in views.values()))
         # The time orders incarnations that were forced without knowledge of each other.
         now = replica_set.world.clock.now_ms() * 1000 + replica_set.world.random.below(1000)
         incarnation = max(known + 1, now)
         async with replica_set.incarnation_lock:
             await incarnations.supersede(replica_set, incarnation)
-        views = await _poll(replica_set, tuple(row for row in new.members if row.host in views))
-        host, config = _plan(replica_set, new, views, incarnation)
+        final = await _poll(replica_set, list(views))
+        views |= final
+        host, config = _plan(replica_set, new, final, incarnation)
+        if ahead := await force_guard.member_ahead(replica_set, final[host], views):
+            await _resume_from(replica_set, ahead)
+            raise force_guard.refusal(ahead, views[ahead])
         term = max(view.term for view in views.values()) + _JUMP
         command = {"_replSetSeed": config.document(internal=True), "term": term}
         await replica_set.transport.peers.request(host, command, _SEED_SECONDS)
@@ -88,10 +113,18 @@ async def _force(replica_set: ReplicaSet, new: ReplSetConfig) -> None:
         replica_set.is_forcing = False
 
 
-async def _poll(replica_set: ReplicaSet, rows: tuple[MemberConfig, ...]) -> dict[str, PeerView]:
+async def _resume_from(replica_set: ReplicaSet, host: str) -> None:
+    """Restart the stopped set as it was, because a member took a write after the first check."""
+    with suppress(MongoError):  # the findings then name the remedy
+        config = await force_guard.config_of(replica_set, host)
+        command = {"replSetReconfig": config.document(), "force": True}
+        await replica_set.transport.peers.request(host, command, _SEED_SECONDS)
+
+
+async def _poll(replica_set: ReplicaSet, hosts: list[str]) -> dict[str, PeerView]:
     """Return the status of the members that respond, by address."""
-    views = await asyncio.gather(*(replica_set.heartbeats.send(row.host) for row in rows))
-    return {row.host: replace(view) for row, view in zip(rows, views, strict=True) if view.healthy}
+    views = await asyncio.gather(*map(replica_set.heartbeats.send, hosts))
+    return {host: replace(view) for host, view in zip(hosts, views, strict=True) if view.healthy}
 
 
 def _follow_directories(
@@ -119,38 +152,39 @@ def _check_members(replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str,
     log_format.check_member_kinds(new, {host: view.entry_format for host, view in views.items()})
 
 
-async def _check_witnesses(
+async def _check_no_loss(
     replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView]
 ) -> None:
-    """Refuse a configuration that would leave acknowledged entries on an arbiter alone."""
-    survivors = _survivors(replica_set, new, views)
-    best = max(views[row.host].log_position for row in survivors if not row.is_arbiter)
-    old = replica_set.current_config
-    if old is None or replica_set.state == states.REMOVED or replica_set.is_detached:
-        return  # this may be a copy, and the arbiters those of the original
-    if replica_set.leader is not None:
-        return  # the primary has the entries too
-    arbiters = tuple(row for row in old.voters if row.is_arbiter)
-    for host, view in (await _poll(replica_set, arbiters)).items():
-        can_hand_over = any(row.host == host for row in survivors) and view.log_start <= best
-        if view.lineage == replica_set.lineage and view.log_position > best and not can_hand_over:
-            raise MongoError(
-                Code.NEW_REPLICA_SET_CONFIGURATION_INCOMPATIBLE,
-                f"The arbiter {host} has log entries that no reachable data member of the new "
-                "configuration has. Keep it in the configuration until it has handed them over, "
-                "or stop it to discard them",
-            )
+    """Refuse a force that would discard a running member's writes, before it stops the set."""
+    survivors = [views[row.host] for row in _survivors(replica_set, new, views)]
+    seed, old = survivors[0], replica_set.current_config
+    best = next(view for view in survivors if not view.is_witness)
+    if any(view.state == states.PRIMARY for view in survivors):
+        # The primary has every write of its lineage, whichever member has answered last.
+        views = {host: view for host, view in views.items() if view.lineage > seed.lineage}
+    elif seed.log_start > best.log_position:  # an arbiter cannot send a snapshot
+        seed = best
+    is_in_set = replica_set.state != states.REMOVED and not replica_set.is_detached
+    if old is not None and is_in_set and replica_set.leader is None:
+        # Writes that stay behind on an arbiter are unreadable, even if the force never reaches it.
+        omitted = [row.host for row in old.voters if row.is_arbiter and not new.by_host(row.host)]
+        views = views | await _poll(replica_set, omitted)
+    if ahead := await force_guard.member_ahead(replica_set, seed, views):
+        raise force_guard.refusal(ahead, views[ahead])
 
 
 def _survivors(
     replica_set: ReplicaSet, new: ReplSetConfig, views: dict[str, PeerView]
 ) -> list[MemberConfig]:
-    """Return the voters that share this member's history, the most up-to-date first."""
+    """Return the voters that share this member's history, the most up-to-date first.
+
+    A member without a vote is included, with a temporary one, if it is ahead of all voters.
+    """
     lineage = NO_LINEAGE if replica_set.has_standalone_writes else replica_set.lineage
     found: dict[str, MemberConfig] = {}
-    for row in sorted(new.members, key=lambda row: -row.priority):
+    for row in sorted(new.members, key=lambda row: (-row.votes, -row.priority)):
         view = views.get(row.host)
-        if view is None or not row.votes or view.is_witness != row.is_arbiter:
+        if view is None or view.is_witness != row.is_arbiter:
             continue
         is_related = view.lineage == lineage != NO_LINEAGE and not view.has_standalone_writes
         if view.life == replica_set.life or is_related:
@@ -161,7 +195,10 @@ def _survivors(
             "No reachable member that has this member's data is electable under the new "
             "configuration: give one of them a vote and a priority above 0",
         )
-    return sorted(found.values(), key=lambda row: views[row.host].log_position, reverse=True)
+    rows = sorted(found.values(), key=lambda row: views[row.host].log_position, reverse=True)
+    if not rows[0].votes and sum(row.votes for row in new.members) < VOTERS_MAX:
+        rows[0] = replace(rows[0], votes=1, tags=rows[0].tags | {TEMPORARY_VOTE: "true"})
+    return [row for row in rows if row.votes]
 
 
 def _plan(
@@ -169,10 +206,10 @@ def _plan(
 ) -> tuple[str, ReplSetConfig]:
     """Return the seed's address and the configuration. Only the survivors vote at first."""
     survivors = _survivors(replica_set, new, views)
-    seed = views[survivors[0].host]
+    seed, by_id = views[survivors[0].host], {row.id: row for row in survivors}
     rows = tuple(
-        replace(row, member_id=views[row.host].member_id, newly_added=False)
-        if row in survivors
+        replace(by_id[row.id], member_id=views[row.host].member_id, newly_added=False)
+        if row.id in by_id
         else replace(row, member_id="", newly_added=row.votes == 1)
         for row in new.members
     )

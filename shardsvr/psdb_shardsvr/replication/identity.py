@@ -38,7 +38,7 @@ async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
     own = config.by_member_id(engine.member.id)
     if own is None:
         return
-    reply = await _request(replica_set, own.host)
+    reply = await probe(replica_set, own.host)
     if reply.get("memberId") == engine.member.id:
         await _take_new_id(replica_set, own.host)
 
@@ -96,7 +96,7 @@ async def original_of(replica_set: ReplicaSet, host: str) -> MemberConfig | None
         return None
     life = replica_set.life
     if row.member_id != replica_set.storage.engine.member.id:
-        life = str((await _request(replica_set, row.host)).get("life", ""))
+        life = str((await probe(replica_set, row.host)).get("life", ""))
     return None if view.life == life else row
 
 
@@ -107,7 +107,7 @@ async def is_copy(replica_set: ReplicaSet, host: str, original: MemberConfig) ->
     half of an exchange or a stale name, which get time to pass. A delayed member then keeps its id
     permanently, because the entry of `host` would end its delay.
     """
-    here, there = [await _request(replica_set, one) for one in (host, original.host)]
+    here, there = [await probe(replica_set, one) for one in (host, original.host)]
     if original is replica_set.own:
         there = describe(replica_set)
     if here.get("memberId") != original.member_id:
@@ -122,12 +122,12 @@ async def part(replica_set: ReplicaSet, host: str) -> None:
     """On the primary, make the member at `host` take a new id, which its reply contains."""
     view = replica_set.heartbeats.view(host)
     taken = {TAKEN: view.member_id, _TAKEN_FROM: view.life}
-    reply = await _request(replica_set, host, describe(replica_set) | taken)
+    reply = await probe(replica_set, host, describe(replica_set) | taken)
     if reply:
         replica_set.heartbeats.take(view, reply)
 
 
-async def _request(replica_set: ReplicaSet, host: str, status: Document | None = None) -> Document:
+async def probe(replica_set: ReplicaSet, host: str, status: Document | None = None) -> Document:
     """Send a heartbeat to `host`. Return an empty document if there is no reply."""
     heartbeat = {"_replSetHeartbeat": 1, "set": replica_set.name, **(status or {})}
     try:

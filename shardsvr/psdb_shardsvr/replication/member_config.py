@@ -12,6 +12,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of, type_name
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 
+TEMPORARY_VOTE: Final = "psdbTemporaryVote"
+"""Marks a member that votes only to hand its entries over; see `forced`.
+
+It is a tag, because earlier releases reject a configuration that has an unknown field.
+"""
 PRIORITY_MAX: Final = 1000
 DELAY_SECONDS_MAX: Final = 366 * 86_400
 _DEFAULT_HORIZON: Final = "__default"

@@ -25,9 +25,8 @@ NAMES: Final = {
     REMOVED: "REMOVED",
 }
 STANDALONE_WRITES: Final = (
-    "This member took writes as a standalone, so it cannot rejoin its replica set. To discard "
-    "them, restart it with an empty data directory. To make its data that of the set, run "
-    "replSetReconfig with force on it"
+    "This member took writes as a standalone, so it cannot rejoin its replica set. Once the set "
+    "has a primary, move this member's data directory aside, and restart it on an empty one"
 )
 
 

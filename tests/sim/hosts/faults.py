@@ -11,7 +11,10 @@ import asyncio
 import contextlib
 
 from psdb_base.errors import MongoError
+from psdb_shardsvr.commands.table import MEMBER_COMMANDS
+from psdb_shardsvr.member import Member
 from sim.hosts.deployment import admin
+from sim.replica_workload import DB
 from sim.replicas import set_of
 from sim.workload import expect
 
@@ -24,6 +27,24 @@ async def restart(*nodes):
     for node in nodes:
         node.cut_power()
     await asyncio.gather(*(node.start() for node in nodes))
+
+
+@contextlib.asynccontextmanager
+async def as_standalone(node):
+    """Run a member without `--replSet`, and then with it again."""
+    make, node.make = node.make, lambda world: Member(world, MEMBER_COMMANDS, {}, "/data")
+    await restart(node)
+    yield
+    await node.stop()
+    node.make = make
+    await node.start()
+
+
+async def build_index_alone(node):
+    """Take one member through a rolling index build, after which it cannot rejoin its set."""
+    async with as_standalone(node):
+        index = {"key": {"alone": 1}, "name": "alone"}
+        await admin(node, {"createIndexes": "docs", "indexes": [index]}, DB)
 
 
 def rotate_names(cluster, nodes):

@@ -62,7 +62,7 @@ class Referees(InvariantChecker):
     )  # fmt: skip
 
     def __init__(self, rng, groups):
-        self.violations, self._checkers = [], {}
+        self.violations, self._checkers, self._has_left = [], {}, {}
         self._nodes = {node.name: node for group in groups for node in group.nodes}
         for group in groups:
             checker = InvariantChecker(rng, lambda name: self._nodes[name].machine.disk)
@@ -72,9 +72,16 @@ class Referees(InvariantChecker):
             setattr(self, event, partial(self._pass_on, event))
 
     def _pass_on(self, event, *arguments, **options):
+        if event == "_started":
+            self._has_left[OWNER.get().name] = arguments[0].engine.has_standalone_writes
+        if self._has_left.get(OWNER.get().name):  # its log is no part of the set's history
+            return
         if checker := self._checkers.get(OWNER.get().name):
+            server = self._nodes[OWNER.get().name].node
+            if server is not None and server.replica_set is None:
+                return
             # A starting member replays a log that may be a copy. `_started` then verifies it.
-            if event != "_commits" or self._nodes[OWNER.get().name].node is not None:
+            if event != "_commits" or server is not None:
                 getattr(checker, event)(*arguments, **options)
 
     def _sender(self, real):

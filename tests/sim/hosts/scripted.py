@@ -29,6 +29,7 @@ def play(script, *shapes):
 async def insert(node, count=1, collection="docs", **fields):
     reply = await admin(node, {"insert": collection, "documents": [fields] * count}, DB)
     assert (reply["n"], reply.get("writeErrors")) == (count, None)
+    assert "writeConcernError" not in reply
 
 
 async def count_on(node, collection="docs"):
@@ -46,3 +47,10 @@ async def finding(trial, node, kind):
 
 def logged(node, text):
     return [line for line in node.machine.log.lines if text in line]
+
+
+async def force(node, *numbers):
+    """Force a member's configuration, or the part of it that has these `_id`s."""
+    config = (await admin(node, {"replSetGetConfig": 1}))["config"]
+    rows = [row for row in config["members"] if not numbers or row["_id"] in numbers]
+    await admin(node, {"replSetReconfig": config | {"members": rows}, "force": True})

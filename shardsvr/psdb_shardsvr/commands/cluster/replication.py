@@ -13,6 +13,7 @@ from psdb_server.diagnostics.findings import documents
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import (
+    force_guard,
     forced,
     identity,
     incarnations,
@@ -111,6 +112,11 @@ async def seed(request: Request[Member]) -> Reply:
     """Log a forced configuration, because this member's log is the most up-to-date."""
     await forced.become_seed(initiated(request), request.target, request.args["term"])
     return {}
+
+
+async def writes_after(request: Request[Member]) -> Reply:
+    engine, term = initiated(request).storage.engine, request.args["term"]
+    return {"found": await force_guard.has_writes_after(engine, term, request.target)}
 
 
 async def heartbeat(request: Request[Member]) -> Reply:
@@ -324,6 +330,14 @@ COMMANDS = (
         admin_only=True,
         quiet=True,
         help="Internal: verify and install a transferred snapshot.",
+    ),
+    Command(
+        "_replSetWritesAfter",
+        writes_after,
+        (Field("term", "int", required=True),),
+        target="int",
+        admin_only=True,
+        help="Internal: report whether the log may have writes after a position.",
     ),
     Command(
         "replSetAbortPrimaryCatchUp",
