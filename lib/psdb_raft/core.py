@@ -364,6 +364,12 @@ class Raft(State):
         """Do not campaign for this many ticks. 0 unfreezes the member."""
         self.frozen = ticks
 
+    def pause(self) -> None:
+        """Set `is_paused`, and give up a campaign."""
+        self.is_paused = True
+        if not self.is_leader and self.role is not Role.FOLLOWER:
+            self.become_follower(self.term, None)
+
     def rename(self, id_: str) -> None:
         """Switch to a new id that has cast no vote, because the data directory is a copy."""
         assert not self.is_leader, "a leader cannot change its id"

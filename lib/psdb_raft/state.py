@@ -52,6 +52,7 @@ class State:
         stalled: Ticks for which the disk has had work and made no progress.
         behind_ticks: Leader: the stalled ticks in which a majority of other members was ahead.
         resigned: The reason for the last step-down, until it is reported to the driver.
+        is_paused: The member accepts no entries and does not campaign. A leader keeps its role.
         unelectable: Members that declared themselves unelectable, which are never transfer targets.
             If this member is one of them, its priority is 0. Set by the driver.
     """
@@ -101,6 +102,7 @@ class State:
         self.leaderless = 0
         self.heartbeat_elapsed = 0
         self.frozen = 0
+        self.is_paused = False
         self.save_ticks = 0
         self.stalled = 0
         self.behind_ticks = 0
@@ -183,6 +185,7 @@ class State:
             and member.voter
             and (self.priority > 0 or self.is_caretaker)
             and not self.frozen
+            and not self.is_paused
             and not self.installing
             and self.stalled < self.settings.disk_ticks
         )

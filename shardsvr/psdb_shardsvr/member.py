@@ -19,7 +19,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_server.diagnostics.findings import ERROR, Finding
+from psdb_server.diagnostics.findings import ERROR, WARNING, Finding
 from psdb_server.dispatch import classification
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
@@ -32,7 +32,6 @@ from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.catalog.settings import Settings, default_concern
 from psdb_shardsvr.change_streams.stream import ChangeStreams
-from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.coordination.coordinator import PrimaryOnlyService
@@ -144,7 +143,7 @@ class Member(Node):
         )
         self.catalog = LocalCatalog(self.storage, self.tasks)
         self.validators = Validators(world.log, self.contexts.env)
-        self.fsync_lock = FsyncLock()
+        self.fsync_lock = self.storage.fsync_lock
         profiling: Document = options.get("operationProfiling", {})
         self.profiler = Profiler(PROFILING_MODES.index(profiling.get("mode", "off")))
         self.settings = Settings(self.storage, self.catalog)
@@ -547,10 +546,11 @@ class Member(Node):
         host = self.host if service is None else service.replica_set.own_host
         alone = of_storage(self.engine, host, "no other member has data")
         found = list(alone) if service is None else service.findings()
-        if self.fsync_lock.locks and self.is_primary:
-            cause, remedy = "fsyncLock blocks its writes", "Unlock it once the copy is complete"
+        if self.fsync_lock.locks:
+            blocked, severity = ("writes", ERROR) if self.is_primary else ("replication", WARNING)
+            cause, remedy = f"fsyncLock blocks its {blocked}", "Unlock it once the copy is complete"
             found.append(
-                Finding("fsyncLocked", host, cause, remedy, ERROR, "db.fsyncUnlock()", host)
+                Finding("fsyncLocked", host, cause, remedy, severity, "db.fsyncUnlock()", host)
             )
         return found
 

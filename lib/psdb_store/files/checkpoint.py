@@ -111,6 +111,7 @@ class Checkpointer:
     Attributes:
         position: Log position of the manifest on disk.
         count: Number of checkpoints since startup.
+        is_held: Checkpoints do nothing, except the last before the engine closes.
     """
 
     def __init__(
@@ -134,6 +135,7 @@ class Checkpointer:
         self._committed = committed
         self.position = recovered.saved
         self.count = 0
+        self.is_held = False
         self._next_file = recovered.next_file
         self._session_file = recovered.session_file
         self._lock = asyncio.Lock()
@@ -176,11 +178,19 @@ class Checkpointer:
         """
         catalog, pager = self._state.catalog, self._pager
         async with self._lock:
+            if self.is_held and not is_closing:
+                return
             await self._run(is_closing=is_closing)
             if pager.to_page(catalog.all(), is_closing=is_closing):  # they now have a data file
                 await self._run(is_closing=is_closing)
             pager.measure(catalog.all())
             COLUMN_BUDGET.measure()
+
+    async def hold(self) -> None:
+        """Set `is_held`, and wait for a running checkpoint."""
+        self.is_held = True
+        async with self._lock:
+            pass
 
     async def _run(self, *, is_closing: bool) -> None:
         catalog, pager = self._state.catalog, self._pager

@@ -149,9 +149,11 @@ class LocalCatalog:
     async def for_write(self, db: str, name: str) -> Collection:
         """Return an internal collection that no catalog change holds, creating it if necessary.
 
-        The result stays valid until the caller's next `await`.
+        The result stays valid until the caller's next `await`. Coordinators and migrations write
+        their metadata after this call, so this is where they wait for the fsync lock.
         """
         while True:
+            await self._storage.fsync_lock.until_thawed()
             collection = self._storage.engine.collection(db, name)
             if collection is None:
                 self.check_new_name(db, name)

@@ -1,6 +1,12 @@
 """The fsync lock, which blocks writes between `fsync` with `lock` and `fsyncUnlock`.
 
-While it is held, no write is running, so the files in the dbpath do not change and can be copied.
+Its purpose is that the files in the dbpath do not change, and can be copied:
+
+1. New write commands wait, and the running ones finish. Background work continues meanwhile,
+   because a running command may be waiting for it.
+2. The member is *frozen*: background writers wait too.
+3. `commands.maintenance.fsync` pauses replication, writes a checkpoint and holds later ones.
+
 The lock is counted: each acquisition needs its own unlock.
 """
 
@@ -20,6 +26,7 @@ class FsyncLock:
 
     Attributes:
         locks: The current lock count. Writes wait unless it is 0.
+        is_frozen: The lock is held, and the writes that were running have ended.
         entered: The number of writes started since startup.
         locked: The number of locks taken since startup.
         waited: The number of writes that had to wait.
@@ -29,6 +36,7 @@ class FsyncLock:
     def __init__(self) -> None:
         self.locks = self.entered = self.locked = self.waited = 0
         self.waited_seconds = 0.0
+        self.is_frozen = False
         self._writing = 0
         self._opened = asyncio.Event()
         self._idle: asyncio.Event | None = None
@@ -67,10 +75,26 @@ class FsyncLock:
         finally:
             self.leave()
 
+    async def until_thawed(self) -> None:
+        """Wait before a background write that follows without an `await`."""
+        while self.is_frozen:
+            await self._opened.wait()
+
+    @contextlib.asynccontextmanager
+    async def background_write(self) -> AsyncIterator[None]:
+        """Run a step of background work that changes files. A new lock waits for its end."""
+        await self.until_thawed()
+        self._writing += 1
+        try:
+            yield
+        finally:
+            self.leave()
+
     def leave(self) -> None:
         """End a write."""
         self._writing -= 1
         if not self._writing and self._idle is not None:
+            self.is_frozen = self.locks > 0  # before this writer can begin its next step
             self._idle.set()
             self._idle = None
 
@@ -98,6 +122,7 @@ class FsyncLock:
         except BaseException:
             self.unlock()
             raise
+        self.is_frozen = True
         return self.locks
 
     def unlock(self) -> int:
@@ -106,5 +131,6 @@ class FsyncLock:
             raise MongoError(Code.ILLEGAL_OPERATION, "fsyncUnlock called when not locked")
         self.locks -= 1
         if not self.locks:
+            self.is_frozen = False
             self._opened.set()
         return self.locks

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
 from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_store.records.collection import Collection
@@ -20,6 +21,7 @@ class Storage:
     Attributes:
         dbpath: The data directory.
         is_unreplicated: This is the `unreplicated` storage of another.
+        fsync_lock: Keeps the directory unchanged, including its `unreplicated` storage.
         options: The engine's settings; they take effect in `open`.
         engine: The current engine; set by `open`.
         on_engine: Called with each engine as it becomes the current one.
@@ -32,6 +34,7 @@ class Storage:
     def __init__(self, dbpath: str, *, is_unreplicated: bool = False) -> None:
         self.dbpath = dbpath
         self.is_unreplicated = is_unreplicated
+        self.fsync_lock = FsyncLock()
         self.options = StoreOptions()
         self.on_engine: list[Callable[[Engine], None]] = []
         self.unreplicated: Storage | None = None

@@ -83,7 +83,8 @@ class Healer:
         if replica_set.driver is not None and not replica_set.driver.core.is_leader:
             self._withdraw(is_healing=True)  # until it is known that no other member is sound
         while replica_set.storage.engine.damage.errors and not self._is_stopped:
-            obstacle = await self._heal_from_any()
+            async with replica_set.storage.fsync_lock.background_write():
+                obstacle = await self._heal_from_any()
             self._withdraw(is_healing=False)
             if obstacle not in ("", replica_set.healing_obstacle):
                 replica_set.log.warning(7200061, "Cannot replace the damaged files", error=obstacle)

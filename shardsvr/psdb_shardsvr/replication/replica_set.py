@@ -134,7 +134,11 @@ class ReplicaSet(ReplicaSetState):
         driver.send = self.transport.send
         driver.on_snapshot = self.snapshots.send
         driver.on_install = self._install
-        driver.applies = lambda: self.fail_points.fire("rsSyncApplyStop") is None
+        lock = self.storage.fsync_lock
+        driver.applies = lambda: (
+            not lock.is_frozen and self.fail_points.fire("rsSyncApplyStop") is None
+        )
+        driver.core.is_paused = lock.is_frozen
         self.driver = driver
         driver.start()
         return driver

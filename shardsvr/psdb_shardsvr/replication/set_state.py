@@ -202,7 +202,10 @@ class ReplicaSetState(ReplicationRole):
     @property
     def is_frozen(self) -> bool:
         """Whether the member does not stand for election at present."""
-        return self.driver is not None and (self.driver.core.frozen > 0 or self.is_withdrawn)
+        if self.driver is None:
+            return False
+        core = self.driver.core
+        return core.frozen > 0 or core.is_paused or self.is_withdrawn
 
     @property
     def is_syncing(self) -> bool:

@@ -176,8 +176,12 @@ class Snapshots:
         if latest is None or latest[0] != id_ or latest[1] < at:
             if id_ != self._incoming_id and at != (MANIFEST, 0):
                 raise _unknown()
-            latest = self._latest = id_, at, self._tasks.keep(work())
+            latest = self._latest = id_, at, self._tasks.keep(self._write(work))
         await shield(latest[2])
+
+    async def _write(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        async with self._set.storage.fsync_lock.background_write():
+            await work()
 
     async def _take(self, sender: str, number: int, file: int, offset: int, data: bytes) -> None:
         if file == MANIFEST:

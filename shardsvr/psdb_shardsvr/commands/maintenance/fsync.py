@@ -7,6 +7,7 @@ from bson.int64 import Int64
 from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_ms
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.member import Member
+from psdb_store.engine import Engine
 from psdb_store.files.snapshot import WITH_LOG
 
 
@@ -18,10 +19,10 @@ async def fsync(request: Request[Member]) -> Reply:
         return {"numFiles": 1}
     locks = await member.fsync_lock.lock(lock_timeout_ms(request))
     try:
-        if request.target != WITH_LOG:  # a backup by a 0.3.0 router needs no room
-            await member.engine.checkpoint()
+        # A backup by a 0.3.0 router needs no checkpoint, and may lack the room for one.
+        await _freeze(member, saves=request.target != WITH_LOG)
     except BaseException:
-        member.fsync_lock.unlock()
+        _unlock(member)
         raise
     request.log.warning(20469, "mongod is locked and no writes are allowed", lockCount=locks)
     return {**LOCKED_INFO, "lockCount": Int64(locks)}
@@ -29,8 +30,38 @@ async def fsync(request: Request[Member]) -> Reply:
 
 async def fsync_unlock(request: Request[Member]) -> Reply:
     """Release one lock. Writes resume after the last is released."""
-    locks = request.node.fsync_lock.unlock()
+    locks = _unlock(request.node)
     return {"info": "fsyncUnlock completed", "lockCount": Int64(locks)}
+
+
+async def _freeze(member: Member, *, saves: bool) -> None:
+    """Stop the writers that do not consult the lock: replication and checkpoints."""
+    replica_set = member.replica_set
+    if replica_set is not None and replica_set.driver is not None:
+        await replica_set.driver.pause()
+        replica_set.heartbeats.send_now()
+    for engine in _engines(member):
+        if saves:
+            await engine.checkpoint()
+        if member.fsync_lock.is_frozen:  # another client may have unlocked it already
+            await engine.checkpointer.hold()
+        await engine.journal.settle()
+
+
+def _unlock(member: Member) -> int:
+    if locks := member.fsync_lock.unlock():
+        return locks
+    for engine in _engines(member):
+        engine.checkpointer.is_held = False
+    replica_set = member.replica_set
+    if replica_set is not None and replica_set.driver is not None:
+        replica_set.driver.resume()
+        replica_set.heartbeats.send_now()
+    return 0
+
+
+def _engines(member: Member) -> list[Engine]:
+    return [one.engine for one in (member.storage, member.storage.unreplicated) if one is not None]
 
 
 COMMANDS = (

@@ -180,6 +180,11 @@ class ApplyLoop:
             engine.raft_log.advance_commit(index)
         self.run()
 
+    async def prepared(self) -> None:
+        """Wait for the running preparation, which may write the pages of an index."""
+        if self._preparing is not None:
+            await asyncio.wait([self._preparing])
+
     def cancel(self) -> None:
         """Cancel the running preparation."""
         if self._preparing is not None and self._preparing is not asyncio.current_task():

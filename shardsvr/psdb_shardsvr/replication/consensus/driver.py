@@ -36,6 +36,7 @@ from psdb_store.engine import Engine
 from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.log.hard_state import THREAD
 from psdb_world.background import BackgroundTasks
+from psdb_world.futures import shield
 from psdb_world.ports import World
 
 DISK_FAILED: Final = "the disk failed"
@@ -184,6 +185,25 @@ class Driver:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._pump)
 
+    async def pause(self) -> None:
+        """Stop storing entries, terms and votes, and wait for those that are being stored.
+
+        The core withholds a vote until it is saved. That costs no availability, because a primary
+        that needed this vote would also need this member's acknowledgments.
+        """
+        self.core.pause()
+        if self.core.is_leader and not self.noop_index:
+            self.step_down(self.core.frozen, "fsyncLock")
+        await self.settled()
+        await self._apply_loop.prepared()
+        if self._saving is not None:
+            await shield(self._saving)
+
+    def resume(self) -> None:
+        self.core.is_paused = False
+        if self._unsaved_state is not None:
+            self._save(self._unsaved_state)
+
     # -- events ----------------------------------------------------------------------------------
 
     def _on_append(self, index: int, size_bytes: int) -> None:
@@ -316,7 +336,7 @@ class Driver:
     async def _save_hard_states(self) -> None:
         """Persist hard states one at a time. A newer one supersedes any that is waiting."""
         try:
-            while self._unsaved_state is not None and not self.is_closed:
+            while self._unsaved_state is not None and not (self.is_closed or self.core.is_paused):
                 state, self._unsaved_state = self._unsaved_state, None
                 await self.engine.member.advance(state.term, state.vote)
                 if not self.is_closed:

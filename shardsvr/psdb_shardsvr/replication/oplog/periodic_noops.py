@@ -19,6 +19,7 @@ async def write(storage: Storage, role: ReplicationRole, parameters: Parameters)
     seen = 0
     while True:
         await asyncio.sleep(parameters[INTERVAL])
+        await storage.fsync_lock.until_thawed()
         engine = storage.engine
         if role.is_primary and parameters[ENABLED] and engine.log_end == seen:
             try:

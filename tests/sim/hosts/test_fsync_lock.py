@@ -1,0 +1,72 @@
+"""`fsyncLock` keeps a member's files unchanged, whatever the rest of its cluster does."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from sim.hosts.deployment import admin
+from sim.hosts.scripted import THREE, count_on, finding, insert, play
+from sim.operations.scripted import A, B, scripted
+
+pytestmark = pytest.mark.slow
+LOCK, UNLOCK = {"fsync": 1, "lock": True}, {"fsyncUnlock": 1}
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("writes", [5, 150])
+def test_a_locked_secondary_keeps_its_files_and_then_catches_up(writes):
+    async def script(trial, cluster, one, two, three):
+        async def write():
+            for _ in range(writes):
+                await insert(one, text="x" * 20_000)
+
+        await insert(one)
+        writer = asyncio.create_task(write())
+        await admin(two, LOCK)
+        before = two.machine.disk.files()
+        await writer
+        assert (await finding(trial, two, "fsyncLocked"))["command"] == "db.fsyncUnlock()"
+        for command in (LOCK, {"fsync": 1}, UNLOCK):
+            await admin(two, command)
+        await asyncio.sleep(65)
+        assert two.machine.disk.files() == before
+        await admin(two, UNLOCK)
+        await trial.within(30, lambda: two.member.engine.commit_index == one.member.engine.log_end)
+        assert await count_on(two) == 1 + writes
+
+    play(script, THREE)
+
+
+def test_a_locked_member_does_not_take_over():
+    async def script(trial, cluster, one, two, three):
+        await insert(one)
+        await admin(two, LOCK)
+        before = two.machine.disk.files()
+        await admin(one, {"replSetStepDown": 120})
+        await trial.within(10, lambda: three.member.is_primary)
+        await asyncio.sleep(15)
+        await insert(three)
+        assert two.machine.disk.files() == before
+        await admin(two, UNLOCK)
+        await trial.within(30, lambda: two.member.is_primary)
+        assert await count_on(two) == 2
+
+    play(script, [{"priority": 3}, {"priority": 2}, {}])
+
+
+@scripted
+async def test_the_background_writers_of_a_locked_cluster_wait(cluster):
+    await cluster.shard([{"k": k} for k in range(20)], [10])
+    delay = {"setParameter": 1, "orphanCleanupDelaySecs": 5}
+    await cluster.direct(cluster.primary(A)).command("admin", delay)
+    await cluster.move(15, B)
+    await cluster.admin(balancerStart=1)
+    await cluster.admin(**LOCK)
+    before = [node.machine.disk.files() for node in cluster.nodes]
+    await asyncio.sleep(65)
+    assert (await cluster.data(count="c"))["n"] == 20
+    assert [node.machine.disk.files() for node in cluster.nodes] == before
+    await cluster.admin(**UNLOCK)
+    await cluster.until(lambda: cluster.part(A).count == 10)
