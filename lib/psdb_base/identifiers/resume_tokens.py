@@ -29,8 +29,11 @@ _MARK: Final = "29"
 _EVENT: Final = "2C0100"
 _END: Final = "04"
 _NULL: Final = "14"
+_OBJECT: Final = "46"
+_FORMER_VERSION: Final = "2B02"
 _TIME_DIGITS: Final = 18
 _HIGH_WATER_MARK_SUFFIX: Final = f"{_VERSION}{_MARK}{_MARK}6E{_NULL}{_END}"
+_FORMER_MARK_SUFFIX: Final = f"{_FORMER_VERSION}{_MARK}{_MARK}6E{_END}"
 
 
 class ResumeToken(NamedTuple):
@@ -70,6 +73,12 @@ def invalidate_token(data: str) -> str:
     """Return the token of the invalidate event that follows the given event."""
     offset = _invalidate_flag_offset(data)
     return f"{data[:offset]}6F{data[offset + 2 :]}"
+
+
+def origin_token(data: str) -> str:
+    """Return the token of the event that caused an invalidate event, or any other as it is."""
+    offset = _invalidate_flag_offset(data)
+    return f"{data[:offset]}6E{data[offset + 2 :]}"
 
 
 def fragment_token(data: str, fragment: int) -> str:
@@ -144,16 +153,22 @@ def parse(token: Any) -> ResumeToken:
 
 
 def _read(data: str) -> ResumeToken:
-    """Decode the text of a token. Raises ValueError if PSDB did not produce it."""
-    if not data.startswith("82") or data[_TIME_DIGITS : _TIME_DIGITS + 4] != _VERSION:
+    """Decode the text of a token. Raises ValueError unless PSDB or MongoDB produced it."""
+    version = data[_TIME_DIGITS : _number_end(data, _TIME_DIGITS)]
+    if not data.startswith("82") or version not in (_VERSION, _FORMER_VERSION):
         raise ValueError(data)
     time = int(data[2:_TIME_DIGITS], 16)
-    if data[_TIME_DIGITS:] == _HIGH_WATER_MARK_SUFFIX:
-        return ResumeToken(data, time, is_event=False, is_invalidate=False, fragment=None)
+    if data[_TIME_DIGITS:] in (_HIGH_WATER_MARK_SUFFIX, _FORMER_MARK_SUFFIX):
+        return ResumeToken(
+            high_water_mark(time), time, is_event=False, is_invalidate=False, fragment=None
+        )
     offset = _invalidate_flag_offset(data)
     flag = data[offset : offset + 2]
     offset += 2
     offset += 2 if data[offset : offset + 2] == _NULL else 38
+    if data.endswith(_END) and (version != _VERSION or data.startswith(_OBJECT, offset)):
+        # MongoDB identifies an event by an object. The token is valid, but no stream has its event.
+        return ResumeToken(data, time, is_event=True, is_invalidate=flag == "6F", fragment=None)
     offset += 22
     if flag not in ("6E", "6F") or not data.endswith(_END) or offset > len(data) - len(_END):
         raise ValueError(data)

@@ -33,8 +33,9 @@ class MergedEvents:
 
     Attributes:
         exhausted: Whether the stream has been invalidated or closed.
-        resumed: The token of the event after which the stream resumes, if the shards resend it
-            so that the pipeline can be checked against it.
+        resumed: The token of the event after which the stream resumes, until a shard has resent
+            that event. If a later event comes first, the token is from another stream.
+        must_pass: Whether the pipeline must also return that event.
     """
 
     def __init__(self, ports: RouterPorts, pipeline: EventPipeline, env: Env, start: str) -> None:
@@ -47,6 +48,7 @@ class MergedEvents:
         self._env = env
         self._last_token = start
         self.resumed: str | None = None
+        self.must_pass = False
         self._names: list[str] = []
         self._streams: list[ShardStream] = []
         self._progress = asyncio.Event()
@@ -62,7 +64,7 @@ class MergedEvents:
     @property
     def resume_token(self) -> str:
         """The token from which a client that has seen all returned events can resume."""
-        if self.exhausted or not self._streams or self._move:
+        if self.exhausted or not self._streams or self._move or self.resumed:
             return self._last_token
         return max(self._last_token, min(_high_water_mark(stream) for stream in self._streams))
 
@@ -79,12 +81,20 @@ class MergedEvents:
                 taken = [event for event in taken if event[0] < self._move[0]]
                 if not taken:
                     break
+            raws = [raw for _, raw in taken]
             if taken[0][0] == self.resumed:
-                await self._check_resumed(*taken[0])
-            output = await self._apply_pipeline([raw for _, raw in taken])
+                self.resumed = None
+                if self.must_pass:
+                    await self._check_resumed(*taken[0])
+            if taken[0][0] <= self._last_token and not self._pipeline.splits:
+                del raws[0]
+            output = await self._apply_pipeline(raws)
+            if self.resumed is not None and (output or self.exhausted):
+                raise resume_tokens.not_found(self.resumed)
             for raw in output:
                 check_size(raw)
-            self._advance(taken[-1][0], output)
+            if self.resumed is None:
+                self._advance(taken[-1][0], output)
             if output or self.exhausted:
                 return output
             op.check()

@@ -93,9 +93,7 @@ class ChangeStreams:
         after = wanted.after
         if after is not None:
             index = await feed.index_before(after.time)
-            # Version 0.1.0 also issued the tokens of events that a stream had filtered out.
-            is_current = compatibility.version_of(self.storage.engine) == compatibility.LATEST
-            resumed = after.data if is_current and after.is_event else None
+            resumed = resume_tokens.origin_token(after.data) if after.is_event else None
             if after.fragment is None:
                 return Start(index, after.data, after.data, resumed)
             # Process the split event again, to return its remaining fragments.
@@ -161,6 +159,11 @@ class ChangeStreamSource:
         return bool(self._queued) or self._invalidation is not None
 
     @property
+    def _is_unverified(self) -> bool:
+        """Whether the resumed event is still to be found. Among shards, the router verifies it."""
+        return self._resumed is not None and not self._is_part
+
+    @property
     def exhausted(self) -> bool:
         """Whether the stream has ended and all its events were returned."""
         return self.invalidated and not (self._ready or self._has_unbuilt)
@@ -168,6 +171,8 @@ class ChangeStreamSource:
     @property
     def resume_token(self) -> str:
         """The token that resumes the stream after the events returned so far."""
+        if self._is_unverified:  # a later token would resume without the check
+            return self._returned_up_to
         return self._given if self._ready or self._has_unbuilt else max(self._last, self._given)
 
     @pausable
@@ -194,6 +199,8 @@ class ChangeStreamSource:
                 await self._check_resumed(entries)
             self._take(entries)
             await op.yield_point(sum(1 + entry.size // _BYTES_PER_DOCUMENT for entry in entries))
+        if self._is_unverified and (self._ready or self.exhausted):
+            raise resume_tokens.not_found(self._returned_up_to)
         found: list[bytes] = []
         ready = self._ready
         while ready and (not count or len(found) < count):
@@ -206,7 +213,7 @@ class ChangeStreamSource:
     async def _check_resumed(self, entries: list[ParsedEntry]) -> None:
         """Raise ChangeStreamFatalError (280) if the stream omits the event that it resumes after.
 
-        The event may be on another shard, so it is no error if the log does not have it.
+        If the log lacks the event, `fetch` fails in place of the first later one, as MongoDB does.
         """
         token = self._resumed
         entries = [entry for entry in entries if entry.commit_time == self._start_time]
@@ -214,6 +221,10 @@ class ChangeStreamSource:
         if not found:
             return
         self._resumed = None
+        if compatibility.version_of(self._streams.storage.engine) != compatibility.LATEST:
+            return  # version 0.1.0 also issued the tokens of events that a stream had filtered out
+        if resume_tokens.parse({"_data": self._returned_up_to}).is_invalidate:
+            return  # the stream may continue under the collection's new name
         wanted, run = self._wanted, Run(self._ports, self._env)
         for change in found:
             if change.concerns(wanted) and (
@@ -291,6 +302,7 @@ class ChangeStreamSource:
         count = min(len(queued), YIELD_DOCUMENTS)
         if (
             queued
+            and queued[0].data > self._returned_up_to
             and self._pipeline.passes
             and not wanted.expanded
             and (wanted.full_document == "default" and wanted.before_change == "off")

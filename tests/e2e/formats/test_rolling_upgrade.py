@@ -10,7 +10,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
-from itertools import count
+from itertools import count, pairwise
 from threading import Event
 
 import pytest
@@ -195,6 +195,10 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp
         db.old.drop_index("t_1")
         db.old.insert_one({"_id": 0, "t": datetime(2000, 1, 1)})
 
+        with db.watched.watch() as stream:
+            db.watched.insert_many({"_id": key} for key in (1.5, "a", {"b": [2]}, 0))
+            tokens = [next(stream)["_id"] for _ in range(4)]
+
         def indexes_on_b():
             return [
                 row["name"]
@@ -215,6 +219,9 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp
                 )
                 db.items.create_index([("u", 1), (f"after{server.port}", 1)], name="passing")
                 db.items.drop_index("passing")
+                for token, following in pairwise(tokens):
+                    with db.watched.watch(resume_after=token) as stream:
+                        assert next(stream)["_id"] == following
                 wait_for_more()
 
         assert db.items.count_documents({}) == DOCUMENTS + len(rounds)

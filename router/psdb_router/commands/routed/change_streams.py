@@ -50,7 +50,8 @@ async def open_stream(request: Request[Router]) -> Any:
         # As on mongos, past events arrive with the first getMore.
         body = request.body = {**body, "cursor": {"batchSize": 0}}
         request.message = with_body(request.message, body)
-    if len(shards) == 1:
+    is_from_removed = _may_be_from_removed_shard(router, body)
+    if len(shards) == 1 and not is_from_removed:
         latest_moves = router.routing.latest_moves
         reply = await router.forwarder.forward(request, shards[0][1], None, opens_cursor=True)
         router.owners.mark_change_stream(reply, latest_moves)
@@ -74,10 +75,12 @@ async def open_stream(request: Request[Router]) -> Any:
             await ports.passthrough.run(channel, "admin", {"ping": 1, **_preference(body)})
     start = _start(router, pipeline)
     source = MergedEvents(ports, pipeline, env, start["token"])
-    if await _checks_resumed_event(router, pipeline):
-        source.resumed = start["token"]
-        again = resume_tokens.fragment_token(start["token"], 0)  # makes a shard resend the event
-        start["stage"] = {"startAfter": resume_tokens.document(again)}
+    if (after := pipeline.wanted.after) is not None and after.is_event and not is_from_removed:
+        if not after.is_invalidate:
+            source.resumed, start["stage"] = after.data, _resending(after.data)
+            source.must_pass = await _checks_resumed_event(router, pipeline)
+        elif not await _has_invalidation(ports.passthrough, pipeline, after.data, shards):
+            source.resumed = after.data
     command = _shard_command(ports.passthrough, start["stage"], pipeline)
     try:
         await _open_on_all(ports.passthrough, source, request.db, command, shards)
@@ -89,6 +92,44 @@ async def open_stream(request: Request[Router]) -> Any:
         raise
 
 
+def _may_be_from_removed_shard(router: Router, body: Document) -> bool:
+    """Return whether a stream resumes after a removed shard's last event, which no log has now."""
+    start, last = _requested_start(body), router.routing.events_lost_up_to
+    if not start or not last:
+        return False
+    following = resume_tokens.parse(resume_tokens.document(last)).time + 1
+    return start < resume_tokens.high_water_mark(following)
+
+
+def _resending(token: str) -> Document:
+    """Return the `$changeStream` option that makes a shard begin with a token's own event."""
+    return {"startAfter": resume_tokens.document(resume_tokens.fragment_token(token, 0))}
+
+
+async def _has_invalidation(
+    passthrough: Passthrough, pipeline: EventPipeline, token: str, shards: list[tuple[str, Shard]]
+) -> bool:
+    """Return whether a shard has the cause of an invalidate event.
+
+    This needs cursors of its own, because resending that event ends them.
+    """
+    origin, db = resume_tokens.origin_token(token), passthrough.body["$db"]
+    command = _shard_command(passthrough, _resending(origin), pipeline)
+    command["$readPreference"] = {"mode": "primaryPreferred"}  # a secondary may lag behind it
+    for _, channel in shards:
+        reply = await passthrough.send(channel, db, command)
+        stream = ShardStream(passthrough, channel, db, _collection_of(command), reply, lambda: None)
+        await stream.close()
+        if stream.events and stream.events[0][0] == origin:
+            return True
+    return False
+
+
+def _collection_of(command: Document) -> str:
+    target = command["aggregate"]
+    return target if type(target) is str else "$cmd.aggregate"
+
+
 async def _checks_resumed_event(router: Router, pipeline: EventPipeline) -> bool:
     """Return whether the stream resumes after an event that its stages might filter out.
 
@@ -96,10 +137,10 @@ async def _checks_resumed_event(router: Router, pipeline: EventPipeline) -> bool
     compatibility version.
     """
     after = pipeline.wanted.after
-    if after is None or pipeline.passes or after.fragment is not None or after.is_invalidate:
+    if after is None or pipeline.passes or after.fragment is not None:
         return False
     name = "featureCompatibilityVersion"
-    return after.is_event and await router.parameter(name) == router.parameters[name]
+    return bool(await router.parameter(name) == router.parameters[name])
 
 
 def _preference(body: Document) -> Document:
@@ -176,8 +217,7 @@ async def _open_on_all(
     shards: list[tuple[str, Shard]],
 ) -> None:
     """Open a cursor on each shard, then verify that the list of shards has not changed."""
-    target = command["aggregate"]
-    collection = target if type(target) is str else "$cmd.aggregate"
+    collection = _collection_of(command)
     replies = await asyncio.gather(
         *(passthrough.send(channel, db, command) for _, channel in shards), return_exceptions=True
     )
