@@ -36,6 +36,7 @@ class StoreOptions(Struct, frozen=True):
         uncommitted_bytes: A limit on `backlog_bytes`, whatever the size of the cache.
         queue_bytes: Unapplied entries beyond this size are kept only in the journal.
         recent_bytes: Size of the in-memory cache of the latest log lines.
+        session_bytes: A session's results leave memory if its checkpointed line is longer.
         block_bytes: Block size for reading files.
         cache_bytes: The memory budget; see `psdb_base.memory_budget`.
         eager_documents, eager_bytes: Startup loads a collection up to these sizes in full. A larger
@@ -65,6 +66,7 @@ class StoreOptions(Struct, frozen=True):
     uncommitted_bytes: int = 256 * 1024 * 1024
     queue_bytes: int = 16 * 1024 * 1024
     recent_bytes: int = 4 * 1024 * 1024
+    session_bytes: int = 384
     block_bytes: int = 1024 * 1024
     cache_bytes: int = 256 * 1024 * 1024
     eager_documents: int = 10_000

@@ -1,11 +1,15 @@
-"""The session table for retryable writes: each session's latest `txnNumber` and its results."""
+"""The session table for retryable writes: each session's latest `txnNumber` and its results.
+
+A result can be a whole document, and a record is kept for 30 minutes. A checkpoint therefore evicts
+all but the smallest results, and a retry reads them back from the session file.
+"""
 
 from __future__ import annotations
 
 from itertools import compress, repeat
 from math import inf
 from operator import is_, sub
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 from msgspec import Struct
 
@@ -24,6 +28,14 @@ Run: TypeAlias = tuple[int, int, bytes]
 """Consecutive statements with the same result: (first id, last id, result as BSON)."""
 
 
+class SavedResults(Protocol):
+    """The place of a record's results in the session file. Reads raise StorageDamagedError."""
+
+    def line(self) -> bytes: ...
+
+    def runs(self) -> list[Run]: ...
+
+
 class SessionRecord(Struct, eq=False):
     """A session's latest transaction number and its statement results. Logically immutable.
 
@@ -35,13 +47,20 @@ class SessionRecord(Struct, eq=False):
         last_use: Wall time of the last entry, in milliseconds since 1970.
         own_runs: The statement results of this record's entry.
         earlier: The previous record with the same `txn_number`, until the chain is merged.
+        saved: Replaces `own_runs` and `earlier` once the results are evicted.
     """
 
     txn_number: int
     own_runs: list[Run]
     last_use: int
     earlier: SessionRecord | None = None
+    saved: SavedResults | None = None
     _span: tuple[float, float] | None = None
+
+    def evict(self, saved: SavedResults) -> None:
+        """Release the results. Their span remains, so that new statements cause no read."""
+        self._find_span()
+        self.own_runs, self.earlier, self.saved = [], None, saved
 
     def results_in_range(self, low: float, high: float) -> dict[int, Document]:
         """Return results by statement id, including at least the ids from `low` to `high`.
@@ -69,11 +88,13 @@ class SessionRecord(Struct, eq=False):
     @property
     def runs(self) -> list[Run]:
         """The results of all statements, in log order."""
+        if self.saved is not None:
+            return self.saved.runs()
         if self.earlier is not None:
             parts: list[list[Run]] = []
             record: SessionRecord | None = self
             while record is not None:
-                parts.append(record.own_runs)
+                parts.append(record.own_runs if record.saved is None else record.saved.runs())
                 record = record.earlier
             joined: list[Run] = []
             for part in reversed(parts):

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import random
+from contextlib import suppress
 from typing import Any
 
 import orjson
 import pytest
+from bson.decimal128 import Decimal128
+from bson.int64 import Int64
 
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
+from psdb_store.errors import StorageDamagedError
 from psdb_store.log.lines import seal
 from psdb_store.records.sessions import unpack_runs
 from psdb_world.ports import World
@@ -195,3 +201,75 @@ def test_sessions_with_one_uuid_are_distinguished_by_user_and_write() -> None:
     run(body, disk)
     assert [SessionId.read(lsid.value) for lsid in ids] == ids
     assert [SessionId.read(lsid.document) for lsid in ids] == ids
+
+
+@pytest.mark.slow
+@pytest.mark.sweep
+@pytest.mark.parametrize("seed", range(20))
+def test_large_results_leave_memory_and_are_read_back_exactly(seed: int) -> None:
+    rng = random.Random(seed)
+    values = [Int64(1), 1.0, Decimal128("1.50"), b"\n", {"$date": "x"}, "\u00e9\r\n"]
+
+    async def body(world: World) -> None:
+        engine = await open_engine(world, block_bytes=2000)
+        model: dict[SessionId, tuple[int, dict[int, bytes]]] = {}
+        for step in range(150):
+            lsid, choice = SessionId(bytes([rng.randrange(5)]) * 16), rng.random()
+            if choice < 0.6:
+                if lsid not in model or rng.random() < 0.6:
+                    model[lsid] = step, {}
+                number, results = model[lsid]
+                result = {"v": rng.choice(values), "pad": str(step) * rng.choice([1, 900])}
+                with engine.unit() as unit:
+                    unit.statement(step, result)
+                    unit.commit(lsid, number)
+                results[step] = encode(result)
+                await engine.committed(engine.log_end)
+            elif choice < 0.65:
+                await engine.forget_sessions([lsid])
+                model.pop(lsid, None)
+            elif choice < 0.75:
+                with pytest.MonkeyPatch.context() as patch, suppress(RuntimeError):
+                    patch.setattr("psdb_store.files.checkpoint.replace_file", _fail)
+                    await engine.checkpointer.run()
+            else:
+                if choice > 0.9:
+                    await engine.close(save=rng.random() < 0.5)
+                    engine = await open_engine(world, block_bytes=2000)
+                await engine.checkpoint()
+                assert model == {
+                    lsid: (
+                        one.txn_number,
+                        {n: encode(v) for n, v in one.results_in_range(0, step).items()},
+                    )
+                    for lsid, one in engine.sessions.snapshot().items()
+                }
+                records = engine.sessions.snapshot().values()
+                assert all(len(run[2]) < 900 for one in records for run in one.own_runs)
+        await engine.close()
+
+    run(body, SimDisk())
+
+
+def test_a_damaged_result_fails_its_retry_but_no_checkpoint() -> None:
+    disk = SimDisk()
+
+    async def body(world: World) -> None:
+        engine = await open_engine(world)
+        damaged, other = SessionId(b"1" * 16), SessionId(b"2" * 16)
+        _write(engine, damaged, 1, {"value": "x" * 1000})
+        await engine.checkpoint()
+        path = _file(disk)[0]
+        disk.put(path, disk.files()[path].replace(b"xx", b"xy", 1))
+        for number in range(8):
+            _write(engine, other, number, {"value": "z" * 1000})
+            await engine.checkpoint()
+        with pytest.raises(StorageDamagedError, match=":2: "):
+            engine.sessions.get(damaged).results_in_range(0, 0)
+        await engine.forget_sessions([damaged])
+        await engine.close()
+        engine = await open_engine(world)
+        assert results_of(engine) == {other: (7, {0: {"value": "z" * 1000}})}
+        await engine.close()
+
+    run(body, disk)
