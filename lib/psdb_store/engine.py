@@ -458,25 +458,17 @@ class Engine:
         return self.versions.tail_bytes > self._backlog_bytes or self.schedule.is_behind
 
     async def throttle(self) -> None:
-        """Wait until there is room for another write unit.
+        """Wait while the uncommitted or the unsaved data exceeds its bound.
 
-        This enforces the log's share of the admission budget (`psdb_wire.admission`). The wait is
-        here because the size of a request does not bound its entries: one `updateMany` or migration
-        can rewrite a collection.
-
-        Two other kinds of memory only delay a write, by at most a second. They are outside that
-        budget, since a wait for them to shrink might never end:
-
-        - Unsaved records are part of the cache, and only a checkpoint frees them. A secondary
-          accumulates them without any request, and must keep replicating if a checkpoint hangs.
-        - Snapshot history (`pause_seconds` of `versions`) is pinned by open transactions and
-          cursors, whose clients may need to write before they close them. The delay is therefore
-          once for each command, and transactions are exempt.
+        The wait precedes each write unit, because the size of a request does not bound its entries:
+        one `updateMany` or migration can rewrite a collection.
         """
         self.record_cache.budget.update()  # unsaved records displace cached ones
-        await self.schedule.throttle()
-        while self.versions.tail_bytes > self._backlog_bytes:
-            await self.committed(self.versions.tail[0].index)
+        while self.is_backlogged():
+            if self.schedule.is_behind:
+                await self.schedule.caught_up()
+            else:
+                await self.committed(self.versions.tail[0].index)
 
     async def committed(self, index: int, *, lone: bool = False) -> None:
         """Wait until the log is committed up to `index`.
@@ -588,6 +580,8 @@ class Engine:
             },
             "sessions": len(self.sessions),
             "views": self.versions.view_count,
+            "viewsExpired": Int64(self.versions.expired_views),
+            "historyBytes": Int64(self.versions.kept_bytes),
         }
 
 

@@ -11,6 +11,7 @@ from psdb_base.limits import YIELD_DOCUMENTS
 
 _SEGMENT_BYTES_MIN: Final = 1024 * 1024
 _ADMISSION_BYTES_MIN: Final = 32 * 1024 * 1024
+_PINNED_BYTES_MIN: Final = 128 * 1024 * 1024
 
 
 class StoreOptions(Struct, frozen=True):
@@ -86,6 +87,11 @@ class StoreOptions(Struct, frozen=True):
     def backlog_bytes(self) -> int:
         """The part of that budget beyond which uncommitted entries make writes wait."""
         return min(self.admission_bytes // 4, self.uncommitted_bytes)
+
+    @property
+    def pinned_bytes(self) -> int:
+        """The size of superseded versions beyond which the oldest snapshots expire."""
+        return max(self.cache_bytes * 3 // 4, _PINNED_BYTES_MIN)
 
     @property
     def segment_limit_bytes(self) -> int:

@@ -54,7 +54,9 @@ class StateMachine:
         """Initialize at a checkpoint's log position and cluster time."""
         self._clock = clock
         self.sessions = SessionTable()
-        self.versions = MvccStore(self.sessions, options.history_ms, options.history_bytes)
+        self.versions = MvccStore(
+            self.sessions, options.history_ms, options.history_bytes, options.pinned_bytes
+        )
         self.catalog = Catalog(self.sessions, CatalogHistory(self.versions))
         self.prepared = PreparedTransactions(self.catalog, self.sessions)
         self.applier = Applier(self.catalog, self.sessions, self.prepared, position)

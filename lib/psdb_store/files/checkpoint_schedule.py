@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from psdb_store.options import StoreOptions
 from psdb_world.background import BackgroundTasks
-from psdb_world.futures import shield
 
 _UNSAVED_BYTES_MIN: Final = 4 * 1024 * 1024
 _UNSAVED_SHARE: Final = 16
@@ -40,6 +39,7 @@ class CheckpointSchedule:
         self._running: asyncio.Task[None] | None = None
         self._ready: Callable[[], Coroutine[Any, Any, None]] | None = None
         self._is_waiting = False
+        self._progress = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -68,17 +68,26 @@ class CheckpointSchedule:
     def note_capture(self) -> None:
         self.saving_bytes, self.log_bytes, self._superseded_bytes = self.unsaved_bytes, 0, 0
         self._retry_bytes = 0
+        self._progress.set()
 
     def note_failure(self) -> None:
         """Account for a checkpoint that saved nothing. The timer starts the next one."""
         self._retry_bytes, self.saving_bytes = self.saving_bytes, 0
 
+    async def caught_up(self) -> None:
+        """Wait until the running checkpoint has taken over the unsaved changes, or has ended."""
+        while self.is_behind:
+            self._progress.clear()
+            await self._progress.wait()
+
     async def throttle(self) -> None:
-        """Slow a writer down that is far ahead of the running checkpoint."""
-        if self._running is not None and self.is_behind:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_PAUSE_SECONDS_MAX):
-                    await shield(self._running)
+        """Like `caught_up`, for the applier of replicated entries.
+
+        Its wait is limited, because the checkpoint may need a commit that only the applier makes.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_PAUSE_SECONDS_MAX):
+                await self.caught_up()
 
     def begin(
         self,
@@ -103,6 +112,7 @@ class CheckpointSchedule:
             await checkpoint()
         finally:
             self._running, self._is_waiting = None, False
+            self._progress.set()
 
     def _start_timer(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(self._seconds, self._on_timer)

@@ -77,6 +77,7 @@ class CatalogHistory:
             return
         for tenure in self._by_collection.pop(c):
             tenure.collection = None
+        self._versions.release(c)
 
     def prune(self, now_ms: int = 0) -> None:
         """Forget the tenures that ended before any possible snapshot."""

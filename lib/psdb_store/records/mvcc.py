@@ -4,6 +4,9 @@ Every effect is applied to memory immediately. The uncommitted entries form the 
 step-down undoes in reverse order. A version superseded by an update or delete is kept until its
 entry is committed, no view reads at an earlier time, and it has left the history window.
 
+Writers never wait for readers. Once the superseded versions exceed `pinned_bytes`, the oldest ones
+are discarded regardless, and the views that needed them expire.
+
 Versions and views are identified by cluster time, so a timestamp means the same moment on every
 shard. The tail, the superseded versions and `PastEntries` are kept in log order.
 """
@@ -12,12 +15,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from math import inf
 from typing import Final, TypeAlias
 
 from bson.timestamp import Timestamp
 from msgspec import Struct, field
 
-from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import in_background, uninterrupted
 from psdb_store.indexes.btree import BTree
@@ -25,15 +28,18 @@ from psdb_store.indexes.index import Index
 from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import PastEntries, version_keys
-from psdb_store.records.read_view import ReadView
+from psdb_store.records.read_view import ReadView, snapshot_too_old
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
 from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 Applied: TypeAlias = tuple[Collection, Record | None, Record | None]
 """An applied effect: (collection, new version or None if deleted, old version or None if new)."""
-Superseded: TypeAlias = tuple[int, int, int, Collection, Record | None, Record]
-"""A committed effect: (log index, cluster time, wall time, collection, new, old version)."""
+Superseded: TypeAlias = tuple[int, int, int, Collection | None, Record | None, Record]
+"""A committed effect: (log index, cluster time, wall time, collection, new, old version).
+
+The collection is None after `MvccStore.release`.
+"""
 COLLECT_VERSIONS: Final = 2048
 """The most superseded versions that one call of `MvccStore.collect` discards."""
 _VERSION_OVERHEAD_BYTES: Final = 350
@@ -107,8 +113,10 @@ class MvccStore:
         horizon: Versions superseded at or before this time may have been discarded.
         history_ms: How long committed history is retained for reads at a past time; 0 disables it.
         history_bytes: The size limit of that history.
-        held_ms: History younger than this is retained regardless of size, because transactions that
+        held_ms: History younger than this is retained beyond that size, because transactions that
             began on other shards may still read it.
+        pinned_bytes: The limit that also applies to such history, and to what open views need.
+        expired_views: The number of views that have expired at that limit.
         past: The index entries of old versions.
         superseded_at: When a retained version was last superseded, by `id` of its collection.
         discarded: The number of superseded versions that `collect` has removed so far.
@@ -117,7 +125,15 @@ class MvccStore:
             entry.
     """
 
-    def __init__(self, sessions: SessionTable, history_ms: int = 0, history_bytes: int = 0) -> None:
+    def __init__(
+        self,
+        sessions: SessionTable,
+        history_ms: int = 0,
+        history_bytes: int = 0,
+        pinned_bytes: float = inf,
+    ) -> None:
+        self.pinned_bytes = pinned_bytes
+        self.expired_views = 0
         self.history_ms = history_ms
         self.history_bytes = history_bytes
         self.held_ms = 0
@@ -172,7 +188,7 @@ class MvccStore:
             if entry.on_commit is not None:
                 uninterrupted(entry.on_commit)
             self._supersede(entry.index, entry.applied)
-        if self.history_ms:
+        if self.history_ms or self._kept_bytes > self.pinned_bytes:
             self.collect()
         elif not self._views:
             self.horizon = self.committed_at
@@ -192,11 +208,7 @@ class MvccStore:
     def open_view(self, at: int) -> ReadView:
         """Open a read view. Raises SnapshotTooOld (239) if `at` is older than the horizon."""
         if at < self.horizon:
-            time = int_to_timestamp(at)
-            raise MongoError(
-                Code.SNAPSHOT_TOO_OLD,
-                f"Read timestamp {time} is older than the oldest available timestamp.",
-            )
+            raise snapshot_too_old(at)
         view = ReadView(self, at)
         self._views[id(view)] = view
         return view
@@ -232,19 +244,12 @@ class MvccStore:
         """The memory of the superseded versions."""
         return self._kept_bytes
 
-    @property
-    def pause_seconds(self) -> float:
-        """How long to throttle a write because retained history far exceeds `history_bytes`."""
-        limit = _THROTTLE_FACTOR * self.history_bytes
-        if not self.history_ms or self._kept_bytes <= limit:
-            return 0.0
-        return min(_PAUSE_SECONDS_MAX, self._kept_bytes / (limit + 1) - 1)
-
     def collect(self, now_ms: int = 0) -> None:
         """Discard the superseded versions that no view needs and that left the history window.
 
-        The window shrinks when it exceeds `history_bytes`, but never below `held_ms`. It ends at
-        the last commit, or at `now_ms` if that is later, so history also expires on an idle server.
+        The window shrinks to `held_ms` when it exceeds `history_bytes`, and further when it exceeds
+        `pinned_bytes`. It ends at the last commit, or at `now_ms` if that is later, so history also
+        expires on an idle server.
         A large backlog is discarded in slices, between which other requests run.
         """
         limit = min([self.committed_at, *(view.at for view in self._views.values())])
@@ -257,6 +262,7 @@ class MvccStore:
                 self.history_ms
                 and wall > window_start_ms
                 and (wall > held_ms or self._kept_bytes <= self.history_bytes)
+                and self._kept_bytes <= self.pinned_bytes
             ):
                 return
             if self.discarded == end:
@@ -266,8 +272,11 @@ class MvccStore:
             self._kept_bytes -= len(old.raw) + _VERSION_OVERHEAD_BYTES
             self.past.dropped(self.discarded)
             self.discarded += 1
-            _purge(c, new, old)
+            if c is not None:
+                _purge(c, new, old)
             self.horizon = max(self.horizon, at)
+        if self._kept_bytes > self.pinned_bytes:
+            self._collect_later(now_ms)
         if not superseded:
             self.past.clear()
             self.superseded_at.clear()
@@ -277,11 +286,39 @@ class MvccStore:
     def _collect_later(self, now_ms: int) -> None:
         def resume() -> None:
             self._is_deferred = False
+            self._expire_views()
             self.collect(now_ms)
 
         if not self._is_deferred:
             self._is_deferred = True
             in_background(resume)
+
+    def _expire_views(self) -> None:
+        """Expire the oldest views while they prevent a return to `pinned_bytes`.
+
+        This runs in its own iteration of the event loop, because it aborts transactions, of which
+        one may be making the commit that exceeds the limit.
+        """
+        for view in sorted(self._views.values(), key=lambda view: view.at):
+            if self._kept_bytes <= self.pinned_bytes or view.at >= self._superseded[0][1]:
+                return
+            self.expired_views += 1
+            view.expire()
+
+    def release(self, dropped: Collection) -> None:
+        """Detach the superseded versions from a dropped collection that no view can open.
+
+        A single one would keep all its records and indexes in memory. The versions keep their
+        places, by which `PastEntries` identifies the others.
+        """
+        superseded, latest = self._superseded, self.superseded_at.get(id(dropped), 0)
+        if superseded and latest >= superseded[0][1]:
+            rows = [
+                (*row[:3], None, None, row[5]) if row[3] is dropped else row for row in superseded
+            ]
+            superseded.clear()
+            superseded.extend(rows)
+        self.past.forget(dropped)
 
     def undo_to(self, index: int) -> list[TailEntry]:
         """Undo the entries after `index` in reverse order; return them, oldest first."""
@@ -338,8 +375,3 @@ def _undo_record(
         c.undo_put(new, id_key or c.id_key_of(new))
     else:
         c.replace(old, new)
-
-
-_THROTTLE_FACTOR: Final = 4
-"""Writes are throttled once history exceeds this multiple of `history_bytes`."""
-_PAUSE_SECONDS_MAX: Final = 1.0

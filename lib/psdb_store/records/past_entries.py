@@ -124,6 +124,11 @@ class PastEntries:
             else:
                 del tree[entry]
 
+    def forget(self, c: Collection) -> None:
+        """Release the indexes of a dropped collection."""
+        for index in c.indexes.values():
+            self._kept.pop(id(index), None)
+
     def clear(self) -> None:
         """Remove all entries, because no old versions remain."""
         self._kept.clear()

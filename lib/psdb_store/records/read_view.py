@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Self
 
@@ -14,21 +14,32 @@ from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import version_keys
 from psdb_store.records.record import Record
+from psdb_world.hybrid_clock import int_to_timestamp
 
 if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore
 
 
+def snapshot_too_old(at: int) -> MongoError:
+    return MongoError(
+        Code.SNAPSHOT_TOO_OLD,
+        f"Read timestamp {int_to_timestamp(at)} is older than the oldest available timestamp.",
+    )
+
+
 class ReadView:
-    """The state at one cluster time, readable until the view is closed.
+    """The state at one cluster time, readable until the view is closed or expires.
 
     It supports reads by record id, by `_id`, in natural order and through any index. A writer that
     depends on what it read must call `latest_for_write` first.
 
     Attributes:
         at: The cluster time as an integer.
+        on_expired: Called when the view expires. Its reads then raise SnapshotTooOld (239).
     """
 
+    on_expired: Callable[[], None] | None = None
+    _is_expired = False
     _deleted: DeletedRecords | None = None
 
     def __init__(self, versions: MvccStore, at: int) -> None:
@@ -37,6 +48,8 @@ class ReadView:
 
     def record_at(self, c: Collection, rid: int) -> Record | None:
         """Return the visible version of a record, if any."""
+        if self._is_expired:  # `check`, without a call for each record
+            raise snapshot_too_old(self.at)
         record = c.records.get(rid)
         if record is None:
             tombstone = c.tombstones.get(rid)
@@ -51,6 +64,7 @@ class ReadView:
         self, c: Collection, after: int | None, limit: int, reverse: bool = False
     ) -> list[Record]:
         """Return up to `limit` visible records, like `Collection.scan`."""
+        self.check()
         found: list[Record] = []
         for rids in c.rid_slices(after, limit, reverse=reverse):
             seen = [self.record_at(c, rid) for rid in rids]
@@ -63,6 +77,7 @@ class ReadView:
 
     def by_id(self, c: Collection, id_key: bytes) -> Record | None:
         """Return the visible version of the document with this `_id` key, if any."""
+        self.check()
         rid = c.ids.get(id_key)
         record = None if rid is None else self.record_at(c, rid)
         if record is None and c.tombstones:
@@ -108,8 +123,10 @@ class ReadView:
     @pausable
     def old_entries(self, c: Collection, index: Index) -> list[Any]:
         """Return sorted collections with the entries that the view may see and the index lacks."""
+        self.check()
         assert self._versions is not None, "the view is closed"
         old = self._versions.past.entries(c, index, self.at)
+        self.check()
         if self._versions is None:  # closed during a pause
             raise MongoError(Code.NO_SUCH_TRANSACTION, "Transaction has been aborted.")
         return old
@@ -132,6 +149,7 @@ class ReadView:
 
     def was_id_deleted_since(self, c: Collection, id_key: bytes) -> bool:
         """Return whether a document with this `_id` key was deleted after the view's time."""
+        self.check()
         return bool(c.tombstones) and bool(self._deleted_rids(c, id_key))
 
     def was_key_added_since(self, c: Collection, index: Index, key: bytes) -> bool:
@@ -166,9 +184,22 @@ class ReadView:
             )
         return record
 
+    def check(self) -> None:
+        """Raise SnapshotTooOld (239) if the view has expired."""
+        if self._is_expired:
+            raise snapshot_too_old(self.at)
+
+    def expire(self) -> None:
+        """Close the view on behalf of the store, which cannot retain its versions any longer."""
+        self._is_expired = True
+        if self.on_expired is not None:
+            self.on_expired()
+        self.close()
+
     def close(self) -> None:
         """Release the versions retained for this view."""
         versions, self._versions = self._versions, None
+        self.on_expired = self._deleted = None
         if versions is not None:
             versions.close_view(self)
 
@@ -200,7 +231,7 @@ class DeletedRecords:
         committed = (
             (index, at, collection, old)
             for index, at, _, collection, new, old in reversed(versions.superseded)
-            if new is None
+            if new is None and collection is not None
         )
         for index, at, collection, old in chain(uncommitted, committed):
             if index <= self._upto or at <= view.at:

@@ -49,6 +49,7 @@ class OpenTransactions:
         transaction = Transaction(
             self._writer, state, self._creator, view, self.check_use, self.forget
         )
+        view.on_expired = transaction.end
         transaction.reads_at_time = time is not None
         self._open[transaction] = None
         return transaction

@@ -48,6 +48,7 @@ class Snapshot:
     @property
     def count(self) -> int:
         """Number of visible documents. This scans all record ids."""
+        self.view.check()
         return sum(
             self.get(rid) is not None
             for rids in self.collection.rid_slices(None, 4096)

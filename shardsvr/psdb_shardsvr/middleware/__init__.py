@@ -4,9 +4,6 @@ The admissions, in order:
 
 primary
     Rejects a command that needs the primary. It comes first, so that the client does not wait.
-history
-    Throttles writes while the old versions kept for snapshots grow too large. Writes in
-    transactions are exempt, because other operations wait for them to end.
 read time
     Waits until this member has applied the client's cluster time. It precedes `ownership`, which
     must reflect the log up to that time.

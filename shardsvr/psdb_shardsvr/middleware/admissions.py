@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -179,15 +178,6 @@ class Admissions:
     def has_no_settings(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
         """Return whether no default concern, cluster parameter or write block is set."""
         return not self._settings.any_set
-
-    def history(self, _request: Request) -> Awaitable[None] | None:
-        """Return the delay that throttles a write, which is usually None."""
-        seconds = self._storage.engine.versions.pause_seconds
-        return asyncio.sleep(seconds) if seconds else None
-
-    def is_unthrottled(self, _template: RequestTemplate) -> bool:
-        versions = self._storage.engine.versions
-        return not (versions.history_ms and versions.pause_seconds)
 
 
 def allows_lookups(node: Any) -> bool:

@@ -101,12 +101,6 @@ def command_stack(
         (
             *primary,
             DeclaredAdmission(
-                "history",
-                admissions.history,
-                _takes_fsync_lock,
-                no_op=NoOp(admissions.is_unthrottled),
-            ),
-            DeclaredAdmission(
                 "read time", admissions.read_time, no_op=NoOp(admissions.has_read_time)
             ),
             DeclaredAdmission(

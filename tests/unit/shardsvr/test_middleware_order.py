@@ -16,7 +16,6 @@ STEPS = {
     "find": ["authorize", *READ, "raw data", "defaults", "read concern", "run"],
     "insert": [
         "authorize",
-        "history",
         *READ,
         "raw data",
         "write block",
@@ -25,7 +24,7 @@ STEPS = {
         "session checkout",
         "run",
     ],
-    "drop": ["authorize", "history", *READ, "write block", "settle", "fsync lock", "run"],
+    "drop": ["authorize", *READ, "write block", "settle", "fsync lock", "run"],
     "fsync": ["authorize", *READ, "run"],
 }
 

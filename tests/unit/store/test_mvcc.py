@@ -432,7 +432,7 @@ def test_small_versions_count_their_overhead() -> None:
 
 
 def test_versions_that_transactions_may_need_are_retained() -> None:
-    """Size is no limit, because a transaction may reach this shard long after its snapshot time."""
+    """They may exceed `history_bytes`, because a transaction may reach this shard late."""
 
     async def main(world: World) -> None:
         engine = await open_engine(world, history_ms=10**9, history_bytes=1000)
@@ -448,9 +448,7 @@ def test_versions_that_transactions_may_need_are_retained() -> None:
                 await engine.committed(engine.log_end)
 
         begun = engine.state.last_time
-        assert engine.versions.pause_seconds == 0
         await write(range(100))
-        assert engine.versions.pause_seconds == 1  # but writes are slowed down
         await asyncio.sleep(50)
         await write([100])
         with engine.view(begun) as view:
@@ -459,7 +457,6 @@ def test_versions_that_transactions_may_need_are_retained() -> None:
             assert record.document() == {"_id": 1, "v": 0}
         await asyncio.sleep(20)
         await write([101])
-        assert engine.versions.pause_seconds == 0
         assert len(engine.versions.superseded) < 3
         with pytest.raises(MongoError) as gone:
             engine.view(begun)

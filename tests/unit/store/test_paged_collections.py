@@ -373,6 +373,7 @@ def test_small_changes_of_large_documents_trigger_a_checkpoint_and_throttle_the_
                 unit.commit()
             await engine.throttle()
             peak = max(peak, len(c.dirty))
+        await engine.schedule.finish()
         assert engine.schedule.log_bytes < 10**4
         assert (engine.checkpointer.count, peak < 45) == (before + 1, True)
 
