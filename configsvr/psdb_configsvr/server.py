@@ -53,4 +53,5 @@ class ConfigServer(ConfigMember):
         await settings.ensure_validator(self.cluster.store)
         self.coordinators.resume(COORDINATED, self.cluster)
         self.coordinators.spawn(leftovers.remove(self.cluster))
+        self.coordinators.spawn(self.cluster.store.cap_logs())
         security.announce(self)

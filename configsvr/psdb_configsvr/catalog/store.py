@@ -12,6 +12,8 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.scheduling.pausing import yield_point
 from psdb_query.bounds.ranges import PREFIX_END
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.core.storage import Storage
@@ -23,6 +25,8 @@ Changes = list[tuple[str, Document]]
 """Documents to insert or replace, each with the name of its collection."""
 COORDINATORS: Final = "ddlCoordinators"
 """The collection that holds the state of catalog changes in progress."""
+LOG_BYTES: Final = {"actionlog": 20 * 2**20, "changelog": 200 * 2**20}
+"""The sizes of the capped collections of past events, as in MongoDB."""
 
 
 _INDEXES: Final[dict[str, tuple[Document, ...]]] = {
@@ -42,6 +46,10 @@ def index_specifications(collection: str) -> list[Document]:
         {"v": 2, "key": key, "name": "_".join(f"{field}_1" for field in key), "unique": True}
         for key in _INDEXES.get(collection, ())
     ]
+
+
+def _capped(log: str) -> Document:
+    return {"capped": True, "size": LOG_BYTES[log]}
 
 
 class CatalogStore:
@@ -153,6 +161,29 @@ class CatalogStore:
         record = collection.by_id(order.key(identifier))
         return None if record is None else record.document()
 
+    async def cap_logs(self) -> None:
+        """Cap the logs of past events that an earlier version created.
+
+        The excess is deleted in slices first, or else the next event would evict it in one entry.
+        """
+        engine = self.storage.engine
+        for name, size in LOG_BYTES.items():
+            while (log := engine.collection("config", name)) is not None and not log.is_capped:
+                log = await self.catalog.for_write("config", name)
+                if log.data_size_bytes <= size:
+                    options = log.options | _capped(name)
+                    await self.catalog.change(
+                        engine.set_options(log, options, {"cappedSize": size})
+                    )
+                    continue
+                with engine.unit() as unit:
+                    for record in log.scan(None, YIELD_DOCUMENTS):
+                        if log.data_size_bytes > size:
+                            unit.delete(log, record)
+                    unit.commit()
+                await engine.throttle()
+                await yield_point()
+
     async def note(
         self,
         what: str,
@@ -164,6 +195,8 @@ class CatalogStore:
     ) -> None:
         """Record a past event in `config.changelog` or `config.actionlog`."""
         now = self.world.clock.now_ms()
+        if self.storage.engine.collection("config", collection) is None:
+            await self.catalog.create_if_missing("config", collection, _capped(collection))
         await self.ready(collection)
         self.write(
             [
