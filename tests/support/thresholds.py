@@ -311,7 +311,7 @@ _BY_MODULE = {
         "_EXCERPTED_BYTES_MIN": SIZES,
         "_INHERITED_BYTES_MIN": SIZES,
     },
-    "psdb_store.records.record_cache": {"_OPEN_FILES": FEW, "_STALE_SLACK": FEW},
+    "psdb_store.records.record_cache": {"_OPEN_FILES": FEW, "_STALE_BYTES_MIN": FEW},
     "psdb_store.files.line_reader": {"_GAP_BYTES": SIZES, "_PIECE_BYTES": SIZES},
     "psdb_store.pages.directory": {"PAGE_RECORDS": SEVERAL},
     "psdb_store.pages.page_files": {"_OPEN_FILES_MAX": FEW},

@@ -37,7 +37,7 @@ RECORD_BYTES: Final = 250
 """Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _OPEN_FILES: Final = 16
-_STALE_SLACK: Final = 1024
+_STALE_BYTES_MIN: Final = 256 * 1024
 _SKIPS_MAX: Final = 64
 """An eviction ends after this many decoded records. They may be all that is left in the cache."""
 
@@ -170,7 +170,7 @@ class CachedFile:
         self.evicted_bytes = self.superseded_bytes = 0
         self._reader = LineReader()
         self._resident: deque[Record] = deque()
-        self._stale = 0
+        self._stale_bytes = 0  # of superseded records that are still in that queue
         self._dropped = False
         cache.register(self)
 
@@ -200,12 +200,13 @@ class CachedFile:
         self._cache.on_superseded(len(record.raw) + RECORD_BYTES)
         self.superseded_bytes += len(record.raw)
         record.cached_file = None
-        self._stale += 1
-        if self._stale > _STALE_SLACK and self._stale * 2 > len(self._resident):
+        self._stale_bytes += len(record.raw) + RECORD_BYTES
+        # The queue is rebuilt in linear time, once that frees as much as its records cost anyway.
+        if self._stale_bytes > max(_STALE_BYTES_MIN, self.resident_count * RECORD_BYTES):
             self._resident = deque(
                 [record for record in self._resident if record.cached_file is self]
             )
-            self._stale = 0
+            self._stale_bytes = 0
 
     def evict(self, wanted: int) -> int:
         """Evict records until `wanted` bytes of memory are freed; return their number."""
@@ -214,7 +215,7 @@ class CachedFile:
         while queue and skips and size + len(rids) * RECORD_BYTES < wanted:
             record = queue.popleft()
             if record.cached_file is not self:
-                self._stale -= 1
+                self._stale_bytes -= len(record.raw) + RECORD_BYTES
             elif record.is_decoded:
                 queue.append(record)
                 skips -= 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 import weakref
 
 import pytest
@@ -72,6 +73,20 @@ def test_an_old_version_does_not_keep_its_dropped_collection():
             gc.collect()
             assert reference() is None
         assert engine.versions.kept_bytes == 0
+
+    run(main, SimDisk())
+
+
+def test_the_eviction_queue_does_not_keep_large_superseded_documents():
+    async def main(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("d", "c", {})
+        await rewrite(engine, c, [0], size=300_000)
+        await engine.checkpoint()
+        old = c.by_id(key(0))
+        await rewrite(engine, c, [1])
+        unreferenced = object()
+        assert sys.getrefcount(old) == sys.getrefcount(unreferenced)
 
     run(main, SimDisk())
 
