@@ -77,6 +77,7 @@ def draw_store_options(rng: random.Random) -> StoreOptions:
         checkpoint_seconds=rng.choice([0.3, 2.0, 60.0]),
         slice_documents=rng.choice([3, 31, 256]),
         compact_garbage_bytes=rng.choice([200, 10_000]),
+        session_bytes=0,
         uncommitted_bytes=rng.choice([3000, 10**7]),
         block_bytes=rng.choice([3000, 50_000, 10**6]),
     )

@@ -47,7 +47,7 @@ async def clone_database(migrations: Migrations, op: Operation, args: Document) 
             for source in migrations.storage.engine.collections(db)
             if source.ns not in sharded
         ]
-        for rows in await session_parts(migrations.storage):  # for retries of writes executed here
+        async for rows in session_parts(migrations.storage):  # for retries of writes executed here
             await send(
                 {"_shardsvrTakeCopies": 1, "id": identifier, "ns": f"{db}.", "sessions": rows}
             )

@@ -108,6 +108,7 @@ async def take(migrations: Migrations, args: Document) -> None:
 
     check()
     for row in args.get("sessions", ()):
+        await migrations.storage.engine.throttle()
         store_session(migrations.storage, row)
     if "documents" not in args:
         return

@@ -17,7 +17,8 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate, islice
 from typing import Any, Final, TypeAlias, TypeVar
@@ -264,7 +265,8 @@ class MigrationSource(SectionHolder):
                 "timestamp": own.version.timestamp,
             }
         )
-        await self._send([], [], await session_rows(self.context.storage))
+        async for rows in session_parts(self.context.storage):
+            await self._send_one(sessions=rows)
 
     async def _send(
         self, records: list[Record], removed: list[Any], sessions: list[_SessionRow]
@@ -415,24 +417,28 @@ def _definition_of(collection: Collection) -> bytes:
     return bson_codec.encode({"o": collection.stored_options, "i": secondary_indexes(collection)})
 
 
-async def session_rows(storage: Storage) -> list[_SessionRow]:
-    """Return the retryable-write records of all sessions, after they are committed.
+async def session_parts(storage: Storage) -> AsyncIterator[list[Document]]:
+    """Yield the retryable-write records of all sessions in batches, each after it is committed.
 
     The recipient keeps them even if the migration fails, and answers retries from them. Without the
     wait, it could acknowledge a write that was rolled back here.
+
+    Each batch reads the current records, because their results may not fit in memory together.
     """
-    rows = [
-        (lsid, record.txn_number, record.runs)
-        for lsid, record in storage.engine.sessions.snapshot().items()
-    ]
-    await storage.engine.committed(storage.engine.log_end)
-    return rows
-
-
-async def session_parts(storage: Storage) -> Iterator[list[Document]]:
-    """Return the retryable-write records of all sessions in batches of bounded size."""
-    parts = _by_size(await session_rows(storage), _session_bytes)
-    return ([_session_document(*row) for row in rows] for rows in parts)
+    engine = storage.engine
+    lsids = deque(engine.sessions.snapshot())
+    while lsids:
+        rows, size = list[_SessionRow](), 0
+        while lsids and len(rows) < _BATCH_DOCUMENTS:
+            if (record := engine.sessions.get(lsids[0])) is not None:
+                row = lsids[0], record.txn_number, record.runs
+                size += _session_bytes(row)
+                if rows and size > _BATCH_BYTES:
+                    break
+                rows.append(row)
+            lsids.popleft()
+        await engine.committed(engine.log_end)
+        yield [_session_document(*row) for row in rows]
 
 
 def _session_bytes(row: _SessionRow) -> int:

@@ -172,6 +172,7 @@ async def _take(migrations: Migrations, found: IncomingMigration, args: Document
             check,
         )
     for row in args["sessions"]:
+        await migrations.storage.engine.throttle()
         store_session(migrations.storage, row)
 
 

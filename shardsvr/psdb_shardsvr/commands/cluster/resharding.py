@@ -59,15 +59,15 @@ async def read(request: Request[Member]) -> Reply:
 async def transfer_sessions(request: Request[Member]) -> Reply:
     """Send the retryable-write records to other shards, which will receive the retries."""
     member = request.node
-    parts = list(await session_parts(member.storage))
-    for host in request.args["toHosts"]:
-        for rows in parts:
+    async for rows in session_parts(member.storage):
+        for host in request.args["toHosts"]:
             await member.peers.hand_over(host, {"_shardsvrTakeSessions": 1, "sessions": rows})
     return {}
 
 
 async def _take_sessions(migrations: Migrations, args: Document) -> None:
     for row in args["sessions"]:
+        await migrations.storage.engine.throttle()
         store_session(migrations.storage, row)
 
 
