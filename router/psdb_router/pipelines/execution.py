@@ -331,7 +331,8 @@ async def _read_view(
         "aggregate": base,
         "pipeline": [*view["pipeline"], {"$match": spec}],
         "$db": db,
-        **passthrough.for_read("allowDiskUse", "collation"),
+        **passthrough.for_read("allowDiskUse"),
+        "collation": default or {"locale": "simple"},  # never the default of the view's source
     }
     async for batch in run_pipeline(ports, body, work):
         yield batch

@@ -33,3 +33,22 @@ def test_a_view_rejects_another_collation_even_if_nothing_is_joined(db: Any, spr
     stages = [{"$match": {"a": 1}}, join]
     assert code_of(spread.aggregate, stages, collation={"locale": "en"}) == 167
     assert list(spread.aggregate(stages, collation={"locale": "simple"})) == []
+
+
+def test_a_joined_view_does_not_take_its_sources_collation(db):
+    db.create_collection("r", collation={"locale": "en", "strength": 2})
+    db.client.admin.command(
+        "shardCollection", db.r.full_name, key={"k": "hashed"}, collation={"locale": "simple"}
+    )
+    db.r.insert_many([{"k": 1, "s": "a"}, {"k": 2, "s": "A"}])
+    db.p.insert_one({"x": "a"})
+    db.create_collection("all", viewOn="r")
+    db.create_collection("v", viewOn="all", pipeline=[{"$match": {"s": "a"}}])
+    graph = {"startWith": "$x", "connectFromField": "s", "connectToField": "s"}
+    for stage in (
+        {"$lookup": {"from": "v", "pipeline": [], "as": "j"}},
+        {"$lookup": {"from": "all", "localField": "x", "foreignField": "s", "as": "j"}},
+        {"$graphLookup": {"from": "all", **graph, "as": "j"}},
+    ):
+        assert [row["s"] for row in db.p.aggregate([stage]).next()["j"]] == ["a"]
+    assert [row.get("s") for row in db.p.aggregate([{"$unionWith": "v"}])] == [None, "a"]

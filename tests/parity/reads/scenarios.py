@@ -19,6 +19,7 @@ from parity.reads.scripts import DATABASE
 SIMPLE = {"locale": "simple"}
 ROUNDS, QUERIES = 8, 25
 """A round replaces the indexes and runs its queries."""
+_OF_VIEW_SOURCES = {"locale": "en", "strength": 2}
 LEADING = (Pipeline.match, Pipeline.group, Pipeline.group_ends)
 """The first stages whose plans depend most on the indexes."""
 LARGE = 1100
@@ -71,7 +72,11 @@ class Scenario:
             | source.expand({f: v for f, v in VALUES.items() if f == "k" or source.chance(0.93)})
             for number in source.random.sample(range(self._sizes[name]), self._sizes[name])
         ]
-        self._both(create=stored, collation=collation)
+        # A view never inherits its source's collation, so the two differ.
+        self._both(
+            create=stored,
+            collation=_OF_VIEW_SOURCES if is_view and collation == SIMPLE else collation,
+        )
         self._both(insert=stored, documents=documents)
         if is_view:
             stages = source.expand(([], [{"$match": {"k": {"$ne": 1}}}], [{"$unset": "o"}]))
