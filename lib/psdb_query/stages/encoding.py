@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Iterable
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -15,12 +15,15 @@ from psdb_query.stages.ports import Batch, EncodedBatch, PipelinePorts
 
 @pausable
 async def encode_batches(
-    ports: PipelinePorts, batches: AsyncIterator[Batch]
+    ports: PipelinePorts,
+    batches: AsyncIterator[Batch],
+    oversized: Callable[[bytes], Iterable[bytes]] | None = None,
 ) -> AsyncIterator[list[bytes]]:
     """Encode a pipeline's batches for a cursor, in chunks of bounded size.
 
     Documents that share values can be small in memory yet many megabytes each when encoded. Raises
-    BSONObjectTooLarge (10334) for a document that cannot fit in a reply.
+    BSONObjectTooLarge (10334) for a document that cannot fit in a reply, unless `oversized`
+    supplies what takes its place.
     """
     shared = SharedArrays()
     async for batch in batches:
@@ -32,9 +35,12 @@ async def encode_batches(
         encode = shared.encoder_for(batch)
         for document in batch:
             raw = encode(document)
-            if len(raw) > DOCUMENT_INTERNAL_BYTES_MAX:
+            if len(raw) <= DOCUMENT_INTERNAL_BYTES_MAX:
+                chunk.append(raw)
+            elif oversized is None:
                 raise _too_large(len(raw), document)
-            chunk.append(raw)
+            else:
+                chunk += oversized(raw)
             size += len(raw)
             if size > YIELD_BYTES:
                 yield chunk

@@ -366,8 +366,6 @@ class RequestTemplate:
 
     def take_request_fields(self) -> bool:
         """Set `statement_ids` and `attempt`. Return False if only the general path will do."""
-        if "$client" in self._request_fields:  # a middleware puts it into the log entries
-            return False
         try:
             fields = self._decode_request_fields()
             if _STATEMENT_IDS in fields:
@@ -375,6 +373,8 @@ class RequestTemplate:
         except MongoError as error:
             without_traceback(error)
             return False
+        if type(client := fields.get("$client")) is dict and "command" in client:
+            return False  # a middleware puts it into the log entries
         self.attempt = fields.get("$attempt")
         return True
 

@@ -24,6 +24,7 @@ from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeli
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.encoding import encode_batches
+from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
 from psdb_query.stages.joins.subqueries import equals_any, may_serve
 from psdb_query.stages.meta import SEARCH_META
 from psdb_query.stages.model import Run, empty
@@ -428,7 +429,9 @@ async def open_pipeline(
     if body.get("let"):
         body = {**body, "let": as_literals(body["let"], run.env)}
     join = await ShardJoin.of(ports, body, split)
-    command = shard_command(body, split, shape_hash) | ports.passthrough.for_read()
+    command = (
+        shard_command(body, split, shape_hash) | ports.passthrough.for_read() | ACCEPTS_FRAGMENTS
+    )
     try:
         streams = await _open_on(ports, placement, shards, body["$db"], command, run.work)
     except MongoError as error:

@@ -8,6 +8,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.stages.fragments import Reassembly
 from psdb_query.stages.meta import with_scores
 from psdb_query.stages.ports import Batch, EncodedBatch, PipelinePorts
 from psdb_router.passthrough import Passthrough
@@ -26,12 +27,13 @@ async def documents_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterat
 
 async def batches_of(stream: ShardCursor, ports: PipelinePorts) -> AsyncIterator[EncodedBatch]:
     """Yield the batches of a shard cursor, prefetching the next one."""
+    reassembly = Reassembly()
     while True:
         if not stream.batch and not stream.at_end:
             await stream.fill()
         if not stream.batch:
             return
-        raws = list(stream.batch)
+        raws = reassembly.completed_by(list(stream.batch))
         stream.batch.clear()
         stream.prefetch()
         for start in range(0, len(raws), BATCH_DOCUMENTS):

@@ -27,6 +27,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.accumulators.table import UNORDERED
 from psdb_query.pipeline_split import SplitPipeline, split_join
 from psdb_query.stages.encoding import encode_batches
+from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.joins.hash_join import local_values
 from psdb_query.stages.joins.lookup import LookupStage
@@ -118,8 +119,10 @@ class ShardJoin(Struct, frozen=True):
         return [*remote, *map(report.describe, self.merger.stages)]
 
     async def _partial_groups(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
+        # An oversized document makes its block too large to send, so the router joins it.
+        encoded = encode_batches(run.ports, source, lambda raw: (raw,))
         try:
-            async for shard, block in self._blocks(encode_batches(run.ports, source)):
+            async for shard, block in self._blocks(encoded):
                 cursor = None if shard == _ROUTER else await self._send(shard, block, run)
                 if cursor is None:
                     async for batch in self.partial.run(rechunk(decode_all(block)), run):
@@ -165,6 +168,7 @@ class ShardJoin(Struct, frozen=True):
             "let": {**variables, _VARIABLE: array_of(block)},
             "cursor": {"batchSize": BATCH_DOCUMENTS},
             "fromRouter": True,
+            **ACCEPTS_FRAGMENTS,
             **{name: body[name] for name in ("allowDiskUse", "collation") if name in body},
             **passthrough.for_read(),
         }

@@ -11,6 +11,7 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Collation, Env
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.encoding import encode_batches
+from psdb_query.stages.fragments import accepts_fragments, fragments_of
 from psdb_query.stages.meta import check_score_details, wanted_meta
 from psdb_query.stages.model import close
 from psdb_query.stages.namespaces import foreign_names, stage_uses
@@ -38,7 +39,10 @@ class PipelineSource(BatchSource):
 
     @pausable
     def __init__(self, aggregation: Aggregation) -> None:
-        super().__init__(encode_batches(aggregation.ports, aggregation.run(encodes=True)))
+        oversized = fragments_of if aggregation.may_fragment else None
+        super().__init__(
+            encode_batches(aggregation.ports, aggregation.run(encodes=True), oversized)
+        )
         self._ports = aggregation.ports
 
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
@@ -100,6 +104,7 @@ class Aggregation:
             member.search_indexes.check_enabled()
         self.collection = collection
         self.args = args
+        self.may_fragment = accepts_fragments(request.body)
         self.env: Env = member.contexts.env(args.get("let"), request.op)
         context = member.contexts.context(
             collation, args.get("let"), api_strict=request.generic.api_strict, scripts=True
