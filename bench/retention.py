@@ -29,6 +29,7 @@ from bson import Binary, Int64
 from overload import TARGET_MB, form
 from pymongo import MongoClient
 
+from support import servers
 from support.servers import RawClient, Server
 from support.waiting import wait_until
 
@@ -149,6 +150,7 @@ def main() -> int:
     parser.add_argument("--scale", type=int, default=1, help="a factor for the work")
     parser.add_argument("--router", action="store_true", help="send the load through a router")
     parser.add_argument("--members", type=int, default=1, help="the size of the replica set")
+    servers.START_SECONDS_MAX = 600  # startup verifies gigabytes of stored results
     options, failed = parser.parse_args(), False
     for load in options.loads:
         with ExitStack() as stack:

@@ -233,12 +233,6 @@ def check_header(path: str, line: bytes, kind: str = "data") -> None:
         raise newer_format(path, header["format"], FORMAT)
 
 
-def parse_block(block: bytes) -> list[dict[str, Any]]:
-    """Parse a block of whole lines in one call."""
-    parsed: list[dict[str, Any]] = orjson.loads(b"[%b]" % block[:-1].replace(b"\n", b","))
-    return parsed
-
-
 class Line(msgspec.Struct, gc=False):
     """A parsed record or deletion line."""
 

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
+from io import BytesIO
 from typing import TYPE_CHECKING, Any, Final
 
 import orjson
@@ -28,14 +29,7 @@ from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import uninterrupted, yield_point
 from psdb_store.errors import StorageDamagedError, unreadable
 from psdb_store.files.compaction import is_due
-from psdb_store.files.data_file import (
-    FORMAT,
-    DataFile,
-    blocks,
-    check_exists,
-    check_header,
-    parse_block,
-)
+from psdb_store.files.data_file import FORMAT, DataFile, blocks, check_exists, check_header
 from psdb_store.files.file_writer import FileSpace, FileWriter, file_fields
 from psdb_store.files.free_space import has_room
 from psdb_store.files.line_reader import LineReader, entries_of
@@ -212,7 +206,8 @@ async def load_sessions(
             header, _, block = block.partition(b"\n")
             check_header(path, header, "sessions")
             offset = len(header) + 1
-        for row, line in zip(parse_block(block), block.splitlines(keepends=True), strict=True):
+        for line in BytesIO(block):
+            row = orjson.loads(line)
             if "gone" in row:
                 records.pop(SessionId.from_json(row["gone"]), None)
             else:
