@@ -121,9 +121,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "tlsWithholdClientCertificate": Parameter(False, "bool", at_runtime=False),
     "traceExceptions": Parameter(False, "bool", at_startup=False, idle=_SAFE_LOG),
     "transactionLifetimeLimitSeconds": Parameter(60, "int", least=1),
-    "transactionTooLargeForCacheThreshold": Parameter(
-        0.75, "double", least=0, most=1, idle=_ONE_SHARD
-    ),
+    "transactionTooLargeForCacheThreshold": Parameter(0.75, "double", least=0, most=1),
     "ttlMonitorEnabled": Parameter(True, "bool"),
     "ttlMonitorSleepSecs": Parameter(60, "int", above=0),
     "userCacheInvalidationIntervalSecs": Parameter(30, "int", least=1, most=86_400),

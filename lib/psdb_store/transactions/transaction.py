@@ -13,6 +13,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from itertools import repeat
+from math import inf
 from typing import Any, Final, Self
 
 from msgspec import Struct
@@ -82,6 +83,7 @@ class Transaction(RowWriter):
         is_committed: Whether it ended by committing.
         prepared: The prepared transaction that replaced it, if any.
         on_end: Called when it ends for any reason.
+        bytes_max: It accepts no further write once its staged documents exceed this size.
         steps: The staged writes, in order.
         has_large_steps: Whether it has staged a large document.
         made: The collections that it created, by namespace.
@@ -104,6 +106,7 @@ class Transaction(RowWriter):
         self._check_use, self._on_end = check_use, on_end
         self.view = view
         self.reads_at_time = False
+        self.bytes_max = inf
         self.ended = asyncio.Event()
         self.is_open = True
         self.is_committed = False
@@ -116,7 +119,7 @@ class Transaction(RowWriter):
         self._states: dict[Collection, StagedCollection] = {}
         self._next_rid = FIRST_TEMPORARY_RID
         self.has_large_steps = False
-        self._decoded_bytes = 0
+        self._decoded_bytes = self._staged_bytes = 0
         # The cost of the commit, as that of so many single writes with so many bytes.
         self._commit_writes, self._commit_bytes = 0.0, 0
         self._computed: Writes | None = None
@@ -199,6 +202,11 @@ class Transaction(RowWriter):
     def _begin(self, rows: Rows) -> tuple[StagedCollection, list[Record]]:
         """Return the state to which rows are written, and their new records."""
         state = self.writable(rows.collection)
+        if self._staged_bytes > self.bytes_max:
+            raise MongoError(
+                Code.TRANSACTION_TOO_LARGE_FOR_CACHE,
+                "transaction is too large and will not fit in the storage engine cache",
+            )
         if not rows.olds:
             rows.rids = list(range(self._next_rid, self._next_rid + len(rows.raws)))
         if rows.raws and rows.fields is not None:
@@ -211,6 +219,7 @@ class Transaction(RowWriter):
         self._writer.clock.advance(at := self._writer.clock.next())
         count = len(rows.rids)
         size = sum(map(len, rows.raws or [old.raw for old in rows.olds]))
+        self._staged_bytes += size if rows.raws else 0
         speedup = _BATCH_SPEEDUP if count > 1 or rows.fields is not None else 1
         self._commit_writes += count / speedup
         self._commit_bytes += size if size >= LARGE_BYTES else size // speedup
@@ -231,6 +240,7 @@ class Transaction(RowWriter):
         """Undo the writes that were staged since a savepoint."""
         while len(self.steps) > mark:
             rows = self.steps.pop()
+            self._staged_bytes -= sum(map(len, rows.raws))
             del self._times[-len(rows.rids) :]
             self._undo(rows, len(rows.rids))
 

@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from psdb_shardsvr.coordination.coordinator import Coordinator
 
 LIFETIME: Final = "transactionLifetimeLimitSeconds"
+_CACHE_BYTES_MIN: Final = 256 * 1024 * 1024
+"""A smaller cache, which MongoDB does not allow, must not reject transactions that it accepts."""
 
 
 class Transactions:
@@ -154,6 +156,8 @@ class Transactions:
         if time is not None:
             self._history.note_read()
         work = self._storage.engine.transactions.begin(time)
+        if (share := self._parameters["transactionTooLargeForCacheThreshold"]) < 1:
+            work.bytes_max = share * max(self._storage.options.cache_bytes, _CACHE_BYTES_MIN)
         begun = SessionTransaction(work, (lsid, number), read_concern, now)
         begun.work.on_end = lambda: self._ended(begun)
         begun.lifetime_seconds = self._parameters[LIFETIME]

@@ -1,0 +1,59 @@
+"""What clients see when snapshots or transactions reach the limit on their memory."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from bson.int64 import Int64
+
+from sim.operations.scripted import DB, A, B, scripted
+
+pytestmark = pytest.mark.workload
+INCREMENT = {"update": "c", "updates": [{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}]}
+
+
+async def fill(cluster):
+    await cluster.shard([{"_id": k, "k": k, "n": 0, "t": "x" * 100} for k in range(20)], [10])
+    await cluster.move(10, B)
+
+
+async def begin(cluster):
+    fields = {"lsid": cluster.inner.lsid, "txnNumber": Int64(99), "autocommit": False}
+    await cluster.data(
+        insert="c", documents=[{"k": -1}, {"k": 99}], startTransaction=True, **fields
+    )
+    return fields
+
+
+@scripted
+async def test_idle_readers_fail_and_delay_no_writer(cluster):
+    await fill(cluster)
+    cluster.primary(A).member.engine.versions.pinned_bytes = 20_000
+    reply = await cluster.data(
+        find="c", filter={"k": {"$lt": 9}}, batchSize=0, readConcern={"level": "snapshot"}
+    )
+    transaction = await begin(cluster)
+    for _ in range(10):
+        async with asyncio.timeout(0.5):
+            await cluster.data(**INCREMENT)
+    assert (await cluster.reply(DB, getMore=reply["cursor"]["id"], collection="c"))["code"] == 239
+    reply = await cluster.reply("admin", commitTransaction=1, **transaction)
+    assert (reply["code"], reply["errorLabels"]) == (251, ["TransientTransactionError"])
+    assert (await cluster.data(distinct="c", key="k"))["values"] == list(range(20))
+
+
+@pytest.mark.parametrize(
+    "write", [INCREMENT, {"insert": "c", "documents": [{"k": 1, "t": "x" * 100}] * 10}]
+)
+@scripted
+async def test_a_transaction_that_exceeds_the_limit_is_aborted(cluster, write):
+    await fill(cluster)
+    limit = {"setParameter": 1, "transactionTooLargeForCacheThreshold": 20_000 / 2**28}
+    await cluster.direct(cluster.primary(A)).command("admin", limit)
+    before, transaction = await cluster.data(find="c", sort={"k": 1}), await begin(cluster)
+    replies = [await cluster.reply(DB, **write, **transaction) for _ in range(20)]
+    codes = [reply.get("writeErrors", [reply])[0].get("code") for reply in replies]
+    assert list(dict.fromkeys(codes)) == [None, 388, 251]
+    assert codes.index(388) > 10
+    assert (await cluster.data(find="c", sort={"k": 1}))["cursor"] == before["cursor"]
