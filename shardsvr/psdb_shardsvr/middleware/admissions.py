@@ -7,11 +7,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from bson.timestamp import Timestamp
 
+from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
 from psdb_server.auth.grants import BYPASS_MAX_TIME, BYPASS_WRITE_BLOCK
 from psdb_server.auth.resources import Privilege
+from psdb_server.auth.targets import written_namespaces
 from psdb_server.diagnostics.counters import READS, WRITES
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
@@ -33,8 +35,6 @@ _SORT_MEMORY_BYTES_MIN: Final = 1024 * 1024
 _LOOKUP_MICROS_MAX: Final = 4_000
 """A generous bound on the duration of a lookup."""
 _LOOKING_UP: Final = READS | WRITES | {"_shardsvrFindForWrite"}
-_ON_ADMIN: Final = ("bulkWrite", "renameCollection")
-"""Commands that run on `admin` but write to user databases."""
 
 
 class Admissions:
@@ -197,5 +197,5 @@ def _has(request: Request, privilege: Privilege) -> bool:
 def check_write_block(settings: Settings, request: Request) -> None:
     """Raise UserWritesBlocked (371) for a user's write under `setUserWriteBlockMode`."""
     if settings.any_set and settings.get(WRITE_BLOCK) and not _has(request, BYPASS_WRITE_BLOCK):
-        if request.db not in ("admin", "config", "local") or request.command.name in _ON_ADMIN:
+        if any(db not in INTERNAL_DATABASES for db, _ in written_namespaces(request)):
             raise MongoError(Code.USER_WRITES_BLOCKED, "User writes blocked")

@@ -125,6 +125,8 @@ def test_the_user_write_block(own: Any) -> None:
             with pytest.raises(OperationFailure) as caught:
                 own.test.command(command)
             assert caught.value.code == 371
+        out = {"replace": "blocked", "db": "test"}
+        refused(own, {**command, "mapReduce": "system.version", "out": out}, 371)
         assert own.test.blocked.find_one({}) == {"_id": 1}
         reason = "DiskUseThresholdExceeded"
         refused(own, {"setUserWriteBlockMode": 1, "global": True, "reason": reason}, 20)

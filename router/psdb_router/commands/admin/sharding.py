@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.commands.admin.settings import copy_settings_to
+from psdb_router.commands.write_block import check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
@@ -140,6 +143,16 @@ def _config(name: str, text: str, target: str = "string") -> Command:
     )
 
 
+def _ddl(name: str, text: str) -> Command:
+    """Declare a command of the config server that a user write block refuses."""
+
+    async def run(request: Request[Router]) -> Document:
+        await check_write_block(request, str(request.target).partition(".")[0])
+        return await on_config(request)
+
+    return replace(_config(name, text), run=run)
+
+
 COMMANDS = (
     _config("abortMoveCollection", "Abort a moveCollection."),
     _config("abortReshardCollection", "Abort a reshardCollection."),
@@ -156,7 +169,7 @@ COMMANDS = (
     _config("commitReshardCollection", "Block writes and finish a resharding."),
     _config("commitShardRemoval", "Remove a drained shard."),
     _config("configureCollectionBalancing", "Configure the balancer for a collection."),
-    _config("enableSharding", "Create a database."),
+    _ddl("enableSharding", "Create a database."),
     Command(
         "flushRouterConfig",
         flush,
@@ -182,23 +195,23 @@ COMMANDS = (
     _config("mergeAllChunksOnShard", "Merge a shard's chunks."),
     _config("mergeChunks", "Merge adjacent chunks."),
     _config("moveChunk", "Move a chunk to another shard."),
-    _config("moveCollection", "Move an unsharded collection."),
+    _ddl("moveCollection", "Move an unsharded collection."),
     _config("movePrimary", "Move a database's primary shard."),
     _config("moveRange", "Move a range to another shard."),
     _config("psdbRecoverStranded", "Move stranded documents to the shards that own them."),
-    _config("refineCollectionShardKey", "Add fields to a shard key."),
+    _ddl("refineCollectionShardKey", "Add fields to a shard key."),
     _config("removeShard", "Drain and remove a shard."),
     _config("removeShardFromZone", "Remove a shard from a zone."),
-    _config("reshardCollection", "Change the shard key of a collection."),
-    _config("rewriteCollection", "Copy a sharded collection, keeping its shard key."),
+    _ddl("reshardCollection", "Change the shard key of a collection."),
+    _ddl("rewriteCollection", "Copy a sharded collection, keeping its shard key."),
     _config("setAllowMigrations", "Allow or forbid migrations of a collection."),
-    _config("shardCollection", "Shard a collection."),
+    _ddl("shardCollection", "Shard a collection."),
     _config("shardDrainingStatus", "Report what a shard still has."),
     _config("split", "Split a chunk."),
     _config("startShardDraining", "Start to drain a shard."),
     _config("stopShardDraining", "Stop draining a shard."),
     _config("transitionFromDedicatedConfigServer", "Make the config servers a shard.", "any"),
     _config("transitionToDedicatedConfigServer", "Move user data off the config servers.", "any"),
-    _config("unshardCollection", "Move a sharded collection onto one shard."),
+    _ddl("unshardCollection", "Move a sharded collection onto one shard."),
     _config("updateZoneKeyRange", "Assign a range of keys to a zone."),
 )

@@ -19,6 +19,7 @@ from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.commands import routed
 from psdb_router.commands.routed.aggregate import needs_router
+from psdb_router.commands.write_block import check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.explain import for_shards, merged, single_shard_explain
 from psdb_router.server import Router
@@ -104,6 +105,7 @@ async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> 
 async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop a sharded collection on all shards."""
     router = request.node
+    await check_write_block(request, request.db)
     try:
         await router.run_ddl({"_configsvrDropCollection": 1, "ns": chunk_map.ns})
     finally:
@@ -128,6 +130,7 @@ async def drop(request: Request[Router]) -> Any:
     if isinstance(placement, ChunkMap):
         return NotImplemented
     ns = f"{db}.{name}"
+    await check_write_block(request, request.db)
     reply = await router.run_ddl({"_configsvrDropCollection": 1, "ns": ns})
     if not reply["dropped"]:
         return NotImplemented
@@ -140,6 +143,7 @@ async def drop_database(request: Request[Router]) -> Any:
     router, db = request.node, request.db
     if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
         return NotImplemented
+    await check_write_block(request, request.db)
     try:
         await router.run_ddl({"_configsvrDropDatabase": 1, "database": db})
     finally:
@@ -162,6 +166,7 @@ async def rename_collection(request: Request[Router]) -> Any:
     if not on_primary_shard(placement) or not on_primary_shard(
         await router.routing.find(target_db, target_name)
     ):
+        await check_write_block(request, source_db, target_db)
         fields = Passthrough.of(request).command_fields(request.command.name)
         await rename_tracked(router.routing, router.world.random, source, fields)
         return {}
