@@ -1,15 +1,13 @@
 """Staggered connection attempts to all addresses of a name (RFC 8305).
 
-uvloop lacks asyncio's `happy_eyeballs_delay`, so the race behind that option is used directly.
+uvloop lacks asyncio's `happy_eyeballs_delay`, and the race behind that option is not a public API.
 """
 
 from __future__ import annotations
 
 import asyncio
 import ssl
-from asyncio.staggered import staggered_race
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from typing import Final
 
 ATTEMPT_DELAY_SECONDS: Final = 0.25
@@ -19,25 +17,34 @@ async def connect_to_any(
     addresses: Sequence[str], connect: Callable[[str], Awaitable[asyncio.Transport]]
 ) -> tuple[str, asyncio.Transport]:
     """Return the first address that accepts a connection, and its transport. Raises OSError."""
-    opened: list[asyncio.Transport] = []
-
-    async def attempt(address: str) -> asyncio.Transport:
-        opened.append(await connect(address))
-        return opened[-1]
-
-    winner = None
+    untried, attempts = list(addresses), dict[asyncio.Future[asyncio.Transport], str]()
+    finished = asyncio.Queue[asyncio.Future[asyncio.Transport]]()
+    errors: list[BaseException] = []
     try:
-        attempts = [partial(attempt, address) for address in addresses]
-        winner, place, errors = await staggered_race(attempts, ATTEMPT_DELAY_SECONDS)
+        while untried or attempts:
+            if untried:
+                attempt = asyncio.ensure_future(connect(untried[0]))
+                attempt.add_done_callback(finished.put_nowait)
+                attempts[attempt] = untried.pop(0)
+            try:
+                async with asyncio.timeout(ATTEMPT_DELAY_SECONDS if untried else None):
+                    attempt = await finished.get()
+            except TimeoutError:
+                continue
+            address, error = attempts.pop(attempt), attempt.exception()
+            if error is None and not attempt.result().is_closing():
+                return address, attempt.result()
+            errors.append(error or ConnectionResetError("the server closed the connection"))
     finally:
-        for transport in opened:
-            if transport is not winner:
-                transport.abort()
-    if winner is None or place is None:
-        raise max(filter(None, errors), key=_significance)
-    if winner.is_closing():
-        raise ConnectionResetError("the server closed the connection")
-    return addresses[place], winner
+        for attempt in attempts:
+            attempt.cancel()
+            attempt.add_done_callback(_close_loser)
+    raise max(errors, key=_significance)
+
+
+def _close_loser(attempt: asyncio.Future[asyncio.Transport]) -> None:
+    if not attempt.cancelled() and attempt.exception() is None:
+        attempt.result().abort()
 
 
 def _significance(error: BaseException) -> tuple[bool, bool]:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 
@@ -67,6 +69,26 @@ def test_a_silent_address_delays_the_next_by_a_quarter_second():
     async def main(_world):
         async with asyncio.timeout(0.3):
             assert (await connect_to_any(["silent", "open"], connect))[0] == "open"
+
+    run(main, SimDisk())
+
+
+def test_a_refusal_starts_the_next_attempt_and_a_late_connection_is_closed():
+    transports = {name: Mock(is_closing=bool) for name in ("late", "open")}
+
+    async def connect(address):
+        if address == "refused":
+            raise ConnectionRefusedError
+        with suppress(asyncio.CancelledError):  # it succeeds just as it is canceled
+            await asyncio.sleep(100 * (address == "late"))
+        return transports[address]
+
+    async def main(_world):
+        async with asyncio.timeout(0.3):
+            assert (await connect_to_any(["refused", "late", "open"], connect))[0] == "open"
+        with pytest.raises(ConnectionRefusedError):
+            await connect_to_any(["refused"] * 2, connect)
+        assert [one.abort.called for one in transports.values()] == [True, False]
 
     run(main, SimDisk())
 
