@@ -158,6 +158,15 @@ def indicated_name(transport: Any) -> str:
     return getattr(transport.get_extra_info("ssl_object"), "indicated_name", "")
 
 
+def keep_unread_data(transport: Any) -> None:
+    """Make a paused TLS transport stop reading from its socket as soon as it holds any data.
+
+    By default it reads ahead, and uvloop discards what it has not delivered when the stream ends.
+    """
+    if transport.get_extra_info("ssl_object") is not None:
+        transport.set_read_buffer_limits(high=1, low=0)
+
+
 def peer_certificate(transport: Any) -> Certificate | None:
     """Return the peer's verified certificate, or None if it has none."""
     connection = transport.get_extra_info("ssl_object")
