@@ -12,6 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
 from psdb_wire.admission import SMALL_BYTES_MAX
+from psdb_wire.connection import CANCELLATION
 from psdb_wire.frames import MORE_TO_COME, FrameReader
 from psdb_wire.handshake import Handshake
 from psdb_wire.identity import WrongServerError
@@ -20,6 +21,7 @@ from psdb_world.network.keepalive import SILENT_SECONDS_MAX, without_timeout
 from psdb_world.ports import Network
 
 CONNECT_SECONDS: Final = 10.0
+_WITHDRAW_SECONDS: Final = 0.1
 _FLAGS_OFFSET: Final = 16
 
 
@@ -83,6 +85,16 @@ class ClientConnection(asyncio.Protocol):
         self.closed = True
         self._transport.abort()
 
+    def _withdraw(self) -> None:
+        if self.closed or self._transport.is_closing() or self.backlog_bytes():
+            self.abort()  # an incomplete request never starts
+            return
+        self.closed = True
+        self._transport.write(CANCELLATION)
+        self._transport.close()
+        # A TLS transport would wait for a silent server to confirm the close.
+        asyncio.get_running_loop().call_later(_WITHDRAW_SECONDS, self._transport.abort)
+
     def push(self, message: bytes) -> None:
         """Send a whole message that expects no reply."""
         self._transport.write(message)
@@ -94,7 +106,7 @@ class ClientConnection(asyncio.Protocol):
     async def request(self, message: bytes) -> bytes:
         """Send a whole message and return the whole reply, or b"" if none is expected.
 
-        Canceling the request closes the connection.
+        Canceling the request closes the connection, and interrupts the command on the server.
         """
         if self.closed:
             raise MongoError(Code.HOST_UNREACHABLE, f"connection to {self.address} is closed")
@@ -110,7 +122,7 @@ class ClientConnection(asyncio.Protocol):
                 with without_timeout(self._transport.get_extra_info("socket")):
                     reply = await waiting
         except asyncio.CancelledError:
-            self.abort()
+            self._withdraw()
             raise
         finally:
             del waiting  # break the cycle future -> exception -> traceback -> frame

@@ -13,8 +13,9 @@ from typing import Any, Final, TypeAlias
 from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.identifiers.certificates import Certificate
-from psdb_wire.frames import Message
+from psdb_wire.frames import MORE_TO_COME, Message, build_op_msg
 from psdb_wire.states import PeerKind
 
 Reply: TypeAlias = bytes | None
@@ -28,6 +29,14 @@ Handler: TypeAlias = Callable[["Connection", Message], Result | Awaitable[Result
 Send: TypeAlias = Callable[[bytes], None]
 SENT: Final = b""
 """Returned in place of a reply that has already been sent."""
+CANCELLATION: Final = build_op_msg(
+    0, 0, encode({"ping": 1, "comment": "cancel", "$db": "admin"}), flags=MORE_TO_COME
+)
+"""The last message of a server that withdraws its request, as after `killOp`.
+
+The end of the connection alone could mean that the sender has crashed, and a write must then
+finish. The message is an ordinary command, so a receiver that does not know it is unaffected.
+"""
 
 
 class Connection:
@@ -43,7 +52,8 @@ class Connection:
         compressors: The compressors negotiated by `hello`. Compressed messages are rejected before
             that.
         state: Per-connection storage for the command layer.
-        closed: Whether the connection is closed.
+        closed: Whether the connection has ended. That interrupts its command, so it is not set
+            while a command outlives its client.
         own_address: The local address that the client connected to.
         account: The authenticated user and their privileges, if any.
         login: The authentication conversation in progress, if any.

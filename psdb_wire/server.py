@@ -3,6 +3,10 @@
 Each connection handles one message at a time. Messages that arrive meanwhile wait in a bounded
 queue, and reading pauses while it is full. If the client does not read its replies, no further
 message is started. Large messages also wait for the server's budget; see `psdb_wire.admission`.
+
+The end of a socket is not a cancellation. A message that has wholly arrived runs to its end, unless
+`Server.ends_on_disconnect` declares that its only effect is its reply. Until then the connection
+stays registered, so that the limits on connections and on memory still cover it.
 """
 
 from __future__ import annotations
@@ -19,7 +23,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_wire import compression
 from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl, Ticket, TicketKind
-from psdb_wire.connection import SENT, Connection, Handler, Result, Stream
+from psdb_wire.connection import CANCELLATION, SENT, Connection, Handler, Result, Stream
 from psdb_wire.eager_task import EagerTask
 from psdb_wire.frames import (
     HEADER_BYTES,
@@ -34,7 +38,6 @@ from psdb_wire.frames import (
 )
 from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.states import (
-    ANSWERING,
     CLIENT_EOF,
     CLOSE,
     CLOSED,
@@ -42,16 +45,18 @@ from psdb_wire.states import (
     DISCONNECT,
     DONE,
     DRAINED,
+    DRAINING,
     FINISH,
     IDLE,
     MESSAGE_BYTES,
     START,
     STREAM,
+    WAITING,
     PeerKind,
 )
 from psdb_wire.traffic import Traffic
 from psdb_world.futures import shield
-from psdb_world.network.tls import indicated_name, peer_certificate
+from psdb_world.network.tls import indicated_name, keep_unread_data, peer_certificate
 from psdb_world.ports import Listener, World
 
 QUEUED_MESSAGES_MAX: Final = 16
@@ -60,7 +65,6 @@ _PIECE_BYTES: Final = 256 * 1024
 """A larger reply is written in pieces, because a transport with TLS hides what it has buffered."""
 _NOTHING: Final = memoryview(b"")
 _PROGRESS_SECONDS: Final = 0.1
-_FLAGS_AT: Final = 16
 _COMPRESSED_LOW_BYTE: Final = OP_COMPRESSED & 0xFF
 _WITHOUT_FLAGS: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
 """A placeholder for a message that took the fast path and so was never parsed."""
@@ -98,6 +102,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._runner: EagerTask | None = None
         self._phase = IDLE
         self._answering: Message | None = None
+        self._is_lost = False  # the transport has ended
         self._read_paused = False
         self._write_paused = False
         self._pumping = False
@@ -135,22 +140,25 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._phase = self._phase.after[CLOSE]
         if self._unsent:
             self._write(self._unsent)
-        self._write = _discard
-        if not self.closed:
-            self._transport.close()
+        self._shut_down(self._transport.close)
 
     def abort(self) -> None:
         """Close immediately, discarding unsent data."""
         self._phase = self._phase.after[CLOSE]
+        self._shut_down(self._transport.abort)
+
+    def _shut_down(self, end_transport: Callable[[], None]) -> None:
         self._write = _discard
-        if not self.closed:
-            self._transport.abort()
+        if not self._is_lost:
+            end_transport()
+        elif not self.closed:
+            asyncio.get_running_loop().call_soon(self._end)
 
     def finish(self) -> None:
         """Finish the current message, start no other, then close."""
         self._phase = self._phase.after[FINISH]
         self._queue.clear()
-        if self._phase is CLOSING:
+        if self._answering is None:
             self.close()
 
     # -- asyncio.Protocol callbacks -----------------------------------------------------------
@@ -163,6 +171,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             self.peer = (str(address[0]), int(address[1]))
             self.own_address = str((transport.get_extra_info("sockname") or ("",))[0])
         if self._server.is_encrypted:
+            keep_unread_data(transport)
             self.certificate = peer_certificate(transport)
             self.server_name = indicated_name(transport)
         self.log = self._server.log.bind(
@@ -175,9 +184,9 @@ class ServerConnection(Connection, asyncio.Protocol):
             transport.close()
             return
         self._write = self._transport.write
-        if delay:
-            self._transport.pause_reading()
-            asyncio.get_running_loop().call_later(delay, self._transport.resume_reading)
+        if delay:  # `pause_reading` would have no effect here with uvloop
+            self._phase = WAITING
+            asyncio.get_running_loop().call_later(delay, self._answered, None, None)
 
     def data_received(self, data: bytes) -> None:
         """Consume bytes from the socket and dispatch the complete messages."""
@@ -209,19 +218,41 @@ class ServerConnection(Connection, asyncio.Protocol):
                     self.on_progress(self)
 
     def eof_received(self) -> bool:
-        """Finish any unacknowledged writes before closing, and drop all other messages.
-
-        A client may send unacknowledged writes and close immediately. They must still be executed.
-        """
-        answering = self._answering
-        if self._phase is not ANSWERING or answering is None or not _wants_no_reply(answering):
-            return False
-        self._phase = self._phase.after[CLIENT_EOF]
-        return True
+        """Keep the socket open for the remaining replies. A TLS transport cannot be half open."""
+        return not self._server.is_encrypted and self._drain()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio's signature
-        """Drop the queued messages and cancel the running handler."""
-        self._write = _discard
+        self._is_lost, self._write, self._write_paused = True, _discard, False
+        self._release_reply()
+        if not self._drain():
+            self._end()
+
+    def _drain(self) -> bool:
+        """Continue with the messages that outlive their client, and return whether any do."""
+        if CLIENT_EOF not in self._phase.after or CANCELLATION in self._queue:
+            return False
+        if not any(map(self._outlives_client, (self._answering, *self._queue))):
+            return False
+        self._phase = self._phase.after[CLIENT_EOF]
+        self._reader = FrameReader(self._reader.limit)
+        self._pump()
+        return True
+
+    def _outlives_client(self, item: Message | bytes | MongoError | None) -> bool:
+        if item is None or isinstance(item, MongoError):
+            return False
+        if item is _WITHOUT_FLAGS:  # on the fast path, only a write waits
+            return True
+        try:
+            message = item if isinstance(item, Message) else parse(self._decompressed(item))
+            return _wants_no_reply(message) or not self._server.ends_on_disconnect(self, message)
+        except MongoError:
+            return False
+
+    def _end(self) -> None:
+        """Drop the queued messages, cancel the running handler, and unregister."""
+        if self.closed:
+            return
         self._phase = self._phase.after[DISCONNECT]
         self._queue.clear()
         self.closed = True
@@ -230,7 +261,6 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._runner.cancel()
         self._reader = FrameReader(self._reader.limit)
         self._release()
-        self._release_reply()
         self._server.forget(self)
         if self.on_lost is not None:
             self.on_lost()
@@ -259,16 +289,17 @@ class ServerConnection(Connection, asyncio.Protocol):
         while queue and self._phase.starts_messages and not self._write_paused:
             if isinstance(item := queue[0], MongoError):
                 self._reject(item, self._reader.bad_header)
-            elif self._phase is DRAINED or self._is_admitted(item):
+            elif self._is_admitted(item):
                 queue.popleft()
                 self._start_admitted(item)
             else:
                 break
         self._pumping = False
+        if self._phase is DRAINED and not queue:
+            self.close()
         if not self._phase.accepts_data:
             queue.clear()
-            return
-        if self._may_read() == self._read_paused:
+        elif self._phase not in (DRAINING, DRAINED) and self._may_read() == self._read_paused:
             self._read_paused = not self._read_paused
             if self._read_paused:
                 self._transport.pause_reading()
@@ -301,7 +332,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         except MongoError as error:
             self._reject(error, raw[:HEADER_BYTES])
             return
-        if self._phase is DRAINED and not _wants_no_reply(message):
+        if self._phase is DRAINED and not self._outlives_client(message):
             return
         try:
             result = self._handler(self, message)
@@ -357,9 +388,9 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._release()
         if error is not None:
             self._handle_exception(error)
-        elif self._queue or self._read_paused:
+        elif self._queue or self._read_paused or self._phase is DRAINED:
             self._pump()
-        if self._phase is CLOSING or self._phase is DRAINED:
+        if self._phase is CLOSING:
             self.close()
 
     def _reply(self, message: Message, reply: bytes) -> None:
@@ -472,10 +503,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             return True
         if self._read_paused or len(queue) > QUEUED_MESSAGES_MAX:
             return False
-        messages = [item for item in queue if type(item) is bytes]
-        if is_ready:  # the end of the stream would discard a waiting unacknowledged write
-            return len(messages) == 1 and _surely_wants_reply(messages[0])
-        return sum(map(len, messages)) <= SMALL_BYTES_MAX
+        return sum(len(item) for item in queue if type(item) is bytes) <= SMALL_BYTES_MAX
 
     def _release(self) -> None:
         ticket, self._ticket, self.queued_seconds = self._ticket, None, 0.0
@@ -536,10 +564,6 @@ def _wants_no_reply(message: Message) -> bool:
     return message.opcode == OP_MSG and bool(message.flags & MORE_TO_COME)
 
 
-def _surely_wants_reply(raw: bytes) -> bool:
-    return raw[12] != _COMPRESSED_LOW_BYTE and not raw[_FLAGS_AT] & MORE_TO_COME
-
-
 def _discard(_: bytes | memoryview) -> None:
     """Replaces `transport.write` once the connection is closing."""
 
@@ -552,6 +576,8 @@ class Server:
         rejected: Connections rejected because of the connection limit.
         traffic: The message and byte counters.
         enforces_auth: Whether clients must authenticate. Until they do, messages must be small.
+        ends_on_disconnect: Returns whether a message is dropped or interrupted when its client
+            leaves. It is not asked about a message that expects no reply.
         is_encrypted: Whether TLS is enabled, so that clients may present certificates.
     """
 
@@ -565,7 +591,9 @@ class Server:
         enforces_auth: bool = False,
         rate_limiter: RateLimiter | None = None,
         admission: AdmissionControl | None = None,
+        ends_on_disconnect: Callable[[Connection, Message], bool] = lambda *_: True,
     ) -> None:
+        self.ends_on_disconnect = ends_on_disconnect
         self.log = world.log.bind(component="NETWORK")
         self.handler = handler
         self.connections_max = connections_max

@@ -14,11 +14,12 @@ replies.
 
 | phase | meaning | incoming data | may start |
 |---|---|---|---|
+| `WAITING` | the limit on the rate of new connections delays it | queued | nothing |
 | `IDLE` | no message is running | accepted | any message |
 | `ANSWERING` | a message is running | queued | nothing |
 | `STREAMING` | an exhaust stream is running | queued | nothing |
-| `DRAINING` | an unacknowledged write is running after the client's EOF | none | nothing |
-| `DRAINED` | that write has finished | none | unacknowledged writes; otherwise it closes |
+| `DRAINING` | a message is running after the client has left | none | nothing |
+| `DRAINED` | the client has left | none | messages that outlive it; otherwise it closes |
 | `FINISHING` | the last message is running during shutdown | dropped | nothing |
 | `CLOSING` | buffered replies are being flushed | dropped | nothing |
 | `CLOSED` | the connection is closed | none | nothing |
@@ -58,15 +59,15 @@ START: Final = "start"
 STREAM: Final = "stream"
 """Event: the handler returned an exhaust stream."""
 DONE: Final = "done"
-"""Event: the message was answered."""
+"""Event: the message was answered, or the delay of a new connection has passed."""
 CLIENT_EOF: Final = "client_eof"
-"""Event: the client closed its side during an unacknowledged write."""
+"""Event: the client has left, and some of its messages must still finish."""
 FINISH: Final = "finish"
 """Event: the server is shutting down."""
 CLOSE: Final = "close"
 """Event: this side closes the connection."""
 DISCONNECT: Final = "disconnect"
-"""Event: the connection was closed by either side."""
+"""Event: the socket is closed, and no message remains to be finished."""
 
 
 class Phase(Struct, eq=False):
@@ -87,6 +88,7 @@ class Phase(Struct, eq=False):
         return f"Phase({self.name!r})"
 
 
+WAITING: Final = Phase("waiting", accepts_data=True)
 IDLE: Final = Phase("idle", accepts_data=True, starts_messages=True)
 ANSWERING: Final = Phase("answering", accepts_data=True)
 STREAMING: Final = Phase("streaming", accepts_data=True)
@@ -95,14 +97,15 @@ DRAINED: Final = Phase("drained", accepts_data=True, starts_messages=True)
 FINISHING: Final = Phase("finishing")
 CLOSING: Final = Phase("closing")
 CLOSED: Final = Phase("closed")
-PHASES: Final = (IDLE, ANSWERING, STREAMING, DRAINING, DRAINED, FINISHING, CLOSING, CLOSED)
+PHASES: Final = (WAITING, IDLE, ANSWERING, STREAMING, DRAINING, DRAINED, FINISHING, CLOSING, CLOSED)
 
-IDLE.after |= {START: ANSWERING, FINISH: CLOSING}
+WAITING.after |= {DONE: IDLE, CLIENT_EOF: DRAINING, FINISH: CLOSING}
+IDLE.after |= {START: ANSWERING, CLIENT_EOF: DRAINED, FINISH: CLOSING}
 ANSWERING.after |= {STREAM: STREAMING, DONE: IDLE, CLIENT_EOF: DRAINING, FINISH: FINISHING}
 STREAMING.after |= {DONE: IDLE, FINISH: FINISHING}
-DRAINING.after |= {STREAM: CLOSING, DONE: DRAINED, FINISH: FINISHING}
-DRAINED.after |= {START: DRAINING, FINISH: CLOSING}
-FINISHING.after |= {STREAM: FINISHING, DONE: CLOSING, FINISH: FINISHING}
+DRAINING.after |= {STREAM: CLOSING, DONE: DRAINED, CLIENT_EOF: DRAINING, FINISH: FINISHING}
+DRAINED.after |= {START: DRAINING, CLIENT_EOF: DRAINED, FINISH: CLOSING}
+FINISHING.after |= {STREAM: FINISHING, DONE: CLOSING, CLIENT_EOF: FINISHING, FINISH: FINISHING}
 # A handler may keep running after its connection is closed or lost.
 CLOSING.after |= dict.fromkeys((START, STREAM, DONE, FINISH), CLOSING)
 CLOSED.after |= dict.fromkeys((START, STREAM, DONE, FINISH, CLOSE), CLOSED)

@@ -242,6 +242,7 @@ async def _serve(
         connections_max=descriptors.client_limit(limit, options.maxConns),
         enforces_auth=front.enforces_auth,
         rate_limiter=RateLimiter(front.connection_rate_limit, world.clock.monotonic),
+        ends_on_disconnect=front.ends_on_disconnect,
         admission=servers.nodes[-1].admission_control(),  # in `psdb up`, that of the shard
     )
     try:

@@ -101,7 +101,12 @@ class SimNode:
             node.store_options = self.store_options
             node.connect = lambda host: connect_over_network(world, host)
         await node.start()
-        server = Server(world, node.handler, admission=node.admission_control())
+        server = Server(
+            world,
+            node.handler,
+            admission=node.admission_control(),
+            ends_on_disconnect=node.ends_on_disconnect,
+        )
         node.server = server
         port = await server.listen("0.0.0.0", self.port)
         node.host = f"{self.name}:{port}"

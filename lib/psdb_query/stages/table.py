@@ -250,6 +250,11 @@ def row_of(element: object) -> StageDefinition:
     return STAGES.get(name) or StageDefinition(None)
 
 
+def has_output_stage(pipeline: object) -> bool:
+    """Return whether a pipeline that is not yet validated ends with `$out` or `$merge`."""
+    return type(pipeline) is list and bool(pipeline) and row_of(pipeline[-1]).writes
+
+
 def find_stage(name: str) -> StageDefinition:
     """Return the row of a stage.
 

@@ -23,6 +23,7 @@ class SharedCommand(NamedTuple):
     fields: tuple[Field, ...]
     target: str = "any"
     strict: bool = True
+    ends_on_disconnect: bool = False
 
 
 _SEARCH_INDEX: Final = (Field("id", "string"), Field("name", "string"))
@@ -83,6 +84,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("routerStages", "objects"),
             Field(ORIGINAL_SHAPE_HASH, "string"),
         ),
+        ends_on_disconnect=True,
     ),
     "bulkWrite": SharedCommand(
         "Insert, update and delete in several collections.",
@@ -118,6 +120,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("fields", "any"),
         ),
         target="collection",
+        ends_on_disconnect=True,
     ),
     "create": SharedCommand("Create a collection or a view.", CREATE),
     "createIndexes": SharedCommand(
@@ -195,6 +198,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("key", "string", required=True),
         ),
         target="collection",
+        ends_on_disconnect=True,
     ),
     "drop": SharedCommand("Drop a collection.", (Field("collectionUUID", "uuid"),)),
     "dropAllRolesFromDatabase": SharedCommand("Drop all roles of a database.", ()),
@@ -240,6 +244,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("collectionUUID", "uuid"),
             Field(ORIGINAL_SHAPE_HASH, "string"),
         ),
+        ends_on_disconnect=True,
     ),
     "findAndModify": SharedCommand(
         "Update or remove one document and return it.",
@@ -300,6 +305,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("authorizedCollections", "bool"),
             Field("includePendingDrops", "safe bool"),
         ),
+        ends_on_disconnect=True,
     ),
     "listIndexes": SharedCommand(
         "List a collection's indexes.",
@@ -309,6 +315,7 @@ SHARED_COMMANDS: Final[dict[str, SharedCommand]] = {
             Field("includeBuildUUIDs", "safe bool"),
             Field("isTimeseriesNamespace", "bool"),
         ),
+        ends_on_disconnect=True,
     ),
     "listSearchIndexes": SharedCommand("List search indexes.", _SEARCH_INDEX, target="string"),
     "mapReduce": SharedCommand(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -211,16 +212,11 @@ _FIELDS = (
     Field("topologyVersion", "object"),
 )
 
+_hello_command = partial(
+    Command, run=hello, fields=_FIELDS, strict=False, quiet=True, ends_on_disconnect=True
+)
 COMMANDS = (
-    Command(
-        "hello",
-        hello,
-        _FIELDS,
-        strict=False,
-        api_v1=True,
-        quiet=True,
-        help="Describe this server's role and limits.",
-    ),
-    Command("isMaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy name of hello."),
-    Command("ismaster", hello, _FIELDS, strict=False, quiet=True, help="The legacy name of hello."),
+    _hello_command("hello", api_v1=True, help="Describe this server's role and limits."),
+    _hello_command("isMaster", help="The legacy name of hello."),
+    _hello_command("ismaster", help="The legacy name of hello."),
 )

@@ -121,6 +121,8 @@ class Command(Struct, frozen=True, dict=True):
         strict: Rejects unknown fields, as most MongoDB commands do.
         test_only: Exists only with `enableTestCommands`.
         quiet: Is omitted from the slow-query log.
+        ends_on_disconnect: Is interrupted when its client leaves, as in MongoDB. Every other
+            command finishes, and so does a pipeline that writes.
         forwarded: A router forwards it, and the receiving shard validates its fields.
         passes_lock: Is not blocked by the `fsync` lock. Such a command sets `writes` only so that
             its reply waits for the log: it either just reads, or checks the lock itself before
@@ -146,6 +148,7 @@ class Command(Struct, frozen=True, dict=True):
     strict: bool = True
     test_only: bool = False
     quiet: bool = False
+    ends_on_disconnect: bool = False
     forwarded: bool = False
     passes_lock: bool = False
     defers_replacements: bool = False

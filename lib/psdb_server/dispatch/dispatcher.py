@@ -17,6 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.large_requests import as_large_request, retain
 from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
+from psdb_query.stages.table import has_output_stage
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.dispatch import exhaust, op_query, replies
@@ -81,6 +82,14 @@ class CommandNode(NodeBase):
         return hosted(
             as_large_request(work, release_later) if len(message.raw) >= LARGE_BYTES else work
         )
+
+    def ends_on_disconnect(self, connection: Connection, message: Message) -> bool:
+        """Return whether a message ends when its client leaves. Raises if it is invalid."""
+        body = message.decoded or decode_body(message.body)
+        command = self.parser.find_command(next(iter(body), ""))
+        if connection.kind is PeerKind.SERVER and command.name.startswith("_"):
+            return True  # a step of a protocol between servers, which its sender repeats
+        return command.ends_on_disconnect and not has_output_stage(body.get("pipeline"))
 
     @pausable
     async def _handle(self, connection: Connection, message: Message) -> bytes | Stream | None:

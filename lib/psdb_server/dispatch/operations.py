@@ -6,8 +6,8 @@ steps, never after elapsed time, because CPU work takes no time in the simulator
 
 An operation that waits for another server calls nothing, so a watchdog backs up the checks. If an
 operation is still running `GRACE_SECONDS` after its deadline or after `killOp`, its task is
-canceled, as on a disconnect. No wait therefore needs a time limit of its own, and work that must
-outlive its client runs in another task.
+canceled. No wait therefore needs a time limit of its own, and work that must outlive an
+interruption runs in another task.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_query.stages.table import row_of
+from psdb_query.stages.table import has_output_stage
 from psdb_server.peers.topology import PRIMARY, SECONDARY, ReplicaSet, Server
 from psdb_server.sessions.transactions import ENDING
 
@@ -142,8 +142,7 @@ def preference_of(body: Document) -> Preference:
 
 def _writes(body: Document) -> bool:
     """Return whether a pipeline ends with `$out` or `$merge` and so needs the primary."""
-    pipeline: Any = body.get("pipeline")
-    return type(pipeline) is list and bool(pipeline) and row_of(pipeline[-1]).writes
+    return has_output_stage(body.get("pipeline"))
 
 
 def only_reads(body: Document) -> bool:

@@ -162,7 +162,12 @@ class _FaultyConnection(asyncio.Protocol):
         self._ended = True
         self._transport.abort()
 
-    close = abort
+    def close(self) -> None:
+        self._ended = True
+        self._transport.close()
+
+    def is_closing(self) -> bool:
+        return self._transport.is_closing()
 
     # Fault handling.
 

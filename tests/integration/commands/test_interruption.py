@@ -120,10 +120,13 @@ def test_long_work_is_interrupted(server: Server, things: Collection[Doc], name:
 
     gone = RawClient(("127.0.0.1", server.port))
     gone.send(command(name, comment=f"gone {name}"))
-    wait_until(
+    (row,) = wait_until(
         lambda: running(things, f"gone {name}"), seconds=BOUND_SECONDS, interval=0.002, strict=True
     )
     gone.close()
+    if next(iter(WORK[name])) not in ("aggregate", "count", "distinct", "find"):
+        assert running(things, f"gone {name}")
+        things.database.client.admin.command("killOp", op=row["opid"])
     wait_until(
         lambda: not running(things, f"gone {name}"),
         seconds=BOUND_SECONDS,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import re
+from types import SimpleNamespace
 from typing import Any
 
 import bson
@@ -14,7 +15,7 @@ from psdb_wire import states
 from psdb_wire.connection import Connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg
 from psdb_wire.server import Server, ServerConnection
-from psdb_wire.states import CLOSE, CLOSED, CLOSING, DISCONNECT, IDLE, PHASES, PeerKind
+from psdb_wire.states import CLOSE, CLOSED, CLOSING, DISCONNECT, PHASES, WAITING, PeerKind
 from support.logs import ListLog
 
 EMPTY = bson.encode({})
@@ -32,7 +33,7 @@ def test_the_table_is_described() -> None:
 
 
 def test_each_phase_can_be_reached_and_left() -> None:
-    reached = {IDLE.name}
+    reached = {WAITING.name}
     for _ in PHASES:
         reached |= {
             after.name
@@ -151,7 +152,9 @@ def test_every_transition_is_in_the_table(world: Any, attach: Any, log: ListLog)
 
     async def live(seed: int) -> None:
         handler = Handler(random.Random(seed))
-        server = Server(world, handler)
+        server = Server(
+            world, handler, rate_limiter=SimpleNamespace(reserve=lambda: seed % 2 * 1e-6)
+        )
         life = Life(seed, server, handler, attach)
         async with asyncio.timeout(10):
             await life.run()

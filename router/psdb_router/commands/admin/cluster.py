@@ -221,6 +221,7 @@ COMMANDS = (
         ),
         admin_only=True,
         api_v1=True,
+        ends_on_disconnect=True,
         help="List the databases of all shards.",
     ),
     Command("listShards", list_shards, admin_only=True, help="List the shards."),

@@ -418,6 +418,7 @@ COMMANDS = (
         admin_only=True,
         api_v1=True,
         secondary_ok=False,
+        ends_on_disconnect=True,
         help="List databases.",
     ),
     Command(
