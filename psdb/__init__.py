@@ -10,7 +10,7 @@ from psdb_base.version import PSDB_VERSION as __version__
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
-    from psdb import testing  # noqa: F401
+    from psdb import driver, testing  # noqa: F401
     from psdb.embedded.async_client import PendingClient
     from psdb.embedded.client import EmbeddedClient
 else:

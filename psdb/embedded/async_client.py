@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any
 
-from pymongo import AsyncMongoClient, timeout
+from pymongo import timeout
 
+from psdb.driver import AsyncMongoClient
 from psdb.embedded import holding
 from psdb.embedded.client import CLOSE_SECONDS
 from psdb.embedded.lease import Lease, acquire

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from pymongo import MongoClient, timeout
+from pymongo import timeout
 
+from psdb.driver import MongoClient
 from psdb.embedded import holding
 from psdb.embedded.lease import Lease
 

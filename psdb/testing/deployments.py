@@ -11,6 +11,7 @@ from itertools import zip_longest
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
+import psdb
 from psdb.testing import open_clients
 from psdb.testing.clock import Clock
 from psdb.testing.control import DeploymentError, GoneError, order, path
@@ -231,7 +232,7 @@ class Deployment:
         PyMongo's 10,000, so that the client notices a fault quickly.
         """
         options = {"heartbeatFrequencyMS": HEARTBEAT_MS, **options}
-        client: MongoClient[dict[str, Any]] = libraries.pymongo.MongoClient(self.uri, **options)
+        client: MongoClient[dict[str, Any]] = psdb.driver.MongoClient(self.uri, **options)
         self._clients.append(client)
         return client
 
@@ -244,9 +245,7 @@ class Deployment:
         if not hasattr(libraries.pymongo, "AsyncMongoClient"):
             raise DeploymentError("async_client() needs pymongo 4.9 or newer")
         options = {"heartbeatFrequencyMS": HEARTBEAT_MS, **options}
-        client: AsyncMongoClient[dict[str, Any]] = libraries.pymongo.AsyncMongoClient(
-            self.uri, **options
-        )
+        client: AsyncMongoClient[dict[str, Any]] = psdb.driver.AsyncMongoClient(self.uri, **options)
         self._async_clients.append(client)
         return client
 

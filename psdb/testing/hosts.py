@@ -15,10 +15,12 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qsl, quote
 
 import pymongo
-from pymongo import MongoClient, ReadPreference, monitoring
+from pymongo import ReadPreference, monitoring
 from pymongo.errors import AutoReconnect, PyMongoError, ServerSelectionTimeoutError
 from pymongo.server_description import ServerDescription
 
+from psdb import driver
+from psdb.driver import MongoClient
 from psdb.testing.deployments import HEARTBEAT_MS, Deployment
 from psdb.testing.leftovers import Address, Undo
 
@@ -76,9 +78,7 @@ class Host:
     @contextlib.asynccontextmanager
     async def async_client(self) -> AsyncIterator[AsyncMongoClient[dict[str, Any]]]:
         closer = _LoopCloser()
-        closer.client = pymongo.AsyncMongoClient(
-            self.uri, **self._options, event_listeners=[closer]
-        )
+        closer.client = driver.AsyncMongoClient(self.uri, **self._options, event_listeners=[closer])
         try:
             yield closer.client
         finally:

@@ -230,3 +230,28 @@ def test_pytest_6(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     output = run(tmp_path, *flags, "--psdb-forbid-scans", tests=tests)
     assert "Queries scanned a whole collection" in output
     assert "1 failed, 1 passed" in output
+
+
+MOCKING = """
+from unittest import mock
+import psdb, pytest
+
+@pytest.fixture
+def mocked():
+    with mock.patch("pymongo.MongoClient"), mock.patch("pymongo.mongo_client.MongoClient"):
+        yield
+
+def test_during(mocked, mongo_db, psdb_standalone, tmp_path):
+    assert mongo_db.a.find_one() is None
+    assert psdb_standalone.client().x.a.find_one() is None
+    with psdb.open(tmp_path) as client:
+        assert client.x.a.find_one() is None
+
+def test_afterward(mongo_client, mongo_db):
+    assert mongo_client.x.a.find_one() is None
+    assert mongo_db.a.find_one() is None
+"""
+
+
+def test_clients_are_real_although_a_test_mocks_the_driver(tmp_path: Path) -> None:
+    assert "2 passed" in run(tmp_path, "--psdb-deployment=standalone", tests=MOCKING)
