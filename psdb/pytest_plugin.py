@@ -20,6 +20,7 @@ import contextlib
 import itertools
 import os
 import re
+import sys
 import warnings
 from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
@@ -131,6 +132,17 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "psdb_allow_scans: exempt a test from --psdb-forbid-scans")
     config.addinivalue_line("markers", "psdb_seed(*directories): fill mongo_db from their files")
     _watch_scans(config)
+    _yield_to_other_plugins(config)
+
+
+def _yield_to_other_plugins(config: pytest.Config) -> None:
+    """Let the fixtures of every other plugin override those of the same name here.
+
+    When the session starts, pytest replays the plugins' registrations to collect their fixtures,
+    and the last definition wins. Only pluggy's private record of them can change that order.
+    """
+    registrations = getattr(config.hook.pytest_plugin_registered, "_call_history", [])
+    registrations.sort(key=lambda call: call[0]["plugin"] is not sys.modules[__name__])
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:

@@ -225,6 +225,7 @@ def test_pytest_6(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         "def test_it(mongo_db): mongo_db.c.insert_one({})"
     )
     flags = ("-p", "psdb.pytest_plugin", "--psdb-deployment=standalone")
+    check_overriding(tmp_path, *flags)
     assert "2 passed" in run(tmp_path, *flags, tests=tests)
     tests += "; mongo_db.c.find_one({'a': 1})"
     output = run(tmp_path, *flags, "--psdb-forbid-scans", tests=tests)
@@ -255,3 +256,26 @@ def test_afterward(mongo_client, mongo_db):
 
 def test_clients_are_real_although_a_test_mocks_the_driver(tmp_path: Path) -> None:
     assert "2 passed" in run(tmp_path, "--psdb-deployment=standalone", tests=MOCKING)
+
+
+OWN_FIXTURES = """
+import pytest
+
+@pytest.fixture(name="mongo_client")
+def client():
+    return "own"
+
+@pytest.fixture
+def mongo_uri(mongo_uri):
+    return mongo_uri.partition(":")[0]
+"""
+
+
+def check_overriding(directory: Path, *flags: str) -> None:
+    (directory / "own.py").write_text(OWN_FIXTURES)
+    tests = "def test_it(mongo_client, mongo_uri): assert mongo_client + mongo_uri == 'ownmongodb'"
+    assert "1 passed" in run(directory, "-p", "own", *flags, tests=tests)
+
+
+def test_an_earlier_plugin_overrides_the_fixtures(tmp_path: Path) -> None:
+    check_overriding(tmp_path, "--psdb-deployment=standalone")
