@@ -35,6 +35,7 @@ def run(options: argparse.Namespace) -> int:
     ) as client:
         client.admin.command("ping")  # fails at once, instead of at the first command
         session = Session(client, list(options.addresses))
+        session.db = getattr(options.addresses, "database", "") or session.db
         if interactive:
             session.confirm = _confirm
             sys.stdout.write("PSDB shell. Type `help` for a list of commands, or Ctrl-D to exit.\n")

@@ -28,7 +28,7 @@ _OPTIONS: Final = {
 class Addresses(list[str]):
     """A list of `host:port`. `login` has the `MongoClient` arguments for credentials and TLS."""
 
-    set_name = ""
+    set_name = database = ""
 
     def __init__(self, addresses: Iterable[str], login: dict[str, str | bool]) -> None:
         super().__init__(addresses)
@@ -36,7 +36,7 @@ class Addresses(list[str]):
 
 
 def addresses_of(text: str) -> Addresses:
-    """Parse a seed list. Only a URI's hosts, credentials, TLS options and set name are used.
+    """Parse a seed list. Of a URI's options, only credentials, TLS and the set name are used.
 
     The port defaults to 27017. Raises ValueError if an address is malformed.
     """
@@ -45,6 +45,7 @@ def addresses_of(text: str) -> Addresses:
     found = Addresses((_with_port(host, text) for host in hosts.split(",")), _login(user, rest))
     options = {name.lower(): value for name, value in parse_qsl(rest.partition("?")[2])}
     found.set_name = options.get("replicaset", "")
+    found.database = unquote_plus(rest.partition("?")[0])
     return found
 
 

@@ -89,14 +89,21 @@ def test_unsupported_constructs_are_rejected(text: str, why: str) -> None:
     assert why in str(failure.value)
 
 
-def typed(server: Server, *lines: str) -> subprocess.CompletedProcess[str]:
+def typed(server: Server, *lines: str, path: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "psdb", "shell", server.uri],
+        [sys.executable, "-m", "psdb", "shell", server.uri + path],
         input="\n".join(lines),
         text=True,
         capture_output=True,
         timeout=60,
     )
+
+
+@pytest.mark.workload
+def test_the_shell_starts_in_the_database_of_its_uri(server: Server) -> None:
+    typed(server, "use parcels", "insert {_id: 1}", path="from%2Duri?tls=false")
+    with MongoClient(server.uri) as client:
+        assert list(client["from-uri"].parcels.find()) == [{"_id": 1}]
 
 
 def test_every_command(server: Server) -> None:
