@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, field
@@ -21,6 +22,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.peers.shards import Shard
 from psdb_world.background import BackgroundTasks
+from psdb_world.futures import shield
 
 GRACE_SECONDS: Final = 0.25
 COMMANDS_MAX: Final = 1000
@@ -56,7 +58,7 @@ class Housekeeping:
         delivery = self._start(shard, db, command)
         if delivery is None or _is_down(shard) or (backlog := self._backlogs[shard]).is_late:
             return None
-        await asyncio.wait([delivery], timeout=GRACE_SECONDS)
+        await _wait_briefly(delivery)
         backlog.is_late = not delivery.done()
         return None if backlog.is_late else delivery.result()
 
@@ -73,7 +75,7 @@ class Housekeeping:
         deliveries = [self._start(shard, "admin", command) for shard in shards]
         for shard, delivery in zip(shards, deliveries, strict=True):
             while delivery is not None and not delivery.done() and not _is_down(shard):
-                await asyncio.wait([delivery], timeout=GRACE_SECONDS)
+                await _wait_briefly(delivery)
         if not all(one is not None and one.done() and one.result() for one in deliveries):
             raise MongoError(Code.HOST_UNREACHABLE, "Failed to kill on some hosts")
 
@@ -83,7 +85,7 @@ class Housekeeping:
         Such work is never dropped. It needs no bound, because it replaces what it closes.
         """
         task = self._tasks.keep(work)
-        await asyncio.wait([task], timeout=GRACE_SECONDS)
+        await _wait_briefly(task)
         if task.done():
             task.result()
 
@@ -112,6 +114,13 @@ class Housekeeping:
             return reply
 
         return self._tasks.keep(deliver())
+
+
+async def _wait_briefly(task: asyncio.Task[Any]) -> None:
+    """Wait until a task or the grace period ends. The task keeps running, and keeps its error."""
+    with suppress(TimeoutError, MongoError):
+        async with asyncio.timeout(GRACE_SECONDS):
+            await shield(task)
 
 
 def _is_down(shard: Shard) -> bool:
