@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_store.engine import Engine
 from psdb_store.options import StoreOptions
 from psdb_store.records.collection import Collection

@@ -25,7 +25,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.node import Node
-from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage

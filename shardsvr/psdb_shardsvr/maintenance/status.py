@@ -9,7 +9,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.mongodb_versions import Version
 from psdb_shardsvr.catalog import compatibility
-from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
 from psdb_shardsvr.transactions.metrics import TransactionMetrics
 from psdb_store.engine import Engine

@@ -12,7 +12,7 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.numpy_support import has_numpy
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.parameters import Parameters
-from psdb_shardsvr.concurrency.fsync_lock import FsyncLock
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.search.environment import Environment
 from psdb_shardsvr.search.pages import SearchCache
 from psdb_store.engine import Engine
