@@ -279,6 +279,7 @@ REMOVED: Final = {
 UNLISTED: Final = {
     "commands": (
         "psdbHealth",
+        "psdbRelay",
         "psdbRecoverStranded",
         "analyze",
         "coordinateCommitTransaction",

@@ -172,7 +172,7 @@ def clear(session: Session, _text: str) -> Iterator[str]:
 
 def workers(session: Session, _text: str) -> Iterator[str]:
     """Show the servers with their roles, replication lag and chunk counts."""
-    report = status.collect_from_first(session.addresses)
+    report = status.try_collect(session.addresses)
     yield status.render(report) if report is not None else "no server responded"
 
 

@@ -1,59 +1,114 @@
-"""The findings of a deployment, which `psdb status` requests from its servers."""
+"""The requests of `psdb status` to single servers, which run concurrently.
+
+PyMongo blocks, and a request to a router can wait long for a shard. Each request therefore runs on
+a daemon thread, which the command can abandon when its time is up.
+"""
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
-from typing import Final
+import asyncio
+import contextvars
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any, Final, TypeVar
 
 from pymongo import MongoClient
-from pymongo.errors import OperationFailure, PyMongoError
+from pymongo.errors import NetworkTimeout, OperationFailure, PyMongoError
 
 from psdb.cli.messages import error_summary
+from psdb.tools.connecting import direct_client
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 from psdb_server.diagnostics import findings
-from psdb_server.diagnostics.findings import CHECK_SECONDS, Finding
+from psdb_server.diagnostics.findings import CHECK_SECONDS, Finding, Kind
+from psdb_server.diagnostics.survey import HELLO_SECONDS, Answer
 
-REPLY_MS: Final = int(2000 * CHECK_SECONDS)
+T = TypeVar("T")
+_REPLY_MS: Final = int(2000 * CHECK_SECONDS)
 """The socket timeout that a check through a router needs."""
+_LOGIN_SECONDS: Final = 3.5
+_CLOSE_SECONDS: Final = 0.2
 
 
-def ask(clients: dict[str, MongoClient[Document]], *, check: bool) -> Document:
-    """Return `writable` and `findings`, given direct clients of a router or of one set's members.
+async def in_thread(function: Callable[..., T], *arguments: Any) -> T:
+    future: Future[T] = Future()
 
-    `writable` is None if the server that decides it has no `psdbHealth`.
-    """
-    with ThreadPoolExecutor(len(clients)) as pool:
-        replies = list(pool.map(partial(_ask, check=check), clients, clients.values()))
-    answered = [reply for reply in replies if "writable" in reply]
-    answers, found = [reply["writable"] for reply in answered], findings.of_set(answered)
-    named = {one.member for one in found}
-    for one in findings.of_set([reply for reply in replies if "writable" not in reply]):
-        # The others know a silent member's cause better, and an arbiter has no users.
-        if one.member not in named and not (answered and one.kind == "refusedLogin"):
-            found.append(one)
-    writable = any(answers) or (None if None in answers else False)
-    return {"writable": writable, "findings": findings.documents(found)}
+    def run() -> None:
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(function(*arguments))
+            except Exception as error:  # noqa: BLE001 -- the caller receives it
+                future.set_exception(error)
+
+    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
+    return await asyncio.wrap_future(future)
 
 
-def _ask(address: str, client: MongoClient[Document], *, check: bool) -> Document:
-    try:
+class Servers:
+    """The direct clients of one report. `errors` has the failed greetings, by address."""
+
+    def __init__(self) -> None:
+        self._clients: dict[tuple[str, bool], MongoClient[Document]] = {}
+        self.errors: dict[str, PyMongoError] = {}
+
+    def client(self, address: str, *, logs_in: bool = True) -> MongoClient[Document]:
+        if (address, logs_in) not in self._clients:
+            self._clients[address, logs_in] = direct_client(
+                address, int(1000 * HELLO_SECONDS), logs_in=logs_in, socketTimeoutMS=_REPLY_MS
+            )
+        return self._clients[address, logs_in]
+
+    async def run(self, address: str, command: Document, *, logs_in: bool = True) -> Document:
+        return await in_thread(self.client(address, logs_in=logs_in).admin.command, command)
+
+    async def greet(self, address: str) -> Answer:
+        """Return a server's role, even if it refuses the login."""
+        hello: Document = {}
         try:
-            return client.admin.command("psdbHealth", check=check)
-        except OperationFailure as error:
-            if error.code != Code.COMMAND_NOT_FOUND:
-                raise
-        return {"writable": None if client.admin.command("hello")["isWritablePrimary"] else False}
-    except PyMongoError as error:
-        return {"findings": findings.documents([of_error(address, error)])}
+            async with asyncio.timeout(_LOGIN_SECONDS):
+                return Answer.of(address, await self.run(address, {"hello": 1}), {})
+        except TimeoutError:
+            reason = (
+                f"{address}: the login does not finish; a router needs its config servers for it"
+            )
+            self.errors[address] = NetworkTimeout(reason)
+            remedy = "Run psdb status on the config servers, and check this server's load"
+            return Answer(address, failure=Finding(Kind.REFUSED_LOGIN, address, reason, remedy))
+        except PyMongoError as error:
+            self.errors[address] = error
+        if isinstance(self.errors[address], OperationFailure):
+            with suppress(PyMongoError):
+                hello = await self.run(address, {"hello": 1}, logs_in=False)
+        return Answer(address, hello, of_error(address, self.errors[address]))
+
+    async def examine(self, greeted: Answer, *, check: bool) -> Answer:
+        """Add a server's findings to its greeting."""
+        address = greeted.address
+        try:
+            health = await self.run(address, {"psdbHealth": 1, "check": check})
+        except PyMongoError as error:
+            if getattr(error, "code", None) == Code.COMMAND_NOT_FOUND:  # MongoDB, or version 0.4.0
+                return greeted
+            return Answer(address, greeted.hello, of_error(address, error))
+        return Answer.of(address, greeted.hello, health)
+
+    async def close(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_CLOSE_SECONDS):
+                await asyncio.gather(*(in_thread(one.close) for one in self._clients.values()))
 
 
 def of_error(address: str, error: PyMongoError) -> Finding:
     """Explain why a server has not answered this program."""
-    reason = error_summary(error)
-    if getattr(error, "code", None) in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED):
+    reason, code = error_summary(error), getattr(error, "code", None)
+    if code in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED):
         remedy = "Log in as a user of this server who has the role clusterMonitor"
-        return Finding("refusedLogin", address, f"the login is refused: {reason}", remedy)
+        return Finding(Kind.REFUSED_LOGIN, address, f"the login is refused: {reason}", remedy)
+    if code == Code.TOO_MANY_LOGICAL_SESSIONS:
+        return findings.session_limit(address)
+    if refusal := findings.of_refusal(address, reason):
+        return refusal
     remedy = "Start the server, or run this command where its name resolves and its port is open"
-    return Finding("unreachable", address, f"it does not answer this program: {reason}", remedy)
+    return Finding(Kind.UNREACHABLE, address, f"it does not answer this program: {reason}", remedy)

@@ -41,6 +41,7 @@ from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.middleware import Admission, Middleware, MiddlewareStack
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
+from psdb_server.node_findings import of_server
 from psdb_server.peers.pools import pool_counts
 from psdb_server.peers.replica_set import ReplicaSetShard
 from psdb_server.peers.shards import CONFIG_IN_PROCESS, Shard
@@ -225,7 +226,10 @@ class Router(Node):
         return statistics_of(self.routing.channels())
 
     def findings(self) -> list[Finding]:
-        return list(reachability.findings(self.routing, self.world.network, self.host))
+        return [
+            *reachability.findings(self.routing, self.world.network),
+            *of_server(self, self.host),
+        ]
 
     def status_sections(self) -> Document:
         return {"sharding": {"configsvrConnectionString": self.config_host}}

@@ -19,12 +19,13 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_server.diagnostics.findings import ERROR, WARNING, Finding
+from psdb_server.diagnostics.findings import Finding, outside_set
 from psdb_server.dispatch import classification
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
+from psdb_server.node_findings import of_server
 from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
@@ -42,7 +43,7 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.core.storage_findings import of_storage
-from psdb_shardsvr.maintenance import profiler, status, ttl
+from psdb_shardsvr.maintenance import member_findings, profiler, status, ttl
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.maintenance.backups import Backups
 from psdb_shardsvr.maintenance.profiler import Profiler, ProfileWriter
@@ -86,6 +87,7 @@ from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
+    from psdb_server.diagnostics.survey import Report
     from psdb_shardsvr.fast_path.base import FastPathContext
     from psdb_shardsvr.pipelines.merge import MergeExecutor
     from psdb_shardsvr.pipelines.out import OutExecutor
@@ -544,15 +546,33 @@ class Member(Node):
     def findings(self) -> list[Finding]:
         service = self._replication_service
         host = self.host if service is None else service.replica_set.own_host
-        alone = of_storage(self.engine, host, "no other member has data")
-        found = list(alone) if service is None else service.findings()
-        if self.fsync_lock.locks:
-            blocked, severity = ("writes", ERROR) if self.is_primary else ("replication", WARNING)
-            cause, remedy = f"fsyncLock blocks its {blocked}", "Unlock it once the copy is complete"
-            found.append(
-                Finding("fsyncLocked", host, cause, remedy, severity, "db.fsyncUnlock()", host)
+        engine, world = self.engine, self.world
+        if service is None:
+            found = [
+                *of_storage(engine, host, "no other member has data"),
+                *self.lock_findings(host),
+            ]
+            found += [outside_set(host)] if engine.state.memberships else []
+        else:
+            found = service.findings()
+        found += [*of_server(self, host), *member_findings.of_space(world.disk, engine, host)]
+        if self.is_primary and not self.is_config_server:
+            found += member_findings.of_settings(
+                self.settings, self.replication, self.identity, host
             )
-        return found
+            sections = self.sharding.sections
+            found += member_findings.of_locks(
+                engine, self.transactions, sections, world.clock, host
+            )
+        return service.with_logins(found) if service and self.enforces_auth else found
+
+    def lock_findings(self, host: str) -> list[Finding]:
+        return list(member_findings.of_fsync_lock(self.fsync_lock, self.replication, host))
+
+    async def report(self) -> Report | None:
+        """Return this member's place in its replica set, for a survey."""
+        service = self._replication_service
+        return None if service is None else await service.report()
 
     def server_identity(self) -> Identity:
         replica_set = self.replica_set

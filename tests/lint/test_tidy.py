@@ -170,6 +170,7 @@ BANNED_IMPORTS = {
         | DASHBOARD
         | SYNC
         | {"psdb/container/initdb.py", "psdb/launch/activity.py", "psdb/launch/system_log.py"}
+        | {"psdb/tools/health.py"}
     ),
     "time": REAL_WORLD | NOTATION | CLIENTS | SCRIPTS,
     "uuid": set(),

@@ -28,3 +28,8 @@ def split_address(address: str) -> tuple[str, int]:
             f'Port number "{port}" is not valid, parsing HostAndPort from "{address}"',
         )
     return host.strip("[]"), int(port)
+
+
+def is_loopback(address: str) -> bool:
+    name = address.rpartition(":")[0].strip("[]").lower()
+    return name in ("localhost", "::1") or name.startswith("127.")

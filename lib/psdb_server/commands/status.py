@@ -16,6 +16,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.certificates import name_of
 from psdb_query.filters.operands import is_true
 from psdb_server.diagnostics import findings, process_info
 from psdb_server.dispatch.command import Command, Reply, Request
@@ -196,6 +197,15 @@ def _metrics(node: Node) -> Document:
     }
 
 
+def _security(node: Node) -> Document:
+    if (tls := node.world.tls) is None:
+        return {}
+    return {
+        "SSLServerSubjectName": name_of(tls.certificate.subject),
+        "SSLServerCertificateExpirationDate": DatetimeMS(tls.certificate.expires),
+    }
+
+
 def _transactions(node: Node) -> Document:
     """Return the retry counters, and zeroed transaction counters that a role overrides."""
     names = (
@@ -234,6 +244,7 @@ _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
     "network": _network,
     "opLatencies": lambda node: node.operations.counters.latencies(),
     "opcounters": lambda node: node.operations.counters.operations(),
+    "security": _security,
     "transactions": _transactions,
 }
 

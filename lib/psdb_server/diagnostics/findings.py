@@ -1,12 +1,16 @@
 """Findings: the problems that a server can name, each with its cause and its remedy.
 
-`Node.findings` is their only source. `replSetGetStatus`, `serverStatus`, the metrics, the log,
-`psdb status` and the dashboard all present that list.
+`Node.findings` returns what one server knows, which `replSetGetStatus`, `serverStatus`, the metrics
+and the log present. That view may be stale, so it never has a command that changes a configuration.
+`psdb status` and routers add those, after a `survey` of all servers and a `verdict` on the answers.
 """
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterable
+from enum import StrEnum
 from typing import Final
 
 import msgspec
@@ -22,16 +26,82 @@ ERROR: Final = "error"
 WARNING: Final = "warning"
 CHECK_SECONDS: Final = 15.0
 """How long `psdbHealth` waits for its test write, which a slow disk must be able to finish."""
+REFERRAL: Final = ". For a command, run psdb status with the addresses of all members"
+"""The end of a remedy that depends on what the other servers know."""
+
+
+class Kind(StrEnum):
+    """The kinds of findings. Each needs a test of its remedy, and a row in the monitoring guide."""
+
+    CLOCK_SKEW = "clockSkew"
+    CONFLICTING_SETS = "conflictingSets"
+    CONNECTION_LIMIT = "connectionLimit"
+    CRITICAL_SECTION = "criticalSection"
+    DAMAGE_WITHOUT_SOURCE = "damageWithoutSource"
+    EXPIRING_CERTIFICATE = "expiringCertificate"
+    FAILED_DISK = "failedDisk"
+    FAIL_POINT = "failPoint"
+    FILLING_ARBITER = "fillingArbiter"
+    FILLING_DISK = "fillingDisk"
+    FOREIGN_DATA = "foreignData"
+    FSYNC_LOCKED = "fsyncLocked"
+    FULL_ARBITER = "fullArbiter"
+    FULL_DISK = "fullDisk"
+    HEALING = "healing"
+    IDLE_TRANSACTION = "idleTransaction"
+    INVALID_CERTIFICATE = "invalidCertificate"
+    LAG_NEAR_JOURNAL_END = "lagNearJournalEnd"
+    LOST_VOTERS = "lostVoters"
+    MISPLACED_DIRECTORY = "misplacedDirectory"
+    NEEDS_SYNC = "needsSync"
+    NOT_INITIATED = "notInitiated"
+    NO_COMMIT = "noCommit"
+    NO_MAJORITY = "noMajority"
+    NO_PRIMARY = "noPrimary"
+    NO_SHARDS = "noShards"
+    OLD_VERSION = "oldVersion"
+    OUTSIDE_SET = "outsideSet"
+    PARTITIONED = "partitioned"
+    REFUSED_CONNECTION = "refusedConnection"
+    REFUSED_LOGIN = "refusedLogin"
+    REMOVED = "removed"
+    REPLACED_DIRECTORY = "replacedDirectory"
+    SESSION_LIMIT = "sessionLimit"
+    STALLED_DISK = "stalledDisk"
+    STANDALONE_WRITES = "standaloneWrites"
+    UNDECIDED_TRANSACTION = "undecidedTransaction"
+    UNMET_WRITE_CONCERN = "unmetWriteConcern"
+    UNREACHABLE = "unreachable"
+    UNREACHABLE_SET = "unreachableSet"
+    UNRESOLVED_NAME = "unresolvedName"
+    WRITES_BLOCKED = "writesBlocked"
+    WRONG_ADDRESS = "wrongAddress"
+    WRONG_SERVER = "wrongServer"
+
+
+SILENT: Final = (Kind.UNREACHABLE, Kind.UNRESOLVED_NAME)
+_SETTING_COMMANDS: Final[dict[str, Document]] = {
+    Kind.UNMET_WRITE_CONCERN: {
+        "setDefaultRWConcern": 1,
+        "defaultWriteConcern": {"w": "majority"},
+        "writeConcern": {"w": "majority"},
+    },
+    Kind.WRITES_BLOCKED: {"setUserWriteBlockMode": 1, "global": False},
+}
+"""The remedies that change a cluster-wide setting, which a shard must leave to a router."""
+_CERTIFICATE: Final = re.compile(r"\[SSL: \w*(CERTIFICATE|UNKNOWN_CA)")
+_CLOSED: Final = re.compile(r"connection (to \S+ )?closed|reset by peer|Broken pipe|EOF")
 
 
 class Finding(msgspec.Struct, frozen=True, rename="camel"):
     """One problem.
 
     Attributes:
-        kind: A stable name, for programs and metrics.
+        kind: A `Kind`, or one that only a later release knows.
         member: The address of the server concerned, or the name of a whole set.
         command: The `mongosh` command that `remedy` refers to, if any.
         run_on: The address at which to run it.
+        loses: For a destructive command, the writes that it discards.
     """
 
     kind: str
@@ -41,6 +111,7 @@ class Finding(msgspec.Struct, frozen=True, rename="camel"):
     severity: str = WARNING
     command: str = ""
     run_on: str = ""
+    loses: str = ""
 
     @property
     def advice(self) -> str:
@@ -48,6 +119,26 @@ class Finding(msgspec.Struct, frozen=True, rename="camel"):
 
     def with_severity(self, *, stops_writes: bool) -> Finding:
         return msgspec.structs.replace(self, severity=ERROR if stops_writes else WARNING)
+
+    def without_command(self) -> Finding:
+        return msgspec.structs.replace(self, command="", run_on="", loses="")
+
+    def with_setting_command(self, host: str) -> Finding:
+        """Add the command, if the remedy is to change a setting that `host` administers."""
+        if (command := _SETTING_COMMANDS.get(self.kind)) is None:
+            return self
+        return msgspec.structs.replace(self, command=admin_command(**command), run_on=host)
+
+
+def literal(value: object) -> str:
+    """Return a value as JavaScript. Its field names must be identifiers."""
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{name}: {literal(one)}" for name, one in value.items()) + "}"
+    return f"[{', '.join(map(literal, value))}]" if isinstance(value, list) else json.dumps(value)
+
+
+def admin_command(**command: object) -> str:
+    return f"db.adminCommand({literal(command)})"
 
 
 def documents(findings: Iterable[Finding]) -> list[Document]:
@@ -61,21 +152,16 @@ def documents(findings: Iterable[Finding]) -> list[Document]:
 def parse(reply: Document) -> list[Finding]:
     """Return the findings in another server's reply."""
     try:
-        return msgspec.convert(reply.get("findings", []), list[Finding])
+        found = msgspec.convert(reply.get("findings", []), list[Finding])
     except msgspec.ValidationError:
         return []
+    return [one.without_command() if _is_unfounded(one) else one for one in found]
 
 
-def of_set(replies: list[Document]) -> list[Finding]:
-    """Combine the `psdbHealth` replies of a set's members. One without `writable` is a failure's.
-
-    If the set is writable, its primary knows best. An empty server knows least: it would advise
-    initiating a set that exists.
-    """
-    if any(reply.get("writable") for reply in replies):
-        replies = [reply for reply in replies if reply.get("writable", True)]
-    found = [finding for reply in replies for finding in parse(reply)]
-    return [one for one in found if one.kind != "notInitiated"] or found
+def _is_unfounded(finding: Finding) -> bool:
+    """Recognize the commands that version 0.5.0 advises from one server's view."""
+    is_force = "force: true" in finding.command and not finding.loses
+    return is_force or finding.kind in (Kind.NOT_INITIATED, Kind.UNREACHABLE_SET)
 
 
 def summary(findings: Iterable[Finding]) -> Document:
@@ -89,13 +175,49 @@ def of_connection(network: Network, address: str, error: MongoError) -> Finding:
     """Explain why another server cannot be reached."""
     if problem := network.resolver.problem(split_address(address)[0]):
         remedy = "Start that host, or correct its DNS record or the name server"
-        return Finding("unresolvedName", address, problem, remedy)
+        return Finding(Kind.UNRESOLVED_NAME, address, problem, remedy)
     if isinstance(error, WrongServerError):
         remedy = "Correct the DNS record, or stop that server and start the right one there"
-        return Finding("wrongServer", address, error.message, remedy)
+        return Finding(Kind.WRONG_SERVER, address, error.message, remedy)
     if error.code in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED):
         remedy = "Restart it with the same --keyFile and --clusterAuthMode as the other servers"
-        return Finding("refusedLogin", address, f"the login is refused: {error.message}", remedy)
+        return Finding(
+            Kind.REFUSED_LOGIN, address, f"the login is refused: {error.message}", remedy
+        )
     reason = error.message.removeprefix(f"{address}: ")
     remedy = "Start the server, or restore the network path to it"
-    return Finding("unreachable", address, f"it does not answer: {reason}", remedy)
+    if refusal := of_refusal(address, reason):
+        if refusal.kind == Kind.INVALID_CERTIFICATE:
+            return refusal
+        # An established connection also closes when its server exits.
+        remedy = f"Start the server if it has exited. {refusal.remedy}"
+    return Finding(Kind.UNREACHABLE, address, f"it does not answer: {reason}", remedy)
+
+
+def of_refusal(address: str, reason: str) -> Finding | None:
+    """Explain a connection error that shows a running server. Drivers keep only its text."""
+    if _CERTIFICATE.search(reason):
+        remedy = (
+            "Replace the expired or wrong certificate, or correct --tlsCAFile. Then restart the "
+            "server whose files have changed"
+        )
+        return Finding(Kind.INVALID_CERTIFICATE, address, f"TLS fails: {reason}", remedy)
+    if _CLOSED.search(reason):
+        remedy = (
+            "If its log has ID 22942, close clients or raise --maxConns. Otherwise check that both "
+            "sides have the same TLS settings, and valid certificates"
+        )
+        cause = f"it accepts connections, but closes them: {reason}"
+        return Finding(Kind.REFUSED_CONNECTION, address, cause, remedy)
+    return None
+
+
+def session_limit(host: str) -> Finding:
+    cause = "it has reached maxSessions, and refuses new sessions"
+    remedy = "Close the clients that leak sessions, or restart it with a higher maxSessions"
+    return Finding(Kind.SESSION_LIMIT, host, cause, remedy, ERROR)
+
+
+def outside_set(host: str) -> Finding:
+    cause = "it is a member of a replica set, but runs as a standalone"
+    return Finding(Kind.OUTSIDE_SET, host, cause, "Restart it with --replSet")

@@ -20,7 +20,8 @@ from psdb.dashboard.monitoring.server_monitor import KINDS, OwnReadCounter, Serv
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
 from psdb.tools import topology
 from psdb_base.documents.values import Document
-from psdb_server.diagnostics import findings
+from psdb_server.diagnostics import findings, verdict
+from psdb_server.diagnostics.survey import Answer
 
 POINTS_KEPT: Final = 300
 """The number of chart points kept, one per second."""
@@ -194,6 +195,12 @@ class ClusterMonitor:
         point["writeMs"] = _mean(total["writeMicros"], total["writes"])
         return point
 
+    def _findings(self) -> list[findings.Finding]:
+        if self._has_router():
+            return findings.parse(self._health)
+        servers = [server for server in self._servers.values() if server.health]
+        return verdict.reach([Answer.of(s.address, s.hello, s.health) for s in servers]).findings
+
     def _build_state(self) -> Document:
         self._is_loading = self._is_loading and not self._is_discovered()
         servers = self._servers.values()
@@ -203,10 +210,9 @@ class ClusterMonitor:
         )
         events = [row for server in servers for row in tuple(server.history.events)]
         events = sorted([*events, *self._catalog.moves], key=lambda row: -row["at"])
-        reports = [self._health] if self._has_router() else [server.health for server in servers]
         return {
             "loading": self._is_loading,
-            "findings": findings.documents(findings.of_set(reports)),
+            "findings": findings.documents(self._findings()),
             "sets": self._sets(),
             "routers": [
                 self._row(server)

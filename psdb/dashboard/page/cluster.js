@@ -107,8 +107,9 @@ export class ClusterView {
 }
 
 function findings(items) {
-  return [h("h2", {}, "Problems"), items.map(({severity, member, cause, remedy, command, runOn}) =>
+  return [h("h2", {}, "Problems"), items.map(({severity, member, cause, remedy, command, runOn, loses}) =>
     h("p", {class: severity === "error" ? "error" : "notice"}, h("b", {}, member), `: ${cause}. ${remedy}.`,
+      loses ? ` This command loses ${loses}.` : "",
       command !== "" && ` On ${runOn}: `, command !== "" && h("code", {}, command)))];
 }
 

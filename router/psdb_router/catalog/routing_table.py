@@ -13,6 +13,8 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, Final, TypeGuard
 
+from bson.objectid import ObjectId
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
@@ -217,6 +219,10 @@ class RoutingTable:
     def pools(self) -> list[ConnectionPool]:
         """Return the connection pools of the config server and of the shards known so far."""
         return [pool for channel in self.channels() for pool in channel.pools()]
+
+    @property
+    def cluster_id(self) -> ObjectId | None:
+        return self._channels.cluster_id
 
     def channels(self) -> list[Shard]:
         return [self.config, *(self._shards[name][1] for name in sorted(self._shards))]

@@ -16,3 +16,7 @@ class ReplicationRole:
 
     def __init__(self) -> None:
         self.is_primary = not self.is_replicated
+
+    def write_concern_obstacle(self, w: object) -> str:
+        """On a primary, return why writes cannot meet a concern other than "majority", or ""."""
+        return "" if w in (0, 1) else "it is a standalone"

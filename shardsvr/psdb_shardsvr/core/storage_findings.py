@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from psdb_server.diagnostics.findings import ERROR, Finding
+from psdb_base.errors import Code
+from psdb_server.diagnostics.findings import ERROR, Finding, Kind, outside_set
 from psdb_store.engine import Engine
 from psdb_store.errors import DiskFullError, StorageDamagedError
 
@@ -19,17 +20,19 @@ def of_storage(engine: Engine, host: str, obstacle: str) -> Iterator[Finding]:
             "Start a member that has sound files. If there is none, restore a backup, or stop the "
             f"server and run psdb repair --dbpath {engine.dbpath}"
         )
-        finding = Finding("damageWithoutSource", host, f"{damage.message}; {obstacle}", remedy)
+        finding = Finding(Kind.DAMAGE_WITHOUT_SOURCE, host, f"{damage.message}; {obstacle}", remedy)
         yield finding.with_severity(stops_writes=is_stopped)
     elif damage is not None:
         remedy = "Wait while it copies another member's data, and check its disk"
-        yield Finding("healing", host, damage.message, remedy).with_severity(
+        yield Finding(Kind.HEALING, host, damage.message, remedy).with_severity(
             stops_writes=is_stopped
         )
     if isinstance(failure, DiskFullError):
         remedy = f"Free space on the volume of {engine.dbpath}; writes then resume"
-        yield Finding("fullDisk", host, failure.message, remedy, ERROR)
+        yield Finding(Kind.FULL_DISK, host, failure.message, remedy, ERROR)
+    elif failure is not None and failure.code == Code.ILLEGAL_OPERATION:  # a delayed standalone
+        yield outside_set(host).with_severity(stops_writes=True)
     elif failure is not None and not is_stopped:
         yield Finding(
-            "failedDisk", host, failure.message, "Check the disk, and restart the server", ERROR
+            Kind.FAILED_DISK, host, failure.message, "Check the disk, and restart the server", ERROR
         )

@@ -19,8 +19,9 @@ from msgspec import Struct, structs
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.addresses import is_loopback
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet, is_number
-from psdb_shardsvr.replication.member_config import MemberConfig, bad_value, host_name
+from psdb_shardsvr.replication.member_config import MemberConfig, bad_value
 
 MEMBERS_MAX: Final = 50
 VOTERS_MAX: Final = 7
@@ -239,7 +240,7 @@ class ReplSetConfig(Struct, frozen=True):
                         f"Found two member configurations with same host field, members."
                         f"{other_place}.host == members.{place}.host == {member.host}"
                     )
-        local = [member.host for member in self.members if _is_local(member.host)]
+        local = [member.host for member in self.members if is_loopback(member.host)]
         if local and len(local) != len(self.members):
             raise bad_value(
                 "Either all host names in a replica set configuration must be localhost "
@@ -356,8 +357,3 @@ def _parse_settings(document: Document) -> tuple[Document, ObjectId | None]:
         )
     settings = {**_SETTINGS_DEFAULTS, **given}
     return settings, set_id
-
-
-def _is_local(host: str) -> bool:
-    name = host_name(host)
-    return name in ("localhost", "::1") or name.startswith("127.")

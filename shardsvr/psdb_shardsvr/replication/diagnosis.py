@@ -2,6 +2,8 @@
 
 Each member diagnoses itself and sends the result with its heartbeats, so any member can report on
 all that it reaches. What stops one member is an error only if the set has no majority without it.
+The view may be stale, so advice to reconfigure is left to `reconfiguration_advice`, for which
+`report` supplies the facts.
 """
 
 from __future__ import annotations
@@ -10,29 +12,72 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Final
 
-from msgspec.structs import replace
-
-from psdb_server.diagnostics.findings import ERROR, WARNING, Finding, of_connection
+from psdb_server.commands import relay
+from psdb_server.diagnostics.findings import (
+    ERROR,
+    REFERRAL,
+    WARNING,
+    Finding,
+    Kind,
+    of_connection,
+    outside_set,
+)
+from psdb_server.diagnostics.survey import Report, Row
 from psdb_shardsvr.core.storage_findings import of_storage
-from psdb_shardsvr.replication import placement, states, witness
+from psdb_shardsvr.replication import placement, seed_data, states, witness, write_concern
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.member_config import MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.set_state import ReplicaSetState
+from psdb_store.log.hard_state import DELAY
+from psdb_wire.identity import WrongServerError
 
-FORCE: Final = "rs.reconfig(rs.conf(), {force: true})"
 _WARNING_SHARE: Final = 0.7
 """The share of a journal's size from which its use is reported."""
 _OPLOG_MEGABYTES_MIN: Final = 990
 
 
+def report(replica_set: ReplicaSetState) -> Report:
+    engine, config = replica_set.storage.engine, replica_set.config
+    fork = None if config is None else config.fork
+    return Report(
+        set_name=replica_set.name,
+        set_id=replica_set.set_id,
+        member_id=engine.member.id,
+        life=replica_set.life,
+        listens_at=replica_set.server.default_host(),
+        lineage=replica_set.lineage,
+        log_position=replica_set.log_position,
+        fork=None if fork is None else (fork.parent, fork.term, fork.index),
+        has_data=engine.log_end > 0 and not seed_data.is_discardable(engine),
+        has_standalone_writes=replica_set.has_standalone_writes,
+        is_witness=engine.is_witness,
+        is_delayed=bool(engine.member.marks.get(DELAY)),
+        invited_by=replica_set.invited_by,
+        members=[
+            Row(row.host, row.member_id, row.priority, row.delay_seconds > 0)
+            for row in (config.members if config else ())
+        ],
+    )
+
+
+def with_login(replica_set: ReplicaSetState, finding: Finding) -> Finding:
+    """Under access control, have a data member relay a command for an arbiter."""
+    config = replica_set.config
+    row = None if config is None else config.by_host(finding.run_on)
+    if row is None or not row.is_arbiter:
+        return finding
+    via = replica_set.leader if replica_set.storage.engine.is_witness else replica_set.own
+    return finding.without_command() if via is None else relay.through(via.host, finding)
+
+
 def findings(replica_set: ReplicaSetState) -> list[Finding]:
     config, host = replica_set.config, replica_set.own_host
     if config is None:
-        remedy = "Add it to a set, or wait for its set's primary. Only for a new set, initiate it"
+        remedy = "Wait for its set's primary to admit it, or add it there" + REFERRAL
         cause = "it has no replica set configuration"
-        return [Finding("notInitiated", host, cause, remedy, ERROR, "rs.initiate()", host)]
+        return [Finding(Kind.NOT_INITIATED, host, cause, remedy, ERROR)]
     if replica_set.is_detached:  # it sends no heartbeats, so it knows nothing of the others
         return own_findings(replica_set)
     by_row = {row.id: list(_of_member(replica_set, config, row)) for row in config.members}
@@ -51,8 +96,6 @@ def findings(replica_set: ReplicaSetState) -> list[Finding]:
     elif replica_set.leader is None:
         explain = _no_majority if lacks_majority else _no_primary
         found.insert(0, explain(replica_set, config, absent))
-        if any(one.kind == "refusedLogin" for one in found):  # that member may be the primary
-            found[0] = replace(found[0], remedy="Correct the logins", command="", run_on="")
     return found
 
 
@@ -62,21 +105,25 @@ def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
     config, driver = replica_set.config, replica_set.driver
     is_alone = config is None or config.data_members == [replica_set.own]
     obstacle = "no other member has data" if is_alone else replica_set.healing_obstacle
-    found = list(of_storage(engine, host, obstacle))
+    found = [*of_storage(engine, host, obstacle), *replica_set.server.lock_findings(host)]
     if replica_set.has_standalone_writes:
         cause, _, remedy = states.STANDALONE_WRITES.partition(". ")
-        found.append(Finding("standaloneWrites", host, cause, remedy, ERROR))
+        found.append(Finding(Kind.STANDALONE_WRITES, host, cause, remedy, ERROR))
     elif replica_set.state == states.REMOVED:
         cause = "its data directory is not in the set's current configuration"
-        remedy = "Add it again on the primary"
-        found.append(Finding("removed", host, cause, remedy, ERROR))
+        remedy = "Start the other members. If it should be one, add it on their primary" + REFERRAL
+        found.append(Finding(Kind.REMOVED, host, cause, remedy, ERROR))
+    if problem := replica_set.address_problems.get(host):
+        cause = f"it listens at {replica_set.server.default_host()}, but at this address {problem}"
+        remedy = "Restart it at its configured address, or configure the new one" + REFERRAL
+        found.append(Finding(Kind.WRONG_ADDRESS, host, cause, remedy, ERROR))
     if driver is not None and driver.core.stalled >= driver.core.settings.disk_ticks:
         cause = f"its disk has finished no write for {driver.core.stalled * TICK_SECONDS:.0f} s"
-        found.append(Finding("stalledDisk", host, cause, "Check the disk or its volume", ERROR))
+        found.append(Finding(Kind.STALLED_DISK, host, cause, "Check the disk or its volume", ERROR))
     share = witness.retained_bytes(engine) / max(1, engine.options.oplog_bytes)
     if replica_set.is_full or share >= _WARNING_SHARE:
         kind, severity = (
-            ("fullArbiter", ERROR) if replica_set.is_full else ("fillingArbiter", WARNING)
+            (Kind.FULL_ARBITER, ERROR) if replica_set.is_full else (Kind.FILLING_ARBITER, WARNING)
         )
         cause, _, remedy = witness.FULL.partition(". ")
         if not replica_set.is_full:
@@ -84,6 +131,23 @@ def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
         remedy += ", or enlarge the journal"
         found.append(Finding(kind, host, cause, remedy, severity, _resize(replica_set), host))
     return found
+
+
+def write_concern_obstacle(replica_set: ReplicaSetState, w: object) -> str:
+    """On the primary, return why the members that replicate cannot meet a concern, or ""."""
+    config = replica_set.config
+    assert config is not None
+    if error := write_concern.unsatisfiable(config, {"w": w}):
+        return str(error["errmsg"])
+    absent = [
+        row.host
+        for row in config.data_members
+        if row is not replica_set.own
+        if not replica_set.hears_from(row.member_id)
+        or any(one.severity == ERROR for one in _of_member(replica_set, config, row))
+    ]
+    is_met = write_concern.is_met(config, w, lambda row: row.host not in absent)
+    return "" if is_met else f"writes wait for {', '.join(absent)}"
 
 
 def _resize(replica_set: ReplicaSetState) -> str:
@@ -102,6 +166,9 @@ def _of_member(
             yield finding.with_severity(stops_writes=not replica_set.is_primary)
     elif view.failure is not None:
         finding = of_connection(replica_set.world.network, row.host, view.failure)
+        if isinstance(view.failure, WrongServerError) and not view.failure.found.set_name:
+            if row.member_id and view.failure.found.member == row.member_id:
+                finding = outside_set(row.host)
         yield finding.with_severity(stops_writes=not replica_set.hears_from(row.member_id))
     elif view.member_id == row.member_id:
         yield from view.findings
@@ -114,15 +181,17 @@ def _other_directory(config: ReplSetConfig, host: str, view: PeerView) -> Findin
     if (owner := config.by_member_id(view.member_id)) is not None:
         cause = f"it has the data directory of {owner.host}, or a copy of it"
         remedy = "Correct its DNS record, or restart it on its own directory or an empty one"
-        return Finding("misplacedDirectory", host, cause, remedy)
+        return Finding(Kind.MISPLACED_DIRECTORY, host, cause, remedy)
     if view.has_foreign_data:
         cause = "its data directory has writes that are not this set's"
-        return Finding("foreignData", host, cause, "Restart it on an empty directory")
+        return Finding(Kind.FOREIGN_DATA, host, cause, "Move that directory aside, and restart it")
     if view.is_too_old:
-        return Finding("oldVersion", host, "its version cannot read this set's log", "Upgrade it")
+        return Finding(
+            Kind.OLD_VERSION, host, "its version cannot read this set's log", "Upgrade it"
+        )
     cause = "its data directory is new, emptied or a copy, so it has no vote yet"
     remedy = "Restart it on its own directory if that still exists; otherwise a primary admits it"
-    return Finding("replacedDirectory", host, cause, remedy)
+    return Finding(Kind.REPLACED_DIRECTORY, host, cause, remedy)
 
 
 def _no_majority(
@@ -136,29 +205,13 @@ def _no_majority(
     cause = f"an election needs {config.majority} of {voters} voters, and lacks {', '.join(views)}"
     if lost:
         cause += f"; the data directory that voted is no longer at {', '.join(lost)}"
-    kind, remedy = "lostVoters", "Bring those directories back"
+    kind, remedy = Kind.LOST_VOTERS, "Bring those directories back"
     if voters - len(lost) >= config.majority:
-        kind, remedy = "noMajority", f"Bring back {', '.join(h for h in views if h not in lost)}"
-    remedy += (
-        ". If that is impossible, force the configuration, which loses any write that only the "
-        "absent voters had"
-    )
-    return Finding(
-        kind, config.name, cause, remedy, ERROR, FORCE, _most_recent(replica_set, config)
-    )
-
-
-def _most_recent(replica_set: ReplicaSetState, config: ReplSetConfig) -> str:
-    """Return the address of the reachable data member with the most up-to-date log."""
-    positions = {
-        row.host: view.log_position
-        for row in config.data_members
-        if (view := replica_set.peer_views.get(row.host)) and view.healthy
-        if view.lineage == replica_set.lineage and not view.has_foreign_data and not view.is_witness
-    }
-    if (own := replica_set.own) is not None and not own.is_arbiter:
-        positions.setdefault(own.host, replica_set.log_position)
-    return max(sorted(positions), key=positions.__getitem__, default=replica_set.own_host)
+        kind, remedy = (
+            Kind.NO_MAJORITY,
+            f"Bring back {', '.join(h for h in views if h not in lost)}",
+        )
+    return Finding(kind, config.name, cause, remedy + REFERRAL, ERROR)
 
 
 def _no_primary(
@@ -175,7 +228,7 @@ def _no_primary(
     host = command = ""
     if not electable:
         cause = "no reachable voter has a priority above 0"
-        remedy = "Start one that has, or force a configuration that gives a data member a priority"
+        remedy = "Start one that has. If all are lost, see the guide to disaster recovery"
     elif all(view.frozen for view in electable.values()):
         cause = "every electable member is frozen, has just stepped down, or is in maintenance"
         remedy, host = "Make one of them electable", next(iter(electable))
@@ -185,7 +238,7 @@ def _no_primary(
         cause = "a majority answers, but no primary is known"
         remedy = "Wait for the election. If none succeeds, start any absent member, and check that "
         remedy += "the members reach each other in both directions"
-    return Finding("noPrimary", config.name, cause, remedy, ERROR, command, host)
+    return Finding(Kind.NO_PRIMARY, config.name, cause, remedy, ERROR, command, host)
 
 
 def _lagging(replica_set: ReplicaSetState, config: ReplSetConfig) -> Iterator[Finding]:
@@ -204,7 +257,7 @@ def _lagging(replica_set: ReplicaSetState, config: ReplSetConfig) -> Iterator[Fi
         if at < segments[0].before.index:
             cause = "the primary's journal no longer has the entries that it lacks"
             yield Finding(
-                "needsSync", row.host, cause, "Keep it running until it has copied all data"
+                Kind.NEEDS_SYNC, row.host, cause, "Keep it running until it has copied all data"
             )
         elif len(needed) > 1 and at < core.commit and share >= _WARNING_SHARE:
             cause = (
@@ -213,5 +266,11 @@ def _lagging(replica_set: ReplicaSetState, config: ReplSetConfig) -> Iterator[Fi
             remedy = "Start it, relieve its disk or link, or enlarge the journal"
             command = _resize(replica_set)
             yield Finding(
-                "lagNearJournalEnd", row.host, cause, remedy, WARNING, command, replica_set.own_host
+                Kind.LAG_NEAR_JOURNAL_END,
+                row.host,
+                cause,
+                remedy,
+                WARNING,
+                command,
+                replica_set.own_host,
             )

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_server.diagnostics.findings import of_refusal
 from psdb_shardsvr.replication import placement
 from psdb_shardsvr.replication.heartbeats import describe
 from psdb_shardsvr.replication.peer_view import PeerView
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
 
 _REQUEST_SECONDS: Final = 1.0
+_ADDRESS_SECONDS: Final = 3.0
 TAKEN: Final = "idTaken"
 """The heartbeat field in which a primary reports that the receiver's id is already in use."""
 _TAKEN_FROM: Final = "idTakenFrom"
@@ -41,6 +43,30 @@ async def check(replica_set: ReplicaSet, config: ReplSetConfig) -> None:
     reply = await probe(replica_set, own.host)
     if reply.get("memberId") == engine.member.id:
         await _take_new_id(replica_set, own.host)
+
+
+async def check_address(replica_set: ReplicaSet) -> None:
+    """Find out whether this member's configured address leads to it, until it has done so once.
+
+    The other members would notice, but it may be the only one, or all may have moved.
+    """
+    own, problems = replica_set.own, replica_set.address_problems
+    if own is None or problems.get(own.host) == "":
+        return
+    views = replica_set.peer_views
+    if any(view.last_received for view in views.values()):  # a heartbeat has arrived there
+        problems[own.host] = ""
+        return
+    peers = replica_set.transport.peers
+    try:
+        reply = await peers.request(own.host, {"_replSetHeartbeat": 1}, _ADDRESS_SECONDS)
+        problem = "" if reply.get("life") == replica_set.life else "another server answers"
+    except MongoError as error:
+        if of_refusal(own.host, error.message):  # this may be its own limit or certificate
+            return
+        problem = f"it is not found: {error.message}"
+    problems[own.host] = problem
+    peers.reconnect(own.host)
 
 
 async def check_reply(replica_set: ReplicaSet, host: str, view: PeerView) -> None:

@@ -18,7 +18,7 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.failpoints.registry import FailPoints
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.replication import log_format, placement, seed_data, states
+from psdb_shardsvr.replication import diagnosis, log_format, placement, seed_data, states
 from psdb_shardsvr.replication.config import ReplSetConfig, group_name, split_group
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
@@ -370,6 +370,9 @@ class ReplicaSet(ReplicaSetState):
             check_write(request.db, target, request.command.name)
         elif OPLOG in (target, request.args.get("collection")) or target is None:
             self.local.measure()
+
+    def write_concern_obstacle(self, w: object) -> str:
+        return diagnosis.write_concern_obstacle(self, w)
 
     def set_maintenance(self, *, enters: bool) -> None:
         """Enter or leave maintenance mode, in which the member replicates but serves no reads.

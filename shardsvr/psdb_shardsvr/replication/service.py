@@ -9,6 +9,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_server.diagnostics.findings import Finding
+from psdb_server.diagnostics.survey import Report
 from psdb_server.node import Node
 from psdb_shardsvr.replication import (
     auto_reconfig,
@@ -28,6 +29,7 @@ from psdb_store.log.hard_state import DELAY
 from psdb_wire.connection import Handler
 
 _HANDOVER_SECONDS: Final = 5.0
+_ADDRESS_SECONDS: Final = 0.5
 _DIAGNOSIS_SECONDS: Final = 3.0
 
 
@@ -72,11 +74,21 @@ class ReplicationService:
     def findings(self) -> list[Finding]:
         return diagnosis.findings(self.replica_set)
 
+    def with_logins(self, found: list[Finding]) -> list[Finding]:
+        return [diagnosis.with_login(self.replica_set, one) for one in found]
+
+    async def report(self) -> Report:
+        with suppress(TimeoutError):  # `log_findings` waits longer
+            async with asyncio.timeout(_ADDRESS_SECONDS):
+                await identity.check_address(self.replica_set)
+        return diagnosis.report(self.replica_set)
+
     async def log_findings(self) -> None:
         """Log each finding once, if it outlasts the time that an election takes, until canceled."""
         rounds: dict[tuple[str, str], int] = {}
         while True:
             await asyncio.sleep(_DIAGNOSIS_SECONDS)
+            await identity.check_address(self.replica_set)
             current = self._node.findings() if self.replica_set.config else ()
             found = {(one.kind, one.member): one for one in current}
             rounds = {key: rounds.get(key, 0) + 1 for key in found}

@@ -33,6 +33,8 @@ class LocalServer(Protocol):
 
     def findings(self) -> list[Finding]: ...
 
+    def lock_findings(self, host: str) -> list[Finding]: ...
+
     def default_host(self) -> str: ...
 
     def topology_has_changed(self) -> None: ...
@@ -65,6 +67,9 @@ class ReplicaSetState(ReplicationRole):
         election_time: The cluster time of this member's last election win.
         election_wall: The wall time of that election, in milliseconds.
         peer_views: The last reported status of each other member, by address.
+        address_problems: For each configured address of this member that it has tried, why that
+            does not lead to it, or "".
+        invited_by: The last member of a set that has sent a heartbeat while this one had no set.
     """
 
     is_replicated = True
@@ -80,6 +85,8 @@ class ReplicaSetState(ReplicationRole):
         self.storage = storage
         self.log = world.log.bind(component="REPL")
         self.peer_views: dict[str, PeerView] = {}
+        self.address_problems: dict[str, str] = {}
+        self.invited_by = ""
         self.config: ReplSetConfig | None = None
         self.logged_config: ReplSetConfig | None = None
         self.driver: Driver | None = None

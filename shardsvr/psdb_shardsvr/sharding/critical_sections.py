@@ -28,11 +28,17 @@ class Section:
         busy: The number of steps that the section's holder is running on this shard.
     """
 
-    __slots__ = ("busy", "opened")
+    __slots__ = ("_began", "busy", "opened")
 
     def __init__(self) -> None:
         self.opened = asyncio.Event()
         self.busy = 0
+        self._began = asyncio.get_running_loop().time()
+
+    @property
+    def seconds(self) -> float:
+        """How long the section has lasted."""
+        return asyncio.get_running_loop().time() - self._began
 
 
 class CriticalSections:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import subprocess
@@ -14,7 +15,9 @@ from pymongo import MongoClient
 from e2e.cluster.up import Cluster
 from psdb.tools.addresses import addresses_of
 from psdb.tools.balancing import failed_tasks
-from psdb.tools.status import _add_warnings, _summarize, render
+from psdb.tools.health import Servers
+from psdb.tools.status import render
+from psdb.tools.status_report import member_rows
 from support.forking import run_psdb
 from support.servers import Server
 from support.waiting import wait_until
@@ -83,10 +86,16 @@ def test_an_unreachable_server() -> None:
     assert "127.0.0.1:1" in done.stderr
 
 
-@pytest.mark.workload
-def test_a_member_that_only_its_peers_report_is_marked(server: Server) -> None:
-    member = {"address": "127.0.0.1:1", "role": "SECONDARY"}
-    _add_warnings({"address": f"127.0.0.1:{server.port}", "sets": [{"members": [member]}]})
+async def displayed(rows, silent=()):
+    servers = Servers()
+    try:
+        return await member_rows(servers, rows, silent)
+    finally:
+        await servers.close()
+
+
+def test_a_member_that_only_its_peers_report_is_marked() -> None:
+    (member,) = asyncio.run(displayed([{"name": "h:1", "stateStr": "SECONDARY"}], ["h:1"]))
     assert (member["role"], member["reason"]) == ("SECONDARY", "(does not reply; last known role)")
 
 
@@ -163,7 +172,7 @@ def test_a_stale_heartbeat_is_no_lag_but_a_member_that_is_behind_has_one(tmp_pat
         primary, secondary = sorted(reply["members"], key=lambda row: row["state"])
 
         def lag() -> float:
-            rows = _summarize("a", "", {**reply, "members": [primary, secondary]})["members"]
+            rows = asyncio.run(displayed([primary, secondary]))
             return rows[1]["lagSeconds"]
 
         secondary["optimeDate"] = primary["optimeDate"] - timedelta(seconds=10)

@@ -55,7 +55,7 @@ def test_shards_that_lack_the_user_are_checked_through_the_router(tmp_path):
         assert "WARNING" not in text
         cluster.client(username="root", password="secret").admin.command("fsync", lock=True)
         code, text = check(cluster.uri, *login)
-        assert (code, "db.fsyncUnlock()" in text) == (1, True)
+        assert (code, "fsyncUnlock" in text) == (1, True)
         cluster.client(username="root", password="secret").admin.command("fsyncUnlock")
         code, text = check(cluster.addresses("shard0")[0])
         assert (code, "the login is refused" in text) == (1, True)

@@ -33,5 +33,5 @@ def test_the_page_shows_them(browser, without_majority):
     dashboard, lost = without_majority
     browser.does("await page.goto(value)", dashboard.url)
     browser.waits_for(f"[aria-label=Problems] .error:has-text('lacks {lost}')")
-    assert browser.text("[aria-label=Problems] code").startswith("rs.reconfig(")
+    assert "run psdb status" in browser.text("[aria-label=Problems]")
     browser.does("await page.goto('about:blank')")

@@ -21,6 +21,7 @@ from psdb_store.options import StoreOptions
 from psdb_wire.channel import LocalChannel
 from sim.client import ConnectionLost, SimClient, statement_errors
 from sim.cluster import SimNode
+from sim.loop import PowerLost
 from sim.member_kinds import DEFAULT_CONCERN
 from sim.replica_client import SetClient
 from sim.replica_scenario import PORT
@@ -100,7 +101,16 @@ class Group:
 
 async def admin(node, command, db="admin"):
     """Run a command on a machine itself, with all privileges."""
+    if node.node is None:
+        raise PowerLost(node.name)
     return await node.run(LocalChannel(node.node.handle, lambda: 0).command(db, command))
+
+
+async def force(node, *numbers):
+    """Force a member's configuration, or the part of it that has these `_id`s."""
+    config = (await admin(node, {"replSetGetConfig": 1}))["config"]
+    rows = [row for row in config["members"] if not numbers or row["_id"] in numbers]
+    await admin(node, {"replSetReconfig": config | {"members": rows}, "force": True})
 
 
 class Cluster:
@@ -123,7 +133,7 @@ class Cluster:
 
     def node_at(self, host):
         machine = self.fabric.names.records.get(name := host.partition(":")[0], name)
-        return next(node for node in self.nodes if node.name == machine)
+        return next((node for node in self.nodes if node.name == machine), None)
 
     def connection_string(self, group):
         unlisted = group.having("hidden") + group.having("secondaryDelaySecs")

@@ -14,7 +14,6 @@ from psdb_base.errors import MongoError
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from sim.hosts.deployment import admin
-from sim.replica_workload import DB
 from sim.replicas import set_of
 from sim.workload import expect
 
@@ -44,7 +43,14 @@ async def build_index_alone(node):
     """Take one member through a rolling index build, after which it cannot rejoin its set."""
     async with as_standalone(node):
         index = {"key": {"alone": 1}, "name": "alone"}
-        await admin(node, {"createIndexes": "docs", "indexes": [index]}, DB)
+        await admin(node, {"createIndexes": "alone", "indexes": [index]}, "admin")
+
+
+async def recover_fully(trial):
+    """Recover, and outwait earlier lookups, during which a member cannot find itself."""
+    await trial.recover()
+    if (seconds := trial.fabric.names.busy_until - trial.loop.time()) > 0.01:
+        await asyncio.sleep(seconds + 1)
 
 
 def rotate_names(cluster, nodes):
@@ -216,10 +222,7 @@ async def lose_voters(trial, cluster, group):
 async def force(trial, _cluster, group):
     """Force the configuration that a healthy set already has."""
     if group.fields is not None:
-        await trial.recover()
-        # A member cannot find itself while a lookup of its own name, from before, is pending.
-        if (seconds := trial.fabric.names.busy_until - trial.loop.time()) > 0.01:
-            await asyncio.sleep(seconds + 1)
+        await recover_fully(trial)
         node = trial.rng.choice(group.nodes)
         await admin(node, {"replSetReconfig": set_of(node).config.document(), "force": True})
         await trial.recover()

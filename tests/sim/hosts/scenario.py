@@ -1,6 +1,7 @@
 """The hosts scenario: generated deployments under the faults of real hosts.
 
 Clients read and write while `faults` are injected, and Raft's invariants are checked in every set.
+Meanwhile an operator asks any member for advice, which must be safe, and makes `mistakes`.
 From time to time the faults end. Each set must then become whole and commit a write, or its
 findings must name a remedy, which the scenario applies. Only a set that has lost voters may need a
 forced reconfiguration. At the end, the clients' histories are compared with the data.
@@ -9,6 +10,7 @@ forced reconfiguration. At the end, the clients' histories are compared with the
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 from collections import Counter, deque
 from dataclasses import dataclass
@@ -19,6 +21,7 @@ from sim.hosts import remedies
 from sim.hosts.backups import Archivist
 from sim.hosts.deployment import DELAY_SECONDS, Cluster, Shape, admin
 from sim.hosts.faults import FAULTS
+from sim.hosts.mistakes import MISTAKES
 from sim.loop import OWNER, START_SECONDS, SimLoop, run
 from sim.network import Conditions, Fabric
 from sim.replica_invariants import InvariantChecker
@@ -71,6 +74,13 @@ class Referees(InvariantChecker):
         for event in self._EVENTS:
             setattr(self, event, partial(self._pass_on, event))
 
+    @contextlib.contextmanager
+    def ignoring(self, node):
+        """Let a machine belong to another set for a time."""
+        checker = self._checkers.pop(node.name)
+        yield
+        self._checkers[node.name] = checker
+
     def _pass_on(self, event, *arguments, **options):
         if event == "_started":
             self._has_left[OWNER.get().name] = arguments[0].engine.has_standalone_writes
@@ -88,7 +98,8 @@ class Referees(InvariantChecker):
         senders = {name: checker._sender(real) for name, checker in self._checkers.items()}
 
         def send(*arguments):
-            senders.get(OWNER.get().name, real)(*arguments)
+            name = OWNER.get().name
+            (senders[name] if name in self._checkers else real)(*arguments)
 
         return send
 
@@ -102,7 +113,7 @@ class HostsScenario(Trial):
     """
 
     LOOK_SECONDS = 0.1
-    FAULTS = FAULTS
+    FAULTS = FAULTS + MISTAKES
 
     def __init__(self, seed, *, keep_log=False, seconds=SECONDS, shapes=None):
         rng = random.Random(f"hosts scenario {seed}")
@@ -140,7 +151,7 @@ class HostsScenario(Trial):
         return {one.__name__: partial(HostsScenario._inject, fault=one) for one in self.FAULTS}
 
     def run(self):
-        referees = Referees(random.Random(0), [group for _, group in self.groups])
+        referees = self.referees = Referees(random.Random(0), [group for _, group in self.groups])
         with referees.watching():
             try:
                 run(self.loop, self.main())
@@ -156,11 +167,13 @@ class HostsScenario(Trial):
         workers = {cluster: self.workers(cluster) for cluster in self.clusters}
         everyone = [worker for some in workers.values() for worker in some]
         tasks = [self.guarded(worker.run()) for worker in everyone]
+        operator = self.guarded(remedies.keep_consulting(self))
         chaos = self.guarded(self.chaos())
         await asyncio.sleep(self.plan.seconds)
         self.books.stopping = True
         await chaos
         await self.recover()
+        operator.cancel()
         await self.answers(everyone, tasks, self.loop.time())
         for cluster in self.clusters:
             await self.check(cluster, workers[cluster])

@@ -47,10 +47,3 @@ async def finding(trial, node, kind):
 
 def logged(node, text):
     return [line for line in node.machine.log.lines if text in line]
-
-
-async def force(node, *numbers):
-    """Force a member's configuration, or the part of it that has these `_id`s."""
-    config = (await admin(node, {"replSetGetConfig": 1}))["config"]
-    rows = [row for row in config["members"] if not numbers or row["_id"] in numbers]
-    await admin(node, {"replSetReconfig": config | {"members": rows}, "force": True})

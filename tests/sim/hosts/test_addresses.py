@@ -159,7 +159,7 @@ def test_add_shard_records_the_move_of_a_whole_cluster():
         await move(cluster, *cluster.groups["config"].nodes)
         await restart(cluster.router)
         found = (await admin(cluster.router, {"psdbHealth": 1}))["findings"][0]
-        assert (found["member"], found["command"]) == ("rs0", 'sh.addShard("rs0/HOST:PORT")')
+        assert (found["member"], "sh.addShard" in found["remedy"]) == ("rs0", True)
         await admin(cluster.router, {"addShard": f"rs0/{cluster.host(shard)}"})
         assert shard.member.config_host == cluster.connection_string(cluster.groups["config"])
         assert await count_on(cluster.router) == 5

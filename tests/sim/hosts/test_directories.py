@@ -117,10 +117,11 @@ def test_a_set_that_has_lost_a_needed_voter_waits_and_names_the_remedy(members, 
         found = await finding(trial, one, kind)
         assert f"no longer at {cluster.host(lost[0])}" in found["cause"]
         status = await admin(one, {"replSetGetStatus": 1})
-        assert found["command"] in status["members"][0]["infoMessage"]
-        assert logged(one, found["command"])
+        assert found["remedy"] in status["members"][0]["infoMessage"]
+        assert logged(one, "psdb status")
         assert all("me" not in node.node.describe_role("ismaster") for node in lost)
-        await remedies.run_command(cluster, found)
+        (advice,) = await remedies.consult(cluster, cluster.groups["rs0"], one)
+        await remedies.run_command(cluster, advice)
         await trial.recover()
         assert await count_on(others[0]) == 1
 

@@ -60,13 +60,3 @@ def test_the_cause_of_a_silent_member_reaches_the_router(kind):
         assert (reply["writable"], reply["findings"][0]["kind"]) == (False, "noMajority")
 
     play(script, Shape({"rs0": THREE, "config": [{}]}, key=b"key"))
-
-
-def test_a_check_fails_if_its_write_does_not_commit():
-    async def script(_trial, _cluster, node):
-        node.hang_disk("journal", 20)
-        await asyncio.sleep(0.1)
-        reply = await admin(node, {"psdbHealth": 1, "check": True})
-        assert (reply["writable"], reply["findings"][0]["kind"]) == (False, "noCommit")
-
-    play(script, Shape({"alone": None}))

@@ -8,9 +8,9 @@ import contextlib
 import pytest
 
 from psdb_base.errors import MongoError
-from sim.hosts.deployment import DELAYED, HIDDEN, Shape
+from sim.hosts.deployment import DELAYED, HIDDEN, Shape, force
 from sim.hosts.faults import as_standalone, build_index_alone, restart
-from sim.hosts.scripted import THREE, count_on, force, insert, play
+from sim.hosts.scripted import THREE, count_on, insert, play
 from sim.replicas import set_of
 
 pytestmark = pytest.mark.workload

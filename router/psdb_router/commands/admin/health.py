@@ -1,70 +1,129 @@
 """`psdbHealth` on a router: the findings of every set, as the router reaches them.
 
-The router asks the members, because a cluster's users cannot log in to its shards.
+The router asks the members, because a cluster's users cannot log in to its shards. For the same
+reason, it relays the commands of their remedies.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
-from contextlib import suppress
-from typing import Final
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+
+from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.addresses import split_address
 from psdb_router.catalog import reachability
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
-from psdb_server.diagnostics import findings
-from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding
+from psdb_server.commands import relay
+from psdb_server.diagnostics import findings, survey, verdict
+from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding, Kind
+from psdb_server.diagnostics.survey import HELLO_SECONDS, Answer
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.node_findings import of_server
 from psdb_server.peers.shards import Shard
+from psdb_wire.connectors import set_name
+from psdb_wire.handshake import member_handshake
+from psdb_wire.identity import Expected
 from psdb_wire.pool import ConnectionPool, Priority
-
-_REPLY_SECONDS: Final = 3.0
 
 
 async def health(request: Request[Router]) -> Reply:
     """Return the findings. With `check`, each set's primary also commits a no-op."""
-    router, check = request.node, request.args.get("check", False)
+    router = request.node
+    of_set = partial(_of_set, router, check=request.args.get("check", False))
+    # The refresh waits if the config servers are down, so the known sets are asked meanwhile.
+    known = router.routing.channels()
+    own, results = await asyncio.gather(_refresh(router), asyncio.gather(*map(of_set, known)))
+    current = router.routing.channels()
+    sets = [result for one, result in zip(known, results, strict=True) if one in current]
+    sets += await asyncio.gather(*(of_set(one) for one in current if one not in known))
+    own += of_server(router, router.host)
+    found = [one.with_setting_command(router.host) for _, some in sets for one in some]
+    return {
+        "writable": all(ok for ok, _ in sets) and all(one.severity != ERROR for one in own),
+        "findings": findings.documents(own + found),
+        "host": router.host,
+        "wallMillis": router.world.clock.now_ms(),
+        "clusterId": str(router.routing.cluster_id or ""),
+    }
+
+
+async def _refresh(router: Router) -> list[Finding]:
+    """Reload the list of shards, and report if it is empty."""
     with suppress(MongoError, TimeoutError):  # the config servers' findings then say why
-        async with asyncio.timeout(_REPLY_SECONDS):
+        async with asyncio.timeout(HELLO_SECONDS):
             await router.routing.refresh_shards()
-    channels = router.routing.channels()
-    sets = await asyncio.gather(*(_of_set(router, channel, check=check) for channel in channels))
-    found = [finding for _, some in sets for finding in some]
-    return {"writable": all(ok for ok, _ in sets), "findings": findings.documents(found)}
+            if not await router.routing.shard_rows():
+                cause, remedy = "the cluster has no shard", "Start one, and add it with sh.addShard"
+                return [Finding(Kind.NO_SHARDS, router.host, cause, remedy, ERROR)]
+    return []
 
 
 async def _of_set(router: Router, channel: Shard, *, check: bool) -> tuple[bool, list[Finding]]:
     """Return whether a set is writable, and its findings."""
     channel.follow()  # starts the monitors of a set that has had no request
-    if not (pools := channel.pools()):  # it runs in this process
+    if not channel.pools():  # it runs in this process
         reply = await channel.command("admin", {"psdbHealth": 1, "check": check})
-        return reply["writable"], findings.parse(reply)
-    replies = await asyncio.gather(*(_ask(router, pool, check=check) for pool in pools))
-    is_writable = any(reply.get("writable") for reply in replies)
-    found = findings.of_set(replies)
-    if not is_writable and all(one.severity != ERROR for one in found):
-        found.append(reachability.no_primary(router.routing, channel, router.host))
+        return reply["writable"], [
+            replace(one, member=router.host, run_on=one.command and router.host)
+            for one in findings.parse(reply)
+        ]
+    answers = await _survey(router, channel, check=check)
+    is_writable, found, _ = verdict.reach(answers, router.world.clock.now_ms(), is_shard=True)
+    is_silent = all(one.failure for one in answers)
+    if not is_writable and (is_silent or all(one.severity != ERROR for one in found)):
+        found.insert(0, reachability.no_primary(router.routing, channel))
+    if router.enforces_auth:
+        found = [relay.through(router.host, one) for one in found]
     return is_writable, found
 
 
-async def _ask(router: Router, pool: ConnectionPool, *, check: bool) -> Document:
-    """Return a member's reply, or else a document that has only the finding about the failure."""
+async def _survey(router: Router, channel: Shard, *, check: bool = False) -> list[Answer]:
+    async def ask(address: str) -> Answer:
+        run = partial(_run, router, channel, address)
+        hello: Document = {}
+        try:
+            hello = await run({"hello": 1}, HELLO_SECONDS)
+            seconds = HELLO_SECONDS + check * CHECK_SECONDS
+            return Answer.of(address, hello, await run({"psdbHealth": 1, "check": check}, seconds))
+        except MongoError as error:
+            if error.code == Code.COMMAND_NOT_FOUND:  # an earlier release
+                return Answer.of(address, hello, {})
+            failure = findings.of_connection(router.world.network, address, error)
+            return Answer(address, hello, failure)
 
-    def run(command: Document, seconds: float = _REPLY_SECONDS) -> Awaitable[Document]:
-        return pool.command("admin", command, timeout_seconds=seconds, priority=Priority.CONTROL)
+    return await survey.ask_all([pool.address for pool in channel.pools()], ask)
 
-    hello: Document = {}
-    try:
-        hello = await run({"hello": 1})
-        return await run({"psdbHealth": 1, "check": check}, _REPLY_SECONDS + check * CHECK_SECONDS)
-    except MongoError as error:
-        if error.code == Code.COMMAND_NOT_FOUND:  # an earlier release
-            return {"writable": hello.get("isWritablePrimary", False)}
-        finding = findings.of_connection(router.world.network, pool.address, error)
-        return {"findings": findings.documents([finding])}
+
+async def _run(
+    router: Router, channel: Shard, address: str, command: Document, seconds: float
+) -> Document:
+    """Run a command on a member. A channel has no pool for a hidden member."""
+    async with AsyncExitStack() as stack:
+        pool = next((one for one in channel.pools() if one.address == address), None)
+        if pool is None:
+            routing, shard = router.routing, router.routing.name_of(channel)
+            expected = Expected(routing.cluster_id, shard, set_name(routing.host_of(shard)))
+            greeting = member_handshake(router.world, expected)
+            pool = ConnectionPool(router.world.network, *split_address(address), greeting)
+            stack.push_async_callback(pool.close)
+        return await pool.command(
+            "admin", command, timeout_seconds=seconds, priority=Priority.CONTROL
+        )
+
+
+async def _relay(router: Router, address: str, command: Document) -> Document:
+    await _refresh(router)
+    channels = router.routing.channels()
+    surveys = await asyncio.gather(*(_survey(router, channel) for channel in channels))
+    for channel, answers in zip(channels, surveys, strict=True):
+        if any(one.address == address for one in answers):
+            return await _run(router, channel, address, command, relay.SECONDS)
+    raise relay.not_a_member(address)
 
 
 COMMANDS = (
@@ -76,4 +135,5 @@ COMMANDS = (
         quiet=True,
         help="Report the problems of the cluster's replica sets, with their remedies.",
     ),
+    relay.command(_relay),
 )

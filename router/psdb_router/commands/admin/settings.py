@@ -45,6 +45,8 @@ async def run_on_config(request: Request[Router]) -> Reply:
 async def run_everywhere(request: Request[Router]) -> Reply:
     """Run a command on the config server, then on every shard; return the first reply."""
     router, command = request.node, command_of(request)
+    if "writeConcern" in request.body:  # the default, which this may correct, can be unattainable
+        command["writeConcern"] = request.body["writeConcern"]
     reply = await router.routing.config.command("admin", command)
     shards = await router.routing.shards()
     await asyncio.gather(*(channel.command("admin", command) for _name, channel in shards))

@@ -123,6 +123,8 @@ async def heartbeat(request: Request[Member]) -> Reply:
     """Record the sender's status and reply with this member's."""
     replica_set = replica_set_of(request)
     if request.body.get("setId") not in (None, "", replica_set.set_id):
+        if not replica_set.set_id:
+            replica_set.invited_by = str(request.body.get("host", ""))
         return describe(replica_set)  # the sender is of another set, and has a stale address
     await identity.on_heartbeat(replica_set, request.body)
     await incarnations.on_heartbeat(replica_set, request.body, is_request=True)

@@ -3,25 +3,43 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
+from typing import Final
 
+import msgspec
+
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_server.arguments.fields import Field
-from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding, documents
+from psdb_server.commands import relay
+from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding, Kind, documents
 from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_shardsvr.catalog.settings import default_concern
 from psdb_shardsvr.member import Member
+
+_LOOK_SECONDS: Final = 0.25
 
 
 async def health(request: Request[Member]) -> Reply:
     """Return the findings. With `check`, a primary also commits a no-op."""
     member = request.node
+    host = member.host if member.replica_set is None else member.replica_set.own_host
+    report = await member.report()
     found = member.findings()
     is_writable = member.is_primary and all(one.severity != ERROR for one in found)
     if is_writable and request.args.get("check") and (cause := await _commit_noop(member)):
-        host = member.host if member.replica_set is None else member.replica_set.own_host
         remedy = "Check the load, the disks and the links of the voting members"
         is_writable = False
-        found = [*member.findings(), Finding("noCommit", host, cause, remedy, ERROR)]
-    return {"writable": is_writable, "findings": documents(found)}
+        found = member.findings()
+        if all(one.severity != ERROR for one in found):
+            found.append(Finding(Kind.NO_COMMIT, host, cause, remedy, ERROR))
+    return {
+        "writable": is_writable,
+        "findings": documents(found),
+        "host": host,
+        "wallMillis": member.world.clock.now_ms(),
+        "member": msgspec.to_builtins(report),
+    }
 
 
 async def _commit_noop(member: Member) -> str:
@@ -32,12 +50,33 @@ async def _commit_noop(member: Member) -> str:
     try:
         engine.writer.check_writable()
         async with asyncio.timeout(CHECK_SECONDS):
-            await engine.committed(engine.writer.append_noop())
+            index = engine.writer.append_noop()
+            # A member may have failed a moment ago. Its finding ends the wait.
+            while all(one.severity != ERROR for one in member.findings()):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_LOOK_SECONDS):
+                        await _acknowledged(member, index)
+                        return ""
     except TimeoutError:
         return f"a test write was not committed within {CHECK_SECONDS:g} s"
     except MongoError as error:
         return f"a test write failed: {error.message}"
-    return ""
+    return "a test write was not committed"
+
+
+async def _acknowledged(member: Member, index: int) -> None:
+    """Wait as a write without an explicit write concern does."""
+    await member.engine.committed(index)
+    if member.replica_set is not None and not member.is_config_server:
+        concern = default_concern(member.settings, "defaultWriteConcern")
+        await member.replica_set.waiters.wait_for(index, concern)
+
+
+async def _relay(member: Member, address: str, command: Document) -> Document:
+    replica_set = member.replica_set
+    if replica_set is None or not (replica_set.config and replica_set.config.by_host(address)):
+        raise relay.not_a_member(address)
+    return await replica_set.transport.peers.request(address, command, relay.SECONDS)
 
 
 COMMANDS = (
@@ -49,4 +88,5 @@ COMMANDS = (
         quiet=True,
         help="Report the problems of this server and its replica set, with their remedies.",
     ),
+    relay.command(_relay),
 )
