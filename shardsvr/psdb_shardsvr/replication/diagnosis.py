@@ -105,6 +105,8 @@ def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
     config, driver = replica_set.config, replica_set.driver
     is_alone = config is None or config.data_members == [replica_set.own]
     obstacle = "no other member has data" if is_alone else replica_set.healing_obstacle
+    if replica_set.is_healing:  # the obstacle was that of an earlier attempt
+        obstacle = ""
     found = [*of_storage(engine, host, obstacle), *replica_set.server.lock_findings(host)]
     if replica_set.has_standalone_writes:
         cause, _, remedy = states.STANDALONE_WRITES.partition(". ")
