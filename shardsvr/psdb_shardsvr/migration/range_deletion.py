@@ -210,6 +210,8 @@ class RangeDeleter:
                     if collection.dropped:
                         break
                     copies = [r for r in found if stranded.was_copied(r, suspects, (low, high))]
+                    if len(copies) < len(found):
+                        await stranded.set_hidden(self._migrations, collection.ns, is_hidden=True)
                     await self._delete(collection, copies)
             finally:
                 self._operations.end(op)

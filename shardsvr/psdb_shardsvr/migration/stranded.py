@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from itertools import takewhile
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
@@ -21,6 +22,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern, Range, Ranges, is_implicitly_sparse
 from psdb_shardsvr.migration.cloning import records_in
 from psdb_shardsvr.migration.context import Migrations
+from psdb_shardsvr.sharding.documents import DELETED, HAS_STRANDED
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_store.indexes.index import Index
@@ -32,13 +34,18 @@ ONLY_COPIES: Final = "onlyCopies"
 
 
 def suspect_indexes(collection: Collection, task: Document) -> list[Index]:
-    """Return the implicitly sparse indexes that a range deletion's migration may have read."""
+    """Return the implicitly sparse indexes that a range deletion's migration may have read.
+
+    It read the first index that it accepted. One that is multikey or hidden now counts too, because
+    it may have become so afterward.
+    """
     if task.get(ONLY_COPIES) or task.get("pending"):
         return []
     pattern = KeyPattern(task["keyPattern"])
+    complete = shard_index(collection, pattern)
     return [
         index
-        for index in collection.indexes.values()
+        for index in takewhile(lambda one: one is not complete, collection.indexes.values())
         if pattern.is_prefix_of(index.key_pattern) and is_implicitly_sparse(index.key_pattern)
     ]
 
@@ -105,6 +112,15 @@ async def has_stranded(
 ) -> bool:
     async with aclosing(stranded_records(migrations, ns, pause, within)) as records:
         return await anext(records, None) is not None
+
+
+async def set_hidden(migrations: Migrations, ns: str, *, is_hidden: bool) -> None:
+    """Record whether reads must skip spared documents, which may duplicate their owner's."""
+    records = migrations.sharding.records
+    await records.ready()
+    row = records.find(DELETED, ns)
+    if row is not None and row.get(HAS_STRANDED, False) != is_hidden:
+        await records.write(put=[(DELETED, {**row, HAS_STRANDED: is_hidden})])
 
 
 def refusal(ns: str, shard: str | None) -> MongoError:

@@ -36,6 +36,8 @@ COORDINATORS: Final = "migrationCoordinators"
 DELETIONS: Final = "rangeDeletions"
 DELETED: Final = "cache.deletions"
 KEYS: Final = "cache.keys"
+HAS_STRANDED: Final = "hasStranded"
+"""The field in `DELETED` that keeps reads filtering after a deletion has spared some documents."""
 ALL: Final = (COLLECTIONS, DATABASES, COORDINATORS, DELETIONS, DELETED, KEYS)
 _PARSED_MAX: Final = 10_000
 

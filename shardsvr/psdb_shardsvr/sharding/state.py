@@ -73,8 +73,8 @@ class ShardingState:
         return None
 
     def is_orphan(self, collection: Collection, record: Record) -> bool:
-        """Return whether a document is a copy of one that another shard owns."""
-        if not self.tasks(collection.ns):
+        """Return whether a document belongs to another shard: an orphan, or stranded."""
+        if not self.tasks(collection.ns) and self.shard_key(collection) is None:
             return False
         own = self.ownership(collection.ns)
         return own is None or not own.ranges or not own.owns(record.document())
@@ -113,6 +113,8 @@ class ShardingState:
         deleted.
         """
         if in_past and ownership.version.major > 1:
+            return False
+        if self.records.parsed(names.DELETED, ownership.ns, _has_stranded):
             return False
         return self.ownership(ownership.ns) is ownership and not self.tasks(ownership.ns)
 
@@ -203,3 +205,7 @@ class ShardingState:
                 self.records.remove(unit, names.DATABASES, db)
             return
         self.records.put(unit, names.DATABASES, row)
+
+
+def _has_stranded(deleted: Document) -> bool:
+    return bool(deleted.get(names.HAS_STRANDED))

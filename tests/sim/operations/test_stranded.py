@@ -6,6 +6,7 @@ import asyncio
 from unittest.mock import patch
 
 import pytest
+from bson.datetime_ms import DatetimeMS
 
 from psdb_base.sharding import shard_keys
 from psdb_shardsvr.migration import stranded
@@ -122,3 +123,27 @@ async def test_recovery_overwrites_nothing(cluster, restore):
     assert (reply["identical"], reply["setAsideIn"]) == (1, [f"{NS}.stranded.{A}"])
     assert await contents(cluster) == [*DOCUMENTS[:3], newer, *restored]
     assert await contents(cluster, f"c.stranded.{A}") == aside
+
+
+@pytest.mark.parametrize("has_earlier_index", [False, True])
+@scripted
+async def test_a_complete_earlier_migration_causes_no_duplicates(cluster, has_earlier_index):
+    """A multikey index was not read, but nothing shows since when it has been multikey."""
+    if has_earlier_index:
+        await index(cluster, {"k": 1}, "k_1")
+    documents = [*DOCUMENTS, {"_id": 6, "k": 6, "x": {"t": "several words"}}]
+    await strand(cluster, SPARSE[1], documents)
+    await cluster.admin(moveRange=NS, min={"k": 100}, toShard=A)
+    assert await contents(cluster) == documents
+    reply = await cluster.admin(psdbRecoverStranded=NS)
+    assert (reply["restored"], reply["identical"]) == (0, 0 if has_earlier_index else 4)
+    assert cluster.part(A).count == 0
+
+
+@scripted
+async def test_a_ttl_index_spares_stranded_documents(cluster):
+    await strand(cluster, documents=[{"k": 1, "at": DatetimeMS(0)}], _waitForDelete=True)
+    ttl = {"key": {"at": 1}, "name": "ttl", "expireAfterSeconds": 0}
+    await cluster.direct(cluster.primary(A)).command(DB, {"createIndexes": "c", "indexes": [ttl]})
+    await asyncio.sleep(3)
+    assert cluster.part(A).count == 1

@@ -16,7 +16,7 @@ from psdb_server.dispatch.command import Reply, Request
 from psdb_shardsvr.commands.cluster.sharding import internal
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.orphans import delete_orphans
-from psdb_shardsvr.migration.stranded import stranded_records
+from psdb_shardsvr.migration.stranded import set_hidden, stranded_records
 
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 2**20
@@ -42,6 +42,8 @@ async def read(request: Request[Member]) -> Reply:
             if batch and (size > _BATCH_BYTES or len(batch) == _BATCH_DOCUMENTS):
                 break
             batch[record.rid] = record.raw
+    if not batch:  # the recovery is complete
+        await set_hidden(request.node.migrations, request.args["ns"], is_hidden=False)
     return {"rids": list(batch), "documents": Binary(b"".join(batch.values()))}
 
 
