@@ -11,9 +11,9 @@ from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import Settings, default_concern
-from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.middleware.admissions import check_write_block

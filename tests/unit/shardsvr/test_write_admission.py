@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.storage import Storage
 from psdb_world.ports import World

@@ -15,6 +15,7 @@ from psdb_shardsvr.replication.consensus.storage_queue import StorageQueue
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError
 from psdb_world.background import BackgroundTasks
+from psdb_world.futures import shield
 from psdb_world.log import Logger
 
 APPLY_ENTRIES: Final = 128
@@ -183,7 +184,7 @@ class ApplyLoop:
     async def prepared(self) -> None:
         """Wait for the running preparation, which may write the pages of an index."""
         if self._preparing is not None:
-            await asyncio.wait([self._preparing])
+            await asyncio.gather(shield(self._preparing), return_exceptions=True)
 
     def cancel(self) -> None:
         """Cancel the running preparation."""
