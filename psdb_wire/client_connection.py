@@ -11,7 +11,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_base.limits import MESSAGE_INTERNAL_BYTES_MAX
-from psdb_wire.admission import SMALL_BYTES_MAX
+from psdb_wire.admission import REPLIES, SMALL_BYTES_MAX
+from psdb_wire.budget import Budget, Flow, Ticket
 from psdb_wire.connection import CANCELLATION
 from psdb_wire.frames import MORE_TO_COME, FrameReader
 from psdb_wire.handshake import Handshake
@@ -26,7 +27,12 @@ _FLAGS_OFFSET: Final = 16
 
 
 class ClientConnection(asyncio.Protocol):
-    """One socket to a server. Calls of `request` must not overlap."""
+    """One socket to a server. Calls of `request` must not overlap.
+
+    Attributes:
+        replies: Bounds the large replies that the connections of a pool receive at the same time.
+            The others wait in their sender's spool.
+    """
 
     def __init__(self, address: str, lost: Callable[[ClientConnection], None]) -> None:
         self.address = address
@@ -35,6 +41,8 @@ class ClientConnection(asyncio.Protocol):
         self.generation = 0
         self.command: Document | None = None
         self.closed = False
+        self.replies: Budget | None = None
+        self._ticket: Ticket | None = None
         self._lost = lost
         self._reader = FrameReader(MESSAGE_INTERNAL_BYTES_MAX)
         self._transport: asyncio.Transport = cast("asyncio.Transport", None)
@@ -51,12 +59,34 @@ class ClientConnection(asyncio.Protocol):
         except MongoError as error:
             self._fail(error)
             return
+        if self._reader.buffered or self._ticket is not None:
+            self._control_reading()
         for message in messages:
             waiting, self._reply = self._reply, None
             if waiting is None or waiting.done():
                 self.abort()  # unsolicited reply: later ones could not be matched to requests
                 return
             waiting.set_result(message)
+
+    def _control_reading(self) -> None:
+        size = self._reader.expected
+        if size <= SMALL_BYTES_MAX:
+            self._release_ticket()
+        elif self._ticket is None and self.replies is not None:
+            self._ticket = self.replies.request(Flow.of(REPLIES, size), size)
+            if not self._ticket.granted.done():
+                self._transport.pause_reading()
+                self._ticket.granted.add_done_callback(self._resume_reading)
+
+    def _resume_reading(self, _granted: object) -> None:
+        if not self.closed:
+            self._transport.resume_reading()
+
+    def _release_ticket(self) -> None:
+        ticket, self._ticket = self._ticket, None
+        if ticket is not None:
+            ticket.release()
+            ticket.granted.cancel()
 
     def eof_received(self) -> None:
         """Abort the connection when the server closes its side.
@@ -68,6 +98,7 @@ class ClientConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the request in flight."""
         self.closed = True
+        self._release_ticket()
         reason = f": {exc}" if exc else ""
         self._fail(
             MongoError(Code.HOST_UNREACHABLE, f"connection to {self.address} closed{reason}")

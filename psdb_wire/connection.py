@@ -15,6 +15,7 @@ from bson.objectid import ObjectId
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.identifiers.certificates import Certificate
+from psdb_wire.budget import Ticket
 from psdb_wire.frames import MORE_TO_COME, Message, build_op_msg
 from psdb_wire.states import PeerKind
 
@@ -71,10 +72,12 @@ class Connection:
         on_lost: Called when the connection is closed.
         on_progress: Called periodically while a message keeps arriving.
         queued_seconds: How long admission control has delayed the current request.
+        ticket: The share of the server's memory that the current request holds, if it is large.
     """
 
     on_progress: Callable[[Connection], None] | None = None
     queued_seconds = 0.0
+    ticket: Ticket | None = None
     certificate: Certificate | None = None
     server_name: str = ""
     is_balanced = False
@@ -119,8 +122,8 @@ class Connection:
         """The name of this connection in the log's `ctx` field."""
         return f"conn{self.id}"
 
-    async def wait_to_reply(self) -> None:
-        """Wait until the server has room for a large reply."""
+    async def wait_to_reply(self, size: int) -> None:
+        """Wait for a turn to build and send a reply of this size."""
 
     def close(self) -> None:
         """Close the connection."""

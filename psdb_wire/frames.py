@@ -138,6 +138,11 @@ class FrameReader:
         self.buffered += len(data) - sum(map(len, messages))
         return messages
 
+    @property
+    def expected(self) -> int:
+        """The size of the incomplete message, once its header has arrived."""
+        return self.buffered + self._missing
+
     def peek(self) -> bytes:
         """Return what has arrived of the incomplete message."""
         return b"".join(self._chunks)
@@ -258,6 +263,13 @@ def parse(raw: bytes) -> Message:
     body_start, sequences = _sections(raw, end)
     body_end = body_start + _int32_at(raw, body_start)[0]
     return Message(raw, request_id, response_to, OP_MSG, flags, raw[body_start:body_end], sequences)
+
+
+def opening_of(head: bytes) -> Message:
+    """Return the ids, the opcode and an OP_MSG's flags from the start of an unvalidated message."""
+    _, request_id, response_to, opcode = _header_of(head)
+    flags = int.from_bytes(head[HEADER_BYTES:_SECTIONS_START], "little") if opcode == OP_MSG else 0
+    return Message(b"", request_id, response_to, opcode, flags, b"")
 
 
 def _verify_checksum(raw: bytes) -> None:

@@ -19,6 +19,7 @@ from typing import Final
 from psdb_base.codes import Code
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_wire.budget import Budget
 from psdb_wire.channel import run_command
 from psdb_wire.client_connection import CONNECT_SECONDS, ClientConnection, open_connection
 from psdb_wire.handshake import Handshake
@@ -26,6 +27,7 @@ from psdb_world.ports import Network
 
 CONTROL_CONNECTIONS: Final = 8
 """Connections beyond `size_max` that requests with `Priority.CONTROL` may open."""
+_ARRIVING_REPLY_BYTES: Final = 48 * 1024 * 1024
 _DESCRIPTOR_BACKOFF_SECONDS: Final = 1.0
 """After running out of file descriptors, open no new connection for this long."""
 
@@ -84,6 +86,7 @@ class ConnectionPool:
             priority: deque() for priority in Priority
         }
         self._long_polls = 0
+        self._replies = Budget(_ARRIVING_REPLY_BYTES)
         self._backoff_until = 0.0
         self._open: dict[int, ClientConnection] = {}
         self._opening = 0
@@ -329,7 +332,7 @@ class ConnectionPool:
         self._open[id(connection)] = connection
         self.opened += 1
         self.failure = None
-        connection.generation = generation
+        connection.generation, connection.replies = generation, self._replies
         if self._closed:
             connection.abort()
             raise self._unreachable("pool closed")

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import suppress
 from types import CoroutineType
 from typing import Final, cast
 
@@ -22,7 +21,8 @@ from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_wire import compression
-from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl, Ticket, TicketKind
+from psdb_wire.admission import REPLIES, SMALL_BYTES_MAX, AdmissionControl
+from psdb_wire.budget import Flow
 from psdb_wire.connection import CANCELLATION, SENT, Connection, Handler, Result, Stream
 from psdb_wire.eager_task import EagerTask
 from psdb_wire.frames import (
@@ -36,7 +36,9 @@ from psdb_wire.frames import (
     parse,
     replace_ids,
 )
+from psdb_wire.large_request import LargeRequest, RefusedError
 from psdb_wire.rate_limit import RateLimiter
+from psdb_wire.spool import Buffer
 from psdb_wire.states import (
     CLIENT_EOF,
     CLOSE,
@@ -63,7 +65,6 @@ QUEUED_MESSAGES_MAX: Final = 16
 """A connection stops reading from its socket when more messages than this are queued."""
 _PIECE_BYTES: Final = 256 * 1024
 """A larger reply is written in pieces, because a transport with TLS hides what it has buffered."""
-_NOTHING: Final = memoryview(b"")
 _PROGRESS_SECONDS: Final = 0.1
 _COMPRESSED_LOW_BYTE: Final = OP_COMPRESSED & 0xFF
 _WITHOUT_FLAGS: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
@@ -108,10 +109,9 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._pumping = False
         self._drained: asyncio.Future[None] | None = None
         self._admission = server.admission
-        self._ticket: Ticket | None = None  # of the running message, or else of the next
-        self._is_exempt = False
-        self._reply_ticket: Ticket | None = None
-        self._unsent = _NOTHING
+        self._large: LargeRequest | None = None  # the current message, until it starts
+        self._is_exempt = False  # the incomplete message needs no admission
+        self._unsent: Buffer | None = None
         self._progress_due = 0.0
 
     # -- handler interface --------------------------------------------------------------------
@@ -132,19 +132,19 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Whether a message is being handled."""
         return self._answering is not None
 
-    async def wait_to_reply(self) -> None:
-        await self._admission.wait_for_replies()
+    async def wait_to_reply(self, size: int) -> None:
+        await self._admission.pacer.turn(Flow.of(REPLIES, size), size)
 
     def close(self) -> None:
         """Close after the buffered data has been sent."""
         self._phase = self._phase.after[CLOSE]
-        if self._unsent:
-            self._write(self._unsent)
-        self._shut_down(self._transport.close)
+        if self._unsent is None:  # otherwise `resume_writing` calls this again
+            self._shut_down(self._transport.close)
 
     def abort(self) -> None:
         """Close immediately, discarding unsent data."""
         self._phase = self._phase.after[CLOSE]
+        self._release_reply()
         self._shut_down(self._transport.abort)
 
     def _shut_down(self, end_transport: Callable[[], None]) -> None:
@@ -158,7 +158,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Finish the current message, start no other, then close."""
         self._phase = self._phase.after[FINISH]
         self._queue.clear()
-        if self._answering is None:
+        if self._answering is None or self._large is not None:
             self.close()
 
     # -- asyncio.Protocol callbacks -----------------------------------------------------------
@@ -192,6 +192,10 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Consume bytes from the socket and dispatch the complete messages."""
         if not self._phase.accepts_data:
             return
+        if self._large is not None and self._large.missing:
+            if not (data := self._large.feed(bytes(data))):
+                self._control_reading()
+                return
         reader = self._reader
         try:
             messages = reader.feed(data)
@@ -202,7 +206,7 @@ class ServerConnection(Connection, asyncio.Protocol):
                 len(messages) == 1
                 and self._phase is IDLE
                 and not (self._write_paused or self._queue)
-                and len(raw := messages[0]) <= self._admission.unchecked_bytes
+                and len(raw := messages[0]) <= SMALL_BYTES_MAX
                 and raw[12] != _COMPRESSED_LOW_BYTE
             ):
                 self._start(raw)
@@ -241,10 +245,12 @@ class ServerConnection(Connection, asyncio.Protocol):
     def _outlives_client(self, item: Message | bytes | MongoError | None) -> bool:
         if item is None or isinstance(item, MongoError):
             return False
+        if self._large is not None and item is self._answering:
+            return not self._large.missing  # it is checked again before it starts
         if item is _WITHOUT_FLAGS:  # on the fast path, only a write waits
             return True
         try:
-            message = item if isinstance(item, Message) else parse(self._decompressed(item))
+            message = item if isinstance(item, Message) else self._parse(item)
             return _wants_no_reply(message) or not self._server.ends_on_disconnect(self, message)
         except MongoError:
             return False
@@ -260,6 +266,9 @@ class ServerConnection(Connection, asyncio.Protocol):
         if self._runner is not None:
             self._runner.cancel()
         self._reader = FrameReader(self._reader.limit)
+        if self._large is not None:
+            self._large.close()
+            self._large = None
         self._release()
         self._server.forget(self)
         if self.on_lost is not None:
@@ -271,8 +280,12 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._write_paused = False
-        if self._unsent and not self._write_pieces():
-            return
+        if self._unsent is not None:
+            self._write_pieces(self._unsent)
+            if self._phase is CLOSING:
+                self.close()
+            if self._write_paused:
+                return
         if self._drained is not None and not self._drained.done():
             self._drained.set_result(None)
         if self._queue or self._read_paused:
@@ -285,26 +298,58 @@ class ServerConnection(Connection, asyncio.Protocol):
         if self._pumping:
             return
         self._pumping = True
-        queue = self._queue
-        while queue and self._phase.starts_messages and not self._write_paused:
-            if isinstance(item := queue[0], MongoError):
-                self._reject(item, self._reader.bad_header)
-            elif self._is_admitted(item):
-                queue.popleft()
-                self._start_admitted(item)
-            else:
-                break
+        while self._phase.starts_messages and not self._write_paused and self._start_next():
+            pass
         self._pumping = False
-        if self._phase is DRAINED and not queue:
+        if self._phase is DRAINED and not self._queue:
             self.close()
-        if not self._phase.accepts_data:
-            queue.clear()
-        elif self._phase not in (DRAINING, DRAINED) and self._may_read() == self._read_paused:
+        if self._phase.accepts_data:
+            self._control_reading()
+        else:
+            self._queue.clear()
+
+    def _start_next(self) -> bool:
+        """Start the next message, or return False. A large one starts before it is complete."""
+        reader = self._reader
+        if not self._queue:
+            if reader.buffered <= SMALL_BYTES_MAX or self._is_exempt:
+                return False
+            if (request := self._large_request(reader.peek())) is None:
+                self._is_exempt = True
+                return False
+            self._reader = FrameReader(reader.limit)
+        elif isinstance(item := self._queue.popleft(), MongoError):
+            self._reject(item, reader.bad_header)
+            return False
+        elif self._is_exempt or (request := self._large_request(item)) is None:
+            self._is_exempt = False
+            self._start(item)
+            return True
+        self._large = request
+        self._await(request.opening, self._serve_large(request))
+        return True
+
+    def _control_reading(self) -> None:
+        has_input = self._phase.accepts_data and self._phase not in (DRAINING, DRAINED)
+        if has_input and self._may_read() == self._read_paused:
             self._read_paused = not self._read_paused
             if self._read_paused:
                 self._transport.pause_reading()
             else:
                 self._transport.resume_reading()
+
+    def _may_read(self) -> bool:
+        """Return whether to take more from the socket, which also reveals a disconnect."""
+        if self._large is not None and self._large.missing:
+            return self._large.wants_data
+        queue = self._queue
+        if self._reader.buffered > SMALL_BYTES_MAX:
+            return self._is_exempt and not queue
+        if not queue:
+            return True
+        if self._read_paused or len(queue) > QUEUED_MESSAGES_MAX:
+            return False
+        return sum(len(item) for item in queue if type(item) is bytes) <= SMALL_BYTES_MAX
 
     def _start(self, raw: bytes) -> None:
         """Handle one message, trying the fast path first."""
@@ -332,6 +377,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         except MongoError as error:
             self._reject(error, raw[:HEADER_BYTES])
             return
+        self._count(message, len(raw))
         if self._phase is DRAINED and not self._outlives_client(message):
             return
         try:
@@ -361,15 +407,19 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._runner.run(self._stream(result))
 
     def _parse(self, raw: bytes) -> Message:
-        self._traffic.requests += 1
-        self._traffic.bytes_in += len(raw)
         if raw[12] != _COMPRESSED_LOW_BYTE:
             return parse(raw)
         inner, name = compression.decompress(raw, self.compressors, self._reader.limit)
         message = parse(inner)
         message.compressor = name
-        self._traffic.inflate(name, len(raw), len(inner))
         return message
+
+    def _count(self, message: Message, wire_bytes: int) -> None:
+        traffic = self._traffic
+        traffic.requests += 1
+        traffic.bytes_in += wire_bytes
+        if message.compressor is not None:
+            traffic.inflate(message.compressor, wire_bytes, len(message.raw))
 
     def _answered(self, result: Result, error: BaseException | None) -> None:
         """Process the outcome of an asynchronous handler, then continue with the queue."""
@@ -384,7 +434,7 @@ class ServerConnection(Connection, asyncio.Protocol):
                     return
         self._answering = None
         self._phase = self._phase.after[DONE]
-        if self._ticket is not None:
+        if self.ticket is not None:
             self._release()
         if error is not None:
             self._handle_exception(error)
@@ -406,22 +456,20 @@ class ServerConnection(Connection, asyncio.Protocol):
         if (size := len(reply)) <= _PIECE_BYTES:
             self._write(reply)
         elif self._write is not _discard:
-            self._unsent = memoryview(reply)
-            self._write_pieces()
-            if self._unsent:
-                self._reply_ticket = ticket = Ticket(TicketKind.REPLY, size, self._pump)
-                self._admission.grant(ticket)
-                self._admission.watch(ticket, self)
+            self._unsent = unsent = Buffer(self._admission.spool, self._abandon_reply)
+            self._admission.reply_bytes += size
+            unsent.append(reply)
+            self._write_pieces(unsent)
         self._traffic.bytes_out += size
 
-    def _write_pieces(self) -> bool:
-        """Continue a large reply. Return whether the transport takes more after it."""
-        while self._unsent and not (self._write_paused or self._transport.is_closing()):
-            piece, self._unsent = self._unsent[:_PIECE_BYTES], self._unsent[_PIECE_BYTES:]
-            self._write(piece if self._unsent else bytes(piece))  # a view keeps the whole reply
-        if not self._unsent or self._transport.is_closing():
+    def _write_pieces(self, unsent: Buffer) -> None:
+        """Continue a large reply, for as long as the transport takes it."""
+        while unsent.size and not (self._write_paused or self._transport.is_closing()):
+            piece = unsent.take(_PIECE_BYTES)
+            self._admission.reply_bytes -= len(piece)
+            self._write(piece)
+        if not unsent.size or self._transport.is_closing():
             self._release_reply()
-        return not self._write_paused
 
     async def _stream(self, stream: Stream) -> None:
         """Send the replies of an exhaust stream, respecting backpressure."""
@@ -433,6 +481,7 @@ class ServerConnection(Connection, asyncio.Protocol):
                 request_id = self._server.next_request_id()
                 self._reply(message, replace_ids(reply, request_id, response_to))
                 response_to = request_id
+                del reply  # only the spool may hold it during the wait
                 if self._write_paused:
                     self._drained = asyncio.get_running_loop().create_future()
                     await self._drained
@@ -442,84 +491,50 @@ class ServerConnection(Connection, asyncio.Protocol):
 
     # -- admission control --------------------------------------------------------------------
 
-    def _is_admitted(self, head: bytes) -> bool:
-        """Return whether the next message may proceed. If not, `_pump` is called when it may."""
-        if self._ticket is None and not self._is_exempt:
-            self._ticket = self._new_ticket(head)
-            self._is_exempt = self._ticket is None
-        elif self._queue and self._ticket is not None and self._ticket.reads_ahead:
-            whole = self._decompressed(head)
-            found = self._admission.classify(self, whole, compression.expanded_size(head))
-            self._admission.reclassify(self._ticket, found)
-        if (ticket := self._ticket) is not None and not ticket.is_granted:
-            self._admission.request(ticket)
-        return ticket is None or ticket.is_granted
-
-    def _new_ticket(self, head: bytes) -> Ticket | None:
-        admission, size = self._admission, compression.expanded_size(head)
-        if size <= admission.unchecked_bytes or size > self._reader.limit:  # which is an error
+    def _large_request(self, head: bytes) -> LargeRequest | None:
+        """Return the request for a message or its start, or None if it needs no admission."""
+        if compression.expanded_size(head) <= SMALL_BYTES_MAX:
             return None
-        if size <= SMALL_BYTES_MAX:
-            head = self._decompressed(head)
-        if (found := admission.classify(self, head, size)) is None:
+        if (summary := self._admission.policy.summarize(self, head)) is None:
             return None
-        now = asyncio.get_running_loop().time()
-        cost = 0 if found.kind is TicketKind.REPLY else admission.cost_of(size)
-        ticket = Ticket(found.kind, cost, self._pump, now, found.seconds and now + found.seconds)
-        if found.is_provisional:
-            ticket.unclassified_bytes = int.from_bytes(head[:4], "little")
-        return ticket
+        return LargeRequest(self._admission, self, head, summary, self._control_reading)
 
-    def _decompressed(self, raw: bytes) -> bytes:
-        if raw[12] == _COMPRESSED_LOW_BYTE:
-            with suppress(MongoError):  # `_dispatch` reports it
-                return compression.decompress(raw, self.compressors, self._reader.limit)[0]
-        return raw
-
-    def _start_admitted(self, raw: bytes) -> None:
-        self._is_exempt = False
-        if (ticket := self._ticket) is None:
-            self._start(raw)
-            return
-        self._admission.unwatch(ticket)
-        self.queued_seconds = asyncio.get_running_loop().time() - ticket.since
-        self._dispatch(raw)
-        if self._answering is None:
-            self._release()
-
-    def _may_read(self) -> bool:
-        """Return whether to take more from the socket, which also reveals a disconnect."""
-        queue, reader = self._queue, self._reader
-        is_ready = self._phase.starts_messages and not self._write_paused
-        if reader.buffered > SMALL_BYTES_MAX:
-            is_known = self._is_exempt or self._ticket is not None
-            if queue or not is_ready:
-                return False
-            if not self._is_admitted(b"" if is_known else reader.peek()):
-                return self._ticket is not None and self._ticket.reads_ahead
-            if self._ticket is not None:
-                self._admission.watch(self._ticket, self)
-        if not queue:
-            return True
-        if self._read_paused or len(queue) > QUEUED_MESSAGES_MAX:
-            return False
-        return sum(len(item) for item in queue if type(item) is bytes) <= SMALL_BYTES_MAX
+    async def _serve_large(self, request: LargeRequest) -> Result:
+        try:
+            self._answering = message = await request.admit(self._parse)
+        except MongoError as error:
+            self._reject(error, request.header)
+            return None
+        except RefusedError as refused:
+            self._answering, self.queued_seconds = request.opening, 0.0
+            if refused.reply is None:
+                self.abort()
+            return refused.reply
+        finally:
+            request.close()
+            self._large = None
+        self._count(message, request.size)
+        if self._phase is CLOSING or (
+            self._phase is DRAINING and not self._outlives_client(message)
+        ):
+            return None
+        result = self._handler(self, message)
+        return await result if isinstance(result, Awaitable) else result
 
     def _release(self) -> None:
-        ticket, self._ticket, self.queued_seconds = self._ticket, None, 0.0
+        ticket, self.ticket, self.queued_seconds = self.ticket, None, 0.0
         if ticket is not None:
-            self._admission.release(ticket)
+            ticket.release()
 
     def _release_reply(self) -> None:
-        ticket, self._reply_ticket, self._unsent = self._reply_ticket, None, _NOTHING
-        if ticket is not None:
-            self._admission.release(ticket)
+        unsent, self._unsent = self._unsent, None
+        if unsent is not None:
+            self._admission.reply_bytes -= unsent.size
+            unsent.close()
 
-    def held_bytes(self) -> int:
-        return self._reader.buffered if self._reply_ticket is None else self._reply_ticket.size
-
-    def moved_bytes(self) -> int:
-        return self.held_bytes() - len(self._unsent)
+    def _abandon_reply(self) -> None:
+        self._admission.closed_connections += 1
+        self.abort()
 
     # -- errors -------------------------------------------------------------------------------
 
@@ -602,7 +617,7 @@ class Server:
         self.traffic = Traffic()
         self.enforces_auth = enforces_auth
         self.rate_limiter = rate_limiter
-        self.admission = admission or AdmissionControl()
+        self.admission = admission or AdmissionControl(world.disk)
         self.is_encrypted = world.tls is not None
         self._network = world.network
         self._connections: dict[int, ServerConnection] = {}

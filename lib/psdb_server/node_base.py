@@ -26,7 +26,7 @@ from psdb_server.auth.time_proofs import TimeProofs
 from psdb_server.diagnostics import verbosity
 from psdb_server.diagnostics.findings import Finding
 from psdb_server.diagnostics.slow_log import SlowLog
-from psdb_server.dispatch import classification, replies
+from psdb_server.dispatch import replies
 from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.execution.scripting import Scripts
 from psdb_server.failpoints.registry import FailPoints
@@ -34,7 +34,6 @@ from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
 from psdb_server.sessions.cursors import Cursors
 from psdb_server.sessions.logical import LogicalSessions
-from psdb_wire.admission import AdmissionControl
 from psdb_wire.identity import Identity
 from psdb_wire.rate_limit import RateLimit
 from psdb_wire.server import Server
@@ -267,10 +266,6 @@ class NodeBase:
     def cursors_opened(self) -> int:
         """Return how many cursors were ever opened."""
         return self.cursors.total_opened
-
-    def admission_control(self) -> AdmissionControl:
-        """Create the budget for the requests and replies of this server's process."""
-        return AdmissionControl(classify=classification.classify)
 
     def connection_rate_limit(self) -> RateLimit | None:
         """Return the limit on new connections that the server parameters set, if any."""

@@ -80,12 +80,12 @@ class StoreOptions(Struct, frozen=True):
 
     @property
     def admission_bytes(self) -> int:
-        """The budget for requests, replies and uncommitted entries; see `psdb_wire.admission`."""
+        """The budget for running requests; see `psdb_wire.admission`."""
         return max(self.cache_bytes // 2, _ADMISSION_BYTES_MIN)
 
     @property
     def backlog_bytes(self) -> int:
-        """The part of that budget beyond which uncommitted entries make writes wait."""
+        """The size beyond which uncommitted entries make writes wait."""
         return min(self.admission_bytes // 4, self.uncommitted_bytes)
 
     @property

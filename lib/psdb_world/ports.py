@@ -141,6 +141,10 @@ class Disk(Protocol):
         """
         ...
 
+    def temporary_space(self) -> int:
+        """Return the free bytes for temporary files, or 0 if none should be opened at present."""
+        ...
+
     def read(self, path: str) -> bytes:
         """Return a file's contents. Raises FileNotFoundError if it does not exist."""
         ...

@@ -197,6 +197,14 @@ class RealDisk:
         os.unlink(path)
         return file
 
+    def temporary_space(self) -> int:
+        directory = system.temporary_directory()
+        FILES.fill()  # the spare descriptors are for the files that a server cannot do without
+        if not (FILES.is_full and os.access(directory, os.W_OK | os.X_OK)):
+            return 0
+        used, total = self.space(directory)
+        return total - used
+
     def read(self, path: str) -> bytes:
         self._check_locks(path)
         descriptor = FILES.open(path, os.O_RDONLY)

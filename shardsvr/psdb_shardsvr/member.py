@@ -20,9 +20,9 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.diagnostics.findings import Finding, outside_set
-from psdb_server.dispatch import classification
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.queued_requests import QueuedRequests
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_server.node_findings import of_server
@@ -592,8 +592,9 @@ class Member(Node):
     def admission_control(self) -> AdmissionControl:
         storage = self.storage
         return AdmissionControl(
+            self.world.disk,
             storage.options.admission_bytes,
-            classification.classify,
+            QueuedRequests(self),
             lambda: storage.engine.versions.tail_bytes,
         )
 

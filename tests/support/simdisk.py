@@ -283,6 +283,10 @@ class SimDisk:
     def open_temporary(self) -> SimFile:
         return SimFile(self, "(nameless)", _Inode())
 
+    def temporary_space(self) -> int:
+        used, total = self.space("/")
+        return max(0, total - used)
+
     def read(self, path: str) -> bytes:
         return bytes(self._inode(path).data)
 

@@ -48,6 +48,13 @@ def retained() -> list[Any] | None:
     return values and list(values)
 
 
+def take_retained() -> list[Any]:
+    """Return what a large request has retained so far, and keep it no longer."""
+    values = _RETAINED.get() or []
+    taken, values[:] = list(values), []
+    return taken
+
+
 def paced_repr(value: Any) -> str:
     """Return `repr(value)` for searching; in a large request, commas and brackets may differ."""
     return repr(value) if _RETAINED.get() is None else _sliced_repr(value)

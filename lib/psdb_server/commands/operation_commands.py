@@ -16,6 +16,7 @@ from psdb_query.filters import compile_filter
 from psdb_server.arguments.fields import CHECKS, is_number
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.listings import own_rows
+from psdb_server.diagnostics.queues import QueueReport
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.sessions.cursors import Cursor
 
@@ -37,7 +38,10 @@ def operation_rows(node: NodeBase, options: Document, *, forwarded: bool = True)
         forwarded: Include operations that a router forwarded to shards, which also report them.
     """
     running = node.operations.running.values()
-    rows = [describe(node, op) for op in running if forwarded or not op.forwarded]
+    queues = QueueReport(running, is_router=node.role == "mongos")
+    rows = [
+        describe(node, op) | queues.fields(op) for op in running if forwarded or not op.forwarded
+    ]
     if options.get("idleConnections") and node.server is not None:
         busy = {op.connection.id for op in node.operations.running.values() if op.connection}
         rows += [

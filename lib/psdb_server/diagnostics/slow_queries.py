@@ -54,6 +54,12 @@ class SlowQueries:
         return lines
 
 
+def selecting_fields(command: Document) -> Document:
+    """Return the short part of a command from which its entry can still be made."""
+    query, field = bson_codec.decode(_query_of(command)), _STATEMENTS.get(next(iter(command)))
+    return query if field is None else {field: [query]}
+
+
 def _query_of(command: Document) -> bytes:
     """Return the selecting fields as BSON. A batch of writes is represented by its first one."""
     name = next(iter(command), "")
@@ -65,8 +71,8 @@ def _query_of(command: Document) -> bytes:
         if len(source) >= LARGE_BYTES:
             return _TRUNCATED
         source = bson_codec.decode(source)
-    fields = _QUERY_FIELDS.get(name, ()) if isinstance(source, dict) else ()
-    query = {field: source[field] for field in fields if field in source}
+    source, fields = source if isinstance(source, dict) else {}, _QUERY_FIELDS.get(name, ())
+    query = {field: source[field] for field in (*fields, "truncated") if field in source}
     raw = _TRUNCATED if _has_too_many_values(query) else bson_codec.encode(query)
     return raw if len(raw) <= COMMAND_BYTES_MAX else _TRUNCATED
 

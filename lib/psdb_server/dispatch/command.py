@@ -65,6 +65,8 @@ class Request(Struct, typing.Generic[NodeT_co]):
         args: The validated command fields.
         sequences: The raw documents of OP_MSG document sequences, by name. Kept only for `insert`,
             for deferred replacements, and for sequences that were decoded as one batch.
+        received: The body before validation, if the request is large and no router in this process
+            may need it again.
     """
 
     node: NodeT_co
@@ -80,6 +82,7 @@ class Request(Struct, typing.Generic[NodeT_co]):
     connection: Connection
     op: Operation
     parsed: dict[Any, Any] | None = None
+    received: Document | None = None
 
     @pausable
     def once(self, parser: Callable[[Self], T]) -> T:

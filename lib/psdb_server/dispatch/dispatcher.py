@@ -31,8 +31,10 @@ from psdb_server.dispatch.error_labels import (
 from psdb_server.dispatch.middleware import MiddlewareStack
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.parsing import CommandParser, decode_body
+from psdb_server.dispatch.queued_requests import QueuedRequests
 from psdb_server.failpoints.fail_command import ConnectionEnded, FailCommand
 from psdb_server.node_base import NodeBase
+from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl
 from psdb_wire.connection import Connection, Stream
 from psdb_wire.frames import EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, Message, build_op_msg
 from psdb_wire.states import PeerKind
@@ -83,6 +85,10 @@ class CommandNode(NodeBase):
             as_large_request(work, release_later) if len(message.raw) >= LARGE_BYTES else work
         )
 
+    def admission_control(self) -> AdmissionControl:
+        """Create the budget for the requests and replies of this server's process."""
+        return AdmissionControl(self.world.disk, policy=QueuedRequests(self))
+
     def ends_on_disconnect(self, connection: Connection, message: Message) -> bool:
         """Return whether a message ends when its client leaves. Raises if it is invalid."""
         body = message.decoded or decode_body(message.body)
@@ -123,8 +129,8 @@ class CommandNode(NodeBase):
         try:
             request = self._begin_request(connection, message, body)
             op = request.op
-            if len(message.raw) >= LARGE_BYTES:
-                retain(request)
+            if len(message.raw) > SMALL_BYTES_MAX:
+                retain(request).received = body if self.server is not None else None
             if not op.forwarded:
                 CHECK.set(op.on_steps)
             chains = self.chains if request.generic.autocommit is None else self.transaction_chains

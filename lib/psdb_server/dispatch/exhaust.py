@@ -28,6 +28,11 @@ def single(message: Message) -> Message:
     return replace(message, flags=flags, raw=raw)
 
 
+def _with_more_to_come(reply: bytes) -> bytes:
+    flags = _UINT32.unpack_from(reply, _FLAGS_AT)[0] | MORE_TO_COME
+    return b"".join((reply[:_FLAGS_AT], _UINT32.pack(flags), reply[_FLAGS_AT + 4 :]))
+
+
 async def batches(
     connection: Connection,
     next_batch: Callable[[], Awaitable[bytes]],
@@ -47,13 +52,13 @@ async def batches(
             if not reply:  # the connection was closed
                 return
             open_id = cursor_id_of(reply) or 0
+            if open_id and connection.closed:
+                return
+            pending = [_with_more_to_come(reply) if open_id else reply]
+            del reply  # a slow client suspends this frame for long
+            yield pending.pop()
             if not open_id:
-                yield reply
                 return
-            if connection.closed:
-                return
-            flags = _UINT32.unpack_from(reply, _FLAGS_AT)[0] | MORE_TO_COME
-            yield b"".join((reply[:_FLAGS_AT], _UINT32.pack(flags), reply[_FLAGS_AT + 4 :]))
     finally:
         if open_id:
             await close_cursor(open_id)

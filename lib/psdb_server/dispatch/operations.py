@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
     from psdb_server.auth.grants import Grants
     from psdb_server.optimizations import Optimizations
+    from psdb_wire.budget import Ticket
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
 
@@ -112,6 +113,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         task: The task that the watchdog cancels, or None for the server's own operations.
         progress: `{msg, done, total}` of a long task such as an index build, for `currentOp`.
         waiting: It is waiting for a lock.
+        queued_with: The ticket that it waits for, if admission control has not let it start.
         idle_seconds: The time it spent in `idle`, which is not part of its reported duration.
         execution: Its current or most recent query plan.
         by_id: It looked up a document by `_id`, without a plan.
@@ -146,6 +148,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     _cancels_when_killed = False
     progress: Document | None = None
     waiting = False
+    queued_with: Ticket | None = None
     execution: ExecutionT | None = None
     by_id = False
     counted = False

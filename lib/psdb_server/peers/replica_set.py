@@ -11,13 +11,15 @@ An address at which a wrong server answers counts as down. While the set has no 
 are monitored again, so the channel never runs out of addresses.
 
 Errors are those of mongos: FailedToSatisfyReadPreference (133) if no member qualifies within the
-selection timeout, or the member's own error and labels if the command cannot be retried.
+selection timeout, or the member's own error and labels if the command cannot be retried. A large
+request for a dead set gets the first error early, as soon as other requests wait for its memory.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -38,6 +40,7 @@ from psdb_server.peers.pools import IDLE_SECONDS_MAX, SILENCE_SECONDS_MAX
 from psdb_server.peers.priorities import RequestPriorities
 from psdb_server.peers.selection import Preference, allowed, is_idempotent, may_retry, preference_of
 from psdb_server.peers.topology import ReplicaSet, Server
+from psdb_wire.budget import Ticket
 from psdb_wire.channel import check_reply
 from psdb_wire.connection import Connection
 from psdb_wire.connectors import addresses
@@ -151,14 +154,15 @@ class ReplicaSetShard:
         self._seen = set(self.view.addresses)
         self._seeds = self._last_hosts = tuple(self.view.addresses)
         self._set_id = ""
+        self._outage_start = 0.0
 
     # -- the `Shard` protocol -----------------------------------------------------------------
 
-    def forward(self, _connection: Connection, message: Message) -> Awaitable[bytes | None]:
+    def forward(self, connection: Connection, message: Message) -> Awaitable[bytes | None]:
         body = message.decoded
         if body is None:
             message.decoded = body = bson_codec.decode(message.body)
-        return self._request(as_forwarded(message), body)
+        return self._request(as_forwarded(message), body, connection.ticket)
 
     async def command(self, db: str, command: Document) -> Document:
         self._last_request_id = (self._last_request_id + 1) & 0x7FFFFFFF
@@ -240,7 +244,9 @@ class ReplicaSetShard:
 
     # -- requests -----------------------------------------------------------------------------
 
-    async def _request(self, raw: bytes, body: Document, *, internal: bool = False) -> bytes:
+    async def _request(
+        self, raw: bytes, body: Document, ticket: Ticket | None = None, *, internal: bool = False
+    ) -> bytes:
         """Send a message to a suitable member, retrying after a failover where allowed."""
         raw, preference = self._gossip.stamp(raw, body), preference_of(body)
         attempts, cursor_id = ATTEMPTS_MAX, _cursor_of(body)
@@ -248,7 +254,7 @@ class ReplicaSetShard:
             attempts -= 1
             address = None if cursor_id is None else self._cursor_owner(cursor_id)
             while address is None and (address := self._select(preference)) is None:
-                await self._wait_for_member(preference, body)
+                await self._wait_for_member(preference, body, ticket)
             member = self._member(address)
             try:
                 reply = await member.pool.request(
@@ -284,35 +290,49 @@ class ReplicaSetShard:
             return found[0].address if found else None
         return found[self._world.random.below(len(found))].address
 
-    async def _wait_for_member(self, preference: Preference, body: Document) -> None:
+    async def _wait_for_member(
+        self, preference: Preference, body: Document, ticket: Ticket | None
+    ) -> None:
         """Wait for a suitable member, or raise FailedToSatisfyReadPreference (133)."""
         # In a getMore, `maxTimeMS` limits only the wait for new data.
         limit: Any = None if "getMore" in body else body.get("maxTimeMS")
         is_limited = type(limit) in (int, Int64) and limit > 0
         try:
             async with asyncio.timeout(limit / 1000 if is_limited else None):
-                await self._wait_for(preference, self._selection_seconds)
+                await self._wait_for(preference, self._selection_seconds, ticket)
         except TimeoutError:
             raise MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit") from None
 
-    async def _wait_for(self, preference: Preference, seconds: float) -> None:
+    async def _wait_for(
+        self, preference: Preference, seconds: float, ticket: Ticket | None
+    ) -> None:
         self._sync_monitors()
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while True:
                     if self._closed:
                         raise MongoError(Code.SHUTDOWN_IN_PROGRESS, "the router is shutting down")
                     if allowed(self.view, preference, AWAIT_SECONDS):
                         return
+                    if ticket is not None and ticket.delays_others and self._is_dead():
+                        break
                     if self._changed is None:
                         self._changed = asyncio.get_running_loop().create_future()
-                    await shield(self._changed)
-        except TimeoutError:
-            raise MongoError(
-                Code.FAILED_TO_SATISFY_READ_PREFERENCE,
-                f"Could not find host matching read preference {preference.describe()} for set "
-                f"{self.view.name}",
-            ) from None
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(None if ticket is None else PAUSE_SECONDS):
+                            await shield(self._changed)
+        raise MongoError(
+            Code.FAILED_TO_SATISFY_READ_PREFERENCE,
+            f"Could not find host matching read preference {preference.describe()} for set "
+            f"{self.view.name}",
+        )
+
+    def _is_dead(self) -> bool:
+        """Return whether no election can be expected to end the wait for a primary."""
+        if self.view.primary is not None or self.is_slow():
+            return False
+        outage = self._world.clock.monotonic() - self._outage_start
+        return outage >= self._selection_seconds or 2 * len(self.failures()) > len(self._members)
 
     # -- cursor affinity ----------------------------------------------------------------------
 
@@ -350,6 +370,8 @@ class ReplicaSetShard:
         """Apply a new description of one member to the topology."""
         before = self.view
         self.view = before.updated(server)
+        if before.primary is not None:
+            self._outage_start = self._world.clock.monotonic()
         if self.view.primary is None:
             self.view = self.view.with_hosts(self._seeds)
         if self.view == before:
@@ -394,6 +416,8 @@ class ReplicaSetShard:
         """Start a monitor for each new member, and stop those of removed members."""
         if self._closed:
             return
+        if not self._members:
+            self._outage_start = self._world.clock.monotonic()
         for address in self.view.addresses:
             self._member(address)
         for address in [

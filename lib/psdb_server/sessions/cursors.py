@@ -187,7 +187,7 @@ class Cursor(Struct, eq=False):
                     break
             if size > YIELD_BYTES and op.connection is not None:
                 self.pending = documents  # in case the wait is interrupted
-                await op.connection.wait_to_reply()
+                await op.connection.wait_to_reply(size)
         taken = _fitting(documents, count)
         self.pending = documents[taken:]
         self.returned += taken

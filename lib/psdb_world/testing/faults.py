@@ -166,6 +166,12 @@ class _FaultyConnection(asyncio.Protocol):
         self._ended = True
         self._transport.close()
 
+    def pause_reading(self) -> None:
+        self._transport.pause_reading()
+
+    def resume_reading(self) -> None:
+        self._transport.resume_reading()
+
     def is_closing(self) -> bool:
         return self._transport.is_closing()
 

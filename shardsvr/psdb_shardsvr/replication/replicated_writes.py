@@ -23,6 +23,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.operations import Operation
+from psdb_server.dispatch.payload import release_payload
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.concurrency.write_timeout import WriteTimeout, WriteTimeoutError
 from psdb_shardsvr.core.storage import Storage
@@ -130,6 +131,8 @@ async def execute(
         cause = request.op.cause_of(canceled)
         return with_failure(_nothing_done(request), concerns.interrupted(concern, cause))
     wait.has_logged = storage.engine.log_end > log_end
+    if request.received and request.command.retryable and replica_set is not None and not failed:
+        release_payload(request)
     failure = await wait.finish(request.op, request.command, concern, failed)
     return with_failure(answer(request, reply, concern), failure)
 

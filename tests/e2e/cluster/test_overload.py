@@ -37,11 +37,15 @@ def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path, options):
         with client.start_session() as session, session.start_transaction():
             c.update_one({"_id": 1}, {"$set": {"n": 1}}, session=session)
             writes = [pool.submit(c.replace_one, {"_id": 1}, {"v": TEXT * 60}) for _ in range(4)]
-            wait_until(lambda: admission(client)["queueLength"] == 2)
+            wait_until(lambda: admission(client)["queueLength"] == 3)
+            rows = client.admin.command("currentOp", ns="shop.c")["inprog"]
+            reasons = [row["currentQueue"]["reason"] for row in rows if "currentQueue" in row]
+            assert len(reasons) == 3
+            assert "writes on shop.c" in reasons[0]
             with urlopen(f"http://127.0.0.1:{port}/metrics") as page:
                 assert b"mongodb_ss_admission_queueLength" in page.read()
             with pytest.raises(ExecutionTimeout):
-                client.shop.command("insert", "c", documents=batch(5), maxTimeMS=100)
+                client.shop.command("insert", "c", documents=batch(60), maxTimeMS=100)
             c.find_one_and_update({"_id": 1}, {"$set": {"v": TEXT * 9}}, session=session)
             c.insert_many(batch(5), session=session)
         assert [write.result().matched_count for write in writes] == [1] * 4
@@ -59,6 +63,9 @@ def test_a_stalled_shard_makes_the_clients_of_a_router_wait(tmp_path):
         secondary.admin.command("configureFailPoint", "stopReplProducer", mode="alwaysOn")
         writes = [pool.submit(c.insert_many, batch()) for _ in range(9)]
         wait_until(lambda: admission(router)["queueLength"] and admission(primary)["queueLength"])
+        assert router.admin.command("currentOp", **{"currentQueue.reason": {"$regex": "a shard"}})[
+            "inprog"
+        ]
         # Beyond this age, the kernel would close a connection whose peer does not read.
         old = {"command.insert": "c", "secs_running": {"$gt": SILENT_SECONDS_MAX + 3}}
         wait_until(lambda: primary.admin.command("currentOp", **old)["inprog"])

@@ -1,4 +1,4 @@
-"""Admission control at the connection: turns, exemptions, and clients that stall."""
+"""Admission control at the connection: flows, the spool, exemptions, and clients that stall."""
 
 from __future__ import annotations
 
@@ -8,31 +8,41 @@ import random
 import bson
 import pytest
 
-from psdb_server.dispatch.classification import classify
+from psdb_server.dispatch.queued_requests import QueuedRequests
+from psdb_server.node import Node
+from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_wire.admission import AdmissionControl
-from psdb_wire.compression import compress
-from psdb_wire.frames import MORE_TO_COME, build_op_msg
+from psdb_wire.budget import Budget, Flow
+from psdb_wire.compression import compress, decompress
+from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse
 from psdb_wire.server import Server
 from psdb_wire.states import PeerKind
 from sim.loop import SimLoop, run
+from sim.network import Fabric
+from sim.world import SimMachine
 from unit.wire.test_server_connection import Gated, answer, ids
 
-BUDGET = 1_000_000
+BUDGET = 4_000_000
+SPOOL = 1_000_000
 PIECE = 50_000
 
 
-def message(number, name="insert", size=400_000, flags=0, **fields):
+def message(number, name="insert", size=400_000, flags=0, on="c", **fields):
     documents = [("documents", [bson.encode({"text": "x" * size})])]
     return build_op_msg(
-        number, 0, bson.encode({name: "c", **fields}), flags=flags, sequences=documents
+        number, 0, bson.encode({name: on, **fields}), flags=flags, sequences=documents
     )
 
 
 class Rig:
-    """A server with a budget for two large requests, whose clients send only while it reads."""
+    """A server with a budget for two like requests. Its clients send only while it reads."""
 
     def __init__(self, world, attach, handler):
-        self.server = Server(world, handler, admission=AdmissionControl(BUDGET, classify))
+        self.node, self.disk = Node(world, MEMBER_COMMANDS, {}), world.disk
+        admission = AdmissionControl(
+            self.disk, BUDGET, QueuedRequests(self.node), spool_bytes=SPOOL
+        )
+        self.server = Server(world, handler, admission=admission)
         self.status = self.server.admission.statistics
         self.received = 0
         self._attach, self._tasks = attach, []
@@ -42,7 +52,7 @@ class Rig:
         connection.set_peer_kind(kind)
         connection.compressors = ["zlib"]
         self.send(transport, data, closes=closes)
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(0.2)
         return transport
 
     def send(self, transport, data, *, closes=False):
@@ -60,32 +70,40 @@ class Rig:
 
 
 @pytest.fixture
-def play(world, attach):
+def play(attach):
     def start(script, handler):
         async def main():
-            await script(Rig(world, attach, handler))
+            await script(Rig(SimMachine(loop, Fabric(loop, 1), "a", 1).world(), attach, handler))
 
-        run(SimLoop(1), main())
+        run(loop := SimLoop(1), main())
 
     return start
 
 
-def test_requests_wait_unread_and_start_in_order(play):
+def holds_nothing(rig):
+    names = "requestBytes", "replyBytes", "parkedBytes", "temporaryFileBytes", "queueLength"
+    return not any(map(rig.status().get, names)) and not rig.server.admission.arriving.held
+
+
+@pytest.mark.parametrize("disk_bytes", [None, 0])
+def test_like_requests_wait_outside_memory_and_start_in_order(play, disk_bytes):
     async def script(rig):
+        rig.disk.capacity_bytes = disk_bytes
         for number in range(10):
-            await rig.connect(message(number, size=3 * BUDGET if number == 4 else 400_000))
+            await rig.connect(message(number))
         assert (handler.started, rig.status()["queueLength"]) == ([0, 1], 8)
-        assert rig.received < 2 * 401_000 + 8 * 2 * PIECE
+        assert rig.status()["parkedBytes"] <= SPOOL + (disk_bytes == 0) * 8 * 2 * PIECE
+        assert (rig.status()["temporaryFileBytes"] > 0) == (disk_bytes is None)
         for number in range(10):
             handler.open(number)
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(0.2)
         assert handler.started == list(range(10))
-        assert rig.status()["requestBytes"] == 0
+        assert holds_nothing(rig)
 
     play(script, handler := Gated())
 
 
-def test_blocked_writes_hold_up_only_large_writes(play):
+def test_blocked_writes_hold_up_only_their_own_flow(play):
     async def script(rig):
         for number in range(3):
             await rig.connect(message(number))
@@ -94,11 +112,46 @@ def test_blocked_writes_hold_up_only_large_writes(play):
         await rig.connect(message(10, "_replSetRaft"), PeerKind.SERVER)
         await rig.connect(message(11, autocommit=False))
         await rig.connect(message(12, "find"))
-        for number, name in enumerate(("hello", "killOp", "commitTransaction"), 13):
+        await rig.connect(message(13, on="other"))
+        await rig.connect(message(14, size=100_000))
+        await rig.connect(message(15, size=2 * BUDGET))
+        for number, name in enumerate(("hello", "killOp", "commitTransaction"), 16):
             await rig.connect(message(number, name, 0))
-        assert handler.started == [0, 1, *range(10, 16)]
+        await asyncio.sleep(2)
+        assert sorted(handler.started) == [0, 1, *range(10, 19)]
 
     play(script, handler := Gated())
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_budget_is_bounded_and_grants_every_ticket(seed):
+    async def main():
+        rng, budget, tickets = random.Random(seed), Budget(1000), []
+        for _ in range(500):
+            size = 1 + int(1000 * rng.random() ** 4)
+            tickets.append(budget.request(Flow.of("writes", size, rng.choice("abc")), size))
+            if rng.random() < 0.8:
+                tickets.pop(rng.randrange(len(tickets))).release()
+            assert sum(budget.held.values()) <= 1000 + 500 + 256 + 64 + 16 + 4
+        while tickets:
+            tickets.remove(first := next(one for one in tickets if one.granted.done()))
+            first.release()
+        assert budget.held == budget.queues == {}
+
+    asyncio.run(main())
+
+
+def test_a_stream_of_small_tickets_does_not_starve_a_large_one():
+    async def main():
+        budget = Budget(1000)
+        small = [budget.request(Flow.of("writes", 100), 100) for _ in range(20)]
+        large = [budget.request(Flow.of("writes", 900, name), 900) for name in "aab"]
+        for ticket in large:
+            small.pop(0).release()
+            assert ticket.granted.done()
+            ticket.release()
+
+    asyncio.run(main())
 
 
 def embedded(number, size, flags=0, **fields):
@@ -116,48 +169,81 @@ def test_options_that_the_start_of_a_message_hides_take_effect(play, build):
     async def script(rig):
         for number in range(8):
             await rig.connect(build(number, 400_000))
-        await rig.connect(build(8, 200_000, autocommit=False))
-        await rig.connect(build(9, 150_000, maxTimeMS=500))
+        await rig.connect(build(8, 400_000, autocommit=False))
+        late = await rig.connect(build(9, 400_000, maxTimeMS=500))
         await asyncio.sleep(2)
-        assert handler.started == [0, 1, 8, 9]
-        assert rig.status()["parkedBytes"] < BUDGET
-        for number in (8, 9, *range(8)):
+        assert handler.started == [0, 1, 8]
+        raw = bytes(late.written)
+        reply = parse(decompress(raw, ["zlib"])[0] if build is compressed else raw)
+        assert (reply.response_to, bson.decode(reply.body)["code"]) == (9, 50)
+        for number in range(9):
             handler.open(number)
             await asyncio.sleep(0.1)
-        assert handler.started[4:] == list(range(2, 8))
-        assert rig.status()["parkedBytes"] == rig.status()["requestBytes"] == 0
+        assert handler.started[3:] == list(range(2, 8))
+        assert holds_nothing(rig)
 
     play(script, handler := Gated())
 
 
-def test_a_stalled_sender_loses_its_turn_and_may_continue(play):
+@pytest.mark.parametrize("disk_bytes", [None, 0])
+def test_a_killed_request_is_answered_and_its_connection_continues(play, disk_bytes):
     async def script(rig):
-        stalled = [await rig.connect(message(1)[:150_000]) for _ in range(4)]
+        rig.disk.capacity_bytes = disk_bytes
+        for number in range(4):
+            await rig.connect(message(number))
+        killed = await rig.connect(embedded(4, 400_000) + message(5, "hello", 0))
+        await asyncio.sleep(1)
+        *_, op = rig.node.operations.running.values()
+        assert (op.name, op.ns) == ("insert", "c")
+        rig.node.operations.kill(op.opid)
+        await asyncio.sleep(1)
+        assert bson.decode(killed.replies()[0].body)["code"] == 11601
+        assert handler.started == [0, 1, 5]
+
+    play(script, handler := Gated())
+
+
+def test_stalled_senders_delay_no_request_and_may_continue(play):
+    async def script(rig):
+        stalled = [await rig.connect(message(1)[:150_000]) for _ in range(20)]
         other = await rig.connect(message(2))
-        await asyncio.sleep(2)
+        await asyncio.sleep(0.1)
         assert ids(other) == [2]
+        await asyncio.sleep(60)
         for transport in stalled:
             rig.send(transport, message(1)[150_000:])
         await asyncio.sleep(1)
-        assert [ids(transport) for transport in stalled] == [[1]] * 4
-        assert rig.status()["parkedBytes"] == 0
+        assert [ids(transport) for transport in stalled] == [[1]] * 20
+        assert holds_nothing(rig)
 
     play(script, lambda _, request: answer(request))
 
 
-def test_unread_replies_are_bounded(play):
+def test_without_a_disk_a_stalled_sender_gives_way(play):
     async def script(rig):
-        stalled = [await rig.connect(message(1, "find", 0)) for _ in range(8)]
-        assert sum(bool(transport.written) for transport in stalled) == 3
-        assert ids(await rig.connect(message(2, "hello", 0))) == [2]
-        other = await rig.connect(message(2, "find", 0))
-        await asyncio.sleep(30)
-        assert ids(other) == [2]
-        assert rig.status()["replyBytes"] + rig.status()["parkedBytes"] < 2 * BUDGET
-        stalled[0].take()
-        assert ids(stalled[0]) == [1]
+        rig.disk.capacity_bytes = 0
+        stalled, other = await rig.connect(message(1)[:150_000]), await rig.connect(message(2))
+        await asyncio.sleep(11)
+        assert (stalled.closing, ids(other)) == (True, [2])
 
-    large = build_op_msg(0, 1, bson.encode({"text": "x" * 400_000}))
+    play(script, lambda _, request: answer(request))
+
+
+@pytest.mark.parametrize(("disk_bytes", "closed"), [(None, 0), (0, 5)])
+def test_unread_replies_are_bounded_and_delay_no_query(play, disk_bytes, closed):
+    async def script(rig):
+        rig.disk.capacity_bytes = disk_bytes
+        stalled = [await rig.connect(message(1, "find", 0)) for _ in range(16)]
+        assert ids(await rig.connect(message(2, "find", 0))) == [2]
+        assert rig.status()["parkedBytes"] <= (2 * (SPOOL + BUDGET) if closed else SPOOL)
+        assert rig.status()["stalledConnectionsClosed"] == closed
+        for transport in stalled[closed:]:
+            for _ in range(4):
+                transport.take()
+            assert transport.written == large
+        assert holds_nothing(rig)
+
+    large = build_op_msg(0, 1, bson.encode({"data": random.Random(1).randbytes(900_000)}))
     play(script, lambda _, request: large if request.request_id == 1 else answer(request))
 
 

@@ -363,6 +363,7 @@ def test_before_hello_only_small_messages_are_accepted(world, attach, ping, log)
         connection, transport = attach(Server(world, echo))
         connection.set_peer_kind()
         transport.protocol.data_received(ping(2, size=PRE_HELLO_MESSAGE_BYTES_MAX * 2))
+        await turns()
         assert ids(transport) == [2]
 
     asyncio.run(run())

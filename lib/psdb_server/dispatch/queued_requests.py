@@ -1,0 +1,107 @@
+"""The command layer's part of `psdb_wire.admission`: flows, and the operations of queued requests.
+
+Most drivers put the command at the start of a message, and its documents after it. Others embed the
+documents in the command, or compress the message, so that only the whole shows the options.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
+from psdb_base.errors import MongoError
+from psdb_server.dispatch.error_labels import labeled
+from psdb_server.dispatch.replies import close_body
+from psdb_wire.admission import READS, TRANSACTIONS, WRITES, RequestPolicy, Summary
+from psdb_wire.budget import Ticket
+from psdb_wire.connection import Connection
+from psdb_wire.frames import BODY_AT, OP_MSG, Message, opening_of, parse
+from psdb_wire.states import PeerKind
+
+if TYPE_CHECKING:
+    from psdb_server.dispatch.dispatcher import CommandNode
+
+_FIELDS_MAX: Final = 100
+_SHORT_BYTES_MAX: Final = 1024
+_ANY_REQUEST: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
+
+
+class QueuedRequests(RequestPolicy):
+    def __init__(self, node: CommandNode) -> None:
+        self._node = node
+
+    def summarize(self, connection: Connection, data: bytes) -> Summary | None:
+        fields: Document = {}
+        is_complete = False
+        with suppress(MongoError):  # the dispatcher reports it
+            fields, is_complete = _visible_fields(data)
+        name = next(iter(fields), "")
+        if name.startswith("_") and connection.kind is PeerKind.SERVER:
+            return None
+        command = self._node.table.get(name) if name else None
+        kind = READS if command is not None and command.ends_on_disconnect else WRITES
+        target = _namespace(fields)
+        # A router holds a write until it is acknowledged, and cannot see why a shard delays it.
+        if type(concern := fields.get("writeConcern")) is dict and "w" in concern:
+            target += f" with w: {concern['w']}"
+        return Summary(
+            TRANSACTIONS if "autocommit" in fields else kind, target, fields, is_complete
+        )
+
+    async def wait(self, connection: Connection, summary: Summary, ticket: Ticket) -> bytes | None:
+        """Wait as an operation, so that `currentOp`, `killOp` and `maxTimeMS` apply."""
+        operations, fields, woken = self._node.operations, summary.command, asyncio.Event()
+        op = operations.show(connection, next(iter(fields), ""), str(fields.get("$db", "")))
+        op.ns, op.command, op.queued_with = _namespace(fields), fields, ticket
+        op.on_kill = woken.set
+        ticket.granted.add_done_callback(lambda _: woken.set())
+        # A statement that fails here would leave its transaction open.
+        limit = None if summary.kind == TRANSACTIONS else fields.get("maxTimeMS")
+        if isinstance(limit, int | float) and 0 < limit < 2**31:
+            op.limit_seconds(limit / 1000 - connection.queued_seconds)
+        try:
+            while not ticket.granted.done():
+                with suppress(TimeoutError):
+                    left = op.remaining_seconds()
+                    async with asyncio.timeout(left and max(left, 0.001)):
+                        await woken.wait()
+                op.check()
+        except MongoError as error:
+            return self._node.error_message(labeled(error, fields), _ANY_REQUEST)
+        finally:
+            op.connection = None  # it has not run, and so has no latency to count
+            operations.end(op)
+        return None
+
+
+def _namespace(fields: Document) -> str:
+    names = fields.get("$db"), next(iter(fields.values()), None)
+    return ".".join(name for name in names if type(name) is str)
+
+
+def _visible_fields(data: bytes) -> tuple[Document, bool]:
+    """Return the short fields that a message or its start shows, and whether those are all."""
+    if opening_of(data).opcode != OP_MSG:
+        return {}, False
+    if not data.startswith(b"\0", BODY_AT - 1):  # the documents come first
+        return short_fields(parse(data).body), True
+    end = BODY_AT + int.from_bytes(data[BODY_AT : BODY_AT + 4], "little")
+    if end <= len(data):
+        return short_fields(data[BODY_AT:end]), True
+    return short_fields(close_body(data[BODY_AT + 4 : _SHORT_BYTES_MAX]), 1), False
+
+
+def short_fields(body: bytes, count: int = _FIELDS_MAX) -> Document:
+    """Decode the name and the options of a command, but none of its long values."""
+    elements, start = [], 4
+    for _, _, value, end in islice(bson_codec.iterate(body), count):
+        if end - start <= _SHORT_BYTES_MAX:
+            elements.append(body[start:end])
+        elif start == 4:
+            elements.append(b"\x0a" + body[start + 1 : value])  # the name, with a null value
+        start = end
+    return bson_codec.decode(close_body(b"".join(elements)))
