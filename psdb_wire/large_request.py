@@ -51,7 +51,7 @@ class LargeRequest:
         self._expanded_size = compression.expanded_size(head)
         self._admission, self._connection = admission, connection
         self._summary, self._read_on = summary, read_on
-        self._buffer = Buffer(admission.spool)
+        self.buffer = Buffer(admission.spool)
         self._space = admission.request_space(self._flow(), self.size)
         self._is_discarded = False
         self._allowance = 0
@@ -60,7 +60,7 @@ class LargeRequest:
 
     @property
     def wants_data(self) -> bool:
-        return self._allowance > 0
+        return self.missing > 0 and self._allowance > 0
 
     def feed(self, data: bytes) -> bytes:
         """Consume bytes from the socket, and return those that belong to later messages."""
@@ -68,8 +68,8 @@ class LargeRequest:
         self.missing -= len(own)
         self._allowance -= len(own)
         if not self._is_discarded:
-            self._buffer.append(own)
-        if not (self.missing and self.wants_data):
+            self.buffer.append(own)
+        if not self.wants_data:
             self._arrived.set()
         return data[len(own) :]
 
@@ -80,6 +80,7 @@ class LargeRequest:
         """
         admission, message = self._admission, None
         await self._wait(self._space)
+        self.buffer.since += self._connection.queued_seconds
         await self._receive()
         if not self._summary.is_complete:
             message = await self._load(parse)
@@ -98,7 +99,7 @@ class LargeRequest:
     def close(self) -> None:
         """Free the space in the spool."""
         self._is_discarded = True
-        self._buffer.close()
+        self.buffer.close()
         self._space.release()
 
     def _flow(self) -> Flow:
@@ -106,7 +107,7 @@ class LargeRequest:
 
     async def _load(self, parse: Callable[[bytes], Message]) -> Message:
         await self._admission.pacer.turn(self._flow(), self._expanded_size)
-        return parse(self._buffer.read())
+        return parse(self.buffer.read())
 
     async def _wait(self, ticket: Ticket) -> None:
         if ticket.granted.done():

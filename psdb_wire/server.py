@@ -132,6 +132,13 @@ class ServerConnection(Connection, asyncio.Protocol):
         """Whether a message is being handled."""
         return self._answering is not None
 
+    @property
+    def transfer_seconds(self) -> float:
+        """The age of the large message that the client is sending or reading, or 0."""
+        large = self._large
+        buffer = large.buffer if large is not None and large.wants_data else self._unsent
+        return 0.0 if buffer is None else asyncio.get_running_loop().time() - buffer.since
+
     async def wait_to_reply(self, size: int) -> None:
         await self._admission.pacer.turn(Flow.of(REPLIES, size), size)
 

@@ -8,6 +8,7 @@ pieces or with one copy into the page cache.
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -23,11 +24,13 @@ class Buffer:
 
     Attributes:
         size: The bytes that have been appended and not yet taken.
+        since: The time of the event loop at which the transfer began.
         abandon: Ends the transfer, if that is the only way to free the memory.
     """
 
     def __init__(self, spool: Spool, abandon: Callable[[], None] | None = None) -> None:
         self.size = 0
+        self.since = asyncio.get_running_loop().time()
         self.abandon = abandon
         self._spool = spool
         self._chunks: deque[bytes | bytearray | memoryview] = deque()

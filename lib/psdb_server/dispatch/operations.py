@@ -114,6 +114,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         progress: `{msg, done, total}` of a long task such as an index build, for `currentOp`.
         waiting: It is waiting for a lock.
         queued_with: The ticket that it waits for, if admission control has not let it start.
+        awaited_concern: The `w` that it waits for after its write, or 0.
         idle_seconds: The time it spent in `idle`, which is not part of its reported duration.
         execution: Its current or most recent query plan.
         by_id: It looked up a document by `_id`, without a plan.
@@ -148,6 +149,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     _cancels_when_killed = False
     progress: Document | None = None
     waiting = False
+    awaited_concern: Any = 0
     queued_with: Ticket | None = None
     execution: ExecutionT | None = None
     by_id = False

@@ -86,6 +86,7 @@ class CommitWait(Struct):
                     raise failed
                 engine.check_nothing_undone(self.undone)
                 return on_one_member(concern) if concern else None
+            op.awaited_concern = concern.get("w", 1)
             confirms = not self.has_logged and is_final(command.name)
             limit = self.limit or write_timeout(self.storage, concern)
             failure = await settle(

@@ -14,6 +14,7 @@ from bson.int64 import Int64
 
 from psdb_base.errors import MongoError
 from psdb_shardsvr.replication import heartbeats
+from sim.client import SimClient
 from sim.cluster import DISK_FAILURE_LINES
 from sim.hosts.deployment import ARBITER, DELAYED, HIDDEN, Shape, admin, force
 from sim.hosts.faults import as_standalone, build_index_alone, name_of, restart
@@ -419,6 +420,44 @@ async def test_an_idle_transaction(incident, one, *_):
     assert not waiting.done()
     await admin(one, {"commitTransaction": 1, **TRANSACTION})
     await waiting
+
+
+def client_of(incident, node):
+    network = incident.cluster.fabric.network("application")
+    return SimClient(network, (node.name, node.port), 1, timeout_seconds=600)
+
+
+@remedy("queuedRequests")
+async def test_large_writes_behind_a_lock(incident, one, *_):
+    one.node.server.admission.running.bytes_max = 500_000
+    await admin(one, {"fsync": 1, "lock": True})
+    large = {"insert": "docs", "documents": [{"text": "x" * 100_000}]}
+    writes = asyncio.gather(*(client_of(incident, one).command(DB, large) for _ in range(3)))
+    cause = (await incident.finding("queuedRequests"))["cause"]
+    assert f"(2 at present): large writes on {DB}.docs" in cause
+    assert cause.endswith("or a lock")
+    await incident.paste("fsyncLocked")
+    incident.acknowledged += sum(reply["n"] for reply in await writes)
+
+
+@remedy("waitingWrites")
+async def test_a_write_for_all_members_while_one_is_down(incident, one, _two, three):
+    stop(three)
+    command = {"insert": "docs", "documents": [{}], "writeConcern": {"w": 3}}
+    write = asyncio.ensure_future(admin(one, command, DB))
+    assert (await incident.finding("waitingWrites"))["cause"].endswith("w: 3")
+    await three.start()
+    incident.acknowledged += (await write)["n"]
+
+
+@remedy("slowClients")
+async def test_a_client_that_reads_slowly(incident, one, *_):
+    await incident.write(1, text="x" * 900_000)
+    incident.cluster.fabric.bytes_per_second["application"] = 20_000
+    read = asyncio.ensure_future(client_of(incident, one).find_all(DB, {"find": "docs"}))
+    assert "application" in (await incident.finding("slowClients"))["cause"]
+    incident.cluster.fabric.bytes_per_second.clear()
+    await read
 
 
 @remedy("undecidedTransaction", shape=TWO_SHARDS)
