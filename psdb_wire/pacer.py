@@ -12,6 +12,7 @@ from collections import deque
 from contextvars import copy_context
 from typing import Final
 
+from psdb_base.scheduling.pausing import in_background
 from psdb_wire.budget import Flow
 
 _BURST_BYTES: Final = 4 * 1024 * 1024
@@ -37,7 +38,7 @@ class Pacer:
     def _spend(self, size: int) -> None:
         self._spent_bytes += size
         if self._spent_bytes >= _BURST_BYTES:
-            asyncio.get_running_loop().call_soon(self._end_burst, context=self._context)
+            in_background(self._end_burst, self._context)
 
     def _end_burst(self) -> None:
         if sum(map(len, self._queues.values())) > 1:

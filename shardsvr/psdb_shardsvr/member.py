@@ -22,7 +22,6 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.diagnostics.findings import Finding, outside_set
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
-from psdb_server.dispatch.queued_requests import QueuedRequests
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_server.node_findings import of_server
@@ -594,7 +593,7 @@ class Member(Node):
         return AdmissionControl(
             self.world.disk,
             storage.options.admission_bytes,
-            QueuedRequests(self),
+            self.queued_requests,
             lambda: storage.engine.versions.tail_bytes,
         )
 

@@ -65,6 +65,7 @@ class CommandNode(NodeBase):
         self._fail_command = FailCommand(
             self.fail_points, self.role, self.answer, self.error_message
         )
+        self.queued_requests = QueuedRequests(table, self.operations, self.error_message)
         self.compose(MiddlewareStack())
 
     def compose(
@@ -87,7 +88,7 @@ class CommandNode(NodeBase):
 
     def admission_control(self) -> AdmissionControl:
         """Create the budget for the requests and replies of this server's process."""
-        return AdmissionControl(self.world.disk, policy=QueuedRequests(self))
+        return AdmissionControl(self.world.disk, policy=self.queued_requests)
 
     def ends_on_disconnect(self, connection: Connection, message: Message) -> bool:
         """Return whether a message ends when its client leaves. Raises if it is invalid."""

@@ -7,14 +7,17 @@ documents in the command, or compress the message, so that only the whole shows 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
+from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.error_labels import labeled
+from psdb_server.dispatch.operations import Operations
 from psdb_server.dispatch.replies import close_body
 from psdb_wire.admission import READS, TRANSACTIONS, WRITES, RequestPolicy, Summary
 from psdb_wire.budget import Ticket
@@ -22,17 +25,21 @@ from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, opening_of, parse
 from psdb_wire.states import PeerKind
 
-if TYPE_CHECKING:
-    from psdb_server.dispatch.dispatcher import CommandNode
-
 _FIELDS_MAX: Final = 100
 _SHORT_BYTES_MAX: Final = 1024
 _ANY_REQUEST: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
 
 
 class QueuedRequests(RequestPolicy):
-    def __init__(self, node: CommandNode) -> None:
-        self._node = node
+    def __init__(
+        self,
+        table: CommandTable,
+        operations: Operations,
+        error_message: Callable[[MongoError, Message], bytes | None],
+    ) -> None:
+        self._table = table
+        self._operations = operations
+        self._error_message = error_message
 
     def summarize(self, connection: Connection, data: bytes) -> Summary | None:
         fields: Document = {}
@@ -42,7 +49,7 @@ class QueuedRequests(RequestPolicy):
         name = next(iter(fields), "")
         if name.startswith("_") and connection.kind is PeerKind.SERVER:
             return None
-        command = self._node.table.get(name) if name else None
+        command = self._table.get(name) if name else None
         kind = READS if command is not None and command.ends_on_disconnect else WRITES
         target = _namespace(fields)
         # A router holds a write until it is acknowledged, and cannot see why a shard delays it.
@@ -54,7 +61,7 @@ class QueuedRequests(RequestPolicy):
 
     async def wait(self, connection: Connection, summary: Summary, ticket: Ticket) -> bytes | None:
         """Wait as an operation, so that `currentOp`, `killOp` and `maxTimeMS` apply."""
-        operations, fields, woken = self._node.operations, summary.command, asyncio.Event()
+        operations, fields, woken = self._operations, summary.command, asyncio.Event()
         op = operations.show(connection, next(iter(fields), ""), str(fields.get("$db", "")))
         op.ns, op.command, op.queued_with = _namespace(fields), fields, ticket
         op.on_kill = woken.set
@@ -71,7 +78,7 @@ class QueuedRequests(RequestPolicy):
                         await woken.wait()
                 op.check()
         except MongoError as error:
-            return self._node.error_message(labeled(error, fields), _ANY_REQUEST)
+            return self._error_message(labeled(error, fields), _ANY_REQUEST)
         finally:
             op.connection = None  # it has not run, and so has no latency to count
             operations.end(op)

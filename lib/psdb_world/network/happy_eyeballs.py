@@ -19,6 +19,7 @@ async def connect_to_any(
     """Return the first address that accepts a connection, and its transport. Raises OSError."""
     untried, attempts = list(addresses), dict[asyncio.Future[asyncio.Transport], str]()
     finished = asyncio.Queue[asyncio.Future[asyncio.Transport]]()
+    attempt: asyncio.Future[asyncio.Transport]
     errors: list[BaseException] = []
     try:
         while untried or attempts:

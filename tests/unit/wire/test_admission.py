@@ -8,7 +8,6 @@ import random
 import bson
 import pytest
 
-from psdb_server.dispatch.queued_requests import QueuedRequests
 from psdb_server.node import Node
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_wire.admission import AdmissionControl
@@ -40,7 +39,7 @@ class Rig:
     def __init__(self, world, attach, handler):
         self.node, self.disk = Node(world, MEMBER_COMMANDS, {}), world.disk
         admission = AdmissionControl(
-            self.disk, BUDGET, QueuedRequests(self.node), spool_bytes=SPOOL
+            self.disk, BUDGET, self.node.queued_requests, spool_bytes=SPOOL
         )
         self.server = Server(world, handler, admission=admission)
         self.status = self.server.admission.statistics
