@@ -9,6 +9,7 @@ from typing import Final
 from psdb_base.errors import MongoError
 from psdb_server.diagnostics.findings import ERROR, Finding, Kind
 from psdb_shardsvr.catalog.settings import WRITE_BLOCK, Settings, default_concern
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.sharding.critical_sections import CriticalSections

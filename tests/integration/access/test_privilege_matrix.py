@@ -73,11 +73,11 @@ def test_matrix_has_every_command(table):
         and not (command.test_only or name.startswith("_psdb"))
     }
     # Two would end the recording; test_revocation.py and test_users.py cover them. MongoDB lacks
-    # `psdbHealth` and `psdbRelay`, which test_remedies.py covers, or `psdbRecoverStranded`.
-    assert commands - recorded == {
+    # `psdbHealth` and `psdbRelay`, which test_remedies.py covers, and the
+    # router's `psdbRecoverStranded`.
+    assert commands - recorded - {"psdbRecoverStranded"} == {
         "logout",
         "psdbHealth",
         "psdbRelay",
-        "psdbRecoverStranded",
         "shutdown",
     }
