@@ -139,5 +139,6 @@ async def drop_client(trial, cluster, _group):
 
 
 MISTAKES = (
-    outlive_the_voters, paste_advice, return_after_force, rolling_index_build, wrong_key,
+    drop_client, outlive_the_voters, paste_advice, return_after_force, rolling_index_build,
+    wrong_key,
 )  # fmt: skip

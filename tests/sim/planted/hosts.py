@@ -1,4 +1,4 @@
-"""Faults of version 0.4.0 on real hosts, which the hosts scenario must find."""
+"""Faults of versions 0.4.0 and 0.5.0 on real hosts, which the hosts scenario must find."""
 
 from __future__ import annotations
 
@@ -82,6 +82,53 @@ FAULTS = (
     Fault(
         "a set that has lost its voters names no remedy",
         ((f"{_REPLICATION}.diagnosis", "    elif replica_set.leader is None:", "    elif False:"),),
+        _SCENARIO,
+    ),
+    Fault(
+        "a member that has left its set advises a force",
+        (
+            (
+                f"{_REPLICATION}.diagnosis",
+                "Kind.STANDALONE_WRITES, host, cause, remedy, ERROR",
+                (
+                    "Kind.STANDALONE_WRITES, host, cause, remedy, ERROR, "
+                    "'rs.reconfig(rs.conf(), {force: true})', host"
+                ),
+            ),
+        ),
+        _SCENARIO,
+    ),
+    Fault(
+        "a force discards the writes of another lineage",
+        ((f"{_REPLICATION}.force_guard", "in sorted(views.items(), ", "in sorted((), "),),
+        _SCENARIO,
+    ),
+    Fault(
+        "a force ignores a member that refuses the login",
+        ((f"{_REPLICATION}.force_guard", "    if is_running:", "    if False:"),),
+        _SCENARIO,
+    ),
+    Fault(
+        "a force ignores the members without a vote",
+        (
+            (f"{_REPLICATION}.forced", "if not rows[0].votes and", "if False and"),
+            (
+                f"{_REPLICATION}.force_guard",
+                'if reply["found"]:',
+                'if reply["found"] and seed.has_standalone_writes:',
+            ),
+        ),
+        _SCENARIO,
+    ),
+    Fault(
+        "a disconnect cancels a write",
+        (
+            (
+                "psdb_wire.server",
+                "if not any(map(self._outlives_client, ",
+                "if True or any(map(id, ",
+            ),
+        ),
         _SCENARIO,
     ),
 )
