@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.files import snapshot
 from psdb_store.log.lines import PREFIX_BYTES, seal
@@ -188,3 +189,18 @@ def test_a_damaged_snapshot_is_refused() -> None:
         await incoming.abandon()
 
     run(main, SimDisk(7))
+
+
+def test_evicted_results_are_part_of_the_snapshot() -> None:
+    async def main(world: World) -> None:
+        leader, lsid, result = await open_engine(world), SessionId(b"s" * 16), {"v": "x" * 2000}
+        with leader.unit() as unit:
+            unit.statement(0, result)
+            unit.commit(lsid, 1)
+        await leader.checkpoint()
+        engine = await open_engine(msgspec.structs.replace(world, disk=SimDisk()), alone=False)
+        installed = await (await _received(leader, engine)).install()
+        record = installed.sessions.get(lsid)
+        assert (record.results_in_range(0, 0), record.own_runs) == ({0: result}, [])
+
+    run(main, SimDisk())
