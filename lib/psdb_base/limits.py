@@ -47,3 +47,5 @@ PROFILING_MODES: Final = ("off", "slowOp", "all")
 """`operationProfiling.mode` by profiling level."""
 EXPANDED_BYTES_MAX: Final = 125 * 1024 * 1024
 """The size at which MongoDB stops building a value. Only a far smaller one could be stored."""
+VOTERS_MAX: Final = 7
+"""The voting members of a replica set."""

@@ -110,5 +110,6 @@ def of_error(address: str, error: PyMongoError) -> Finding:
         return findings.session_limit(address)
     if refusal := findings.of_refusal(address, reason):
         return refusal
+    reason = reason.replace("No servers found yet", f"no reply within {HELLO_SECONDS:g} s")
     remedy = "Start the server, or run this command where its name resolves and its port is open"
     return Finding(Kind.UNREACHABLE, address, f"it does not answer this program: {reason}", remedy)

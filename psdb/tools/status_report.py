@@ -221,7 +221,7 @@ async def member_rows(servers: Servers, rows: list[Document], silent: list[str])
         if is_up and row["name"] in silent:
             # The role stays, because the member may be reachable by its peers alone.
             member["reason"] = "(does not reply; last known role)"
-        if is_up and primary is not None and "optimeDate" in row:
+        elif is_up and primary is not None and "optimeDate" in row:
             member["lagSeconds"] = await _lag(servers, row, primary["optimeDate"])
         if "uptime" in row:
             member["uptimeSeconds"] = int(row["uptime"])

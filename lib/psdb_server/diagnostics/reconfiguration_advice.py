@@ -14,6 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb_base.identifiers.addresses import is_loopback
+from psdb_base.limits import VOTERS_MAX
 from psdb_server.diagnostics.findings import ERROR, REFERRAL, SILENT, Finding, Kind, literal
 from psdb_server.diagnostics.survey import Answer, Report
 
@@ -165,7 +166,10 @@ def _with_force(found: list[Finding], members: list[Answer]) -> list[Finding]:
     edits = _electable(config, placed, source)
     edits += [_edit(old, host=new) for old, new in moves.items()]
     ids = {one.report.member_id for one in members if one.report}
-    absent = [r.host for r in config.members if r.member_id not in ids and r.host not in moves]
+    unreported = {one.hello.get("me") for one in members if not one.report}
+    absent = [r.host for r in config.members if r.member_id not in ids and r.host not in unreported]
+    if omitted := _omitted(config, absent, found):
+        edits.append(f"cfg.members = cfg.members.filter(m => !{literal(omitted)}.includes(m.host))")
     if absent:
         loses = f"every write that only the data directories of {', '.join(absent)} have"
         remedy = (
@@ -178,6 +182,16 @@ def _with_force(found: list[Finding], members: list[Answer]) -> list[Finding]:
     command = _reconfig(edits, ", {force: true}")
     new = replace(old, remedy=remedy, command=command, run_on=source.address, loses=loses)
     return [new, *(one for one in found if one is not old)]
+
+
+def _omitted(config: Report, absent: list[str], found: list[Finding]) -> list[str]:
+    """Return the absent members with which a forced configuration would be refused."""
+    taken = [one.member for one in found if one.kind in (Kind.FOREIGN_DATA, Kind.WRONG_SERVER)]
+    omitted = [host for host in absent if host in taken]
+    voters = [row.host for row in config.members if row.votes and row.host not in omitted]
+    if len(voters) == VOTERS_MAX < len(config.members):  # a survivor may need a vote
+        omitted += [host for host in voters if host in absent][-1:]
+    return omitted
 
 
 def _claiming(host: str, members: list[Answer]) -> Answer | None:

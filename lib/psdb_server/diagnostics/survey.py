@@ -27,6 +27,7 @@ class Row(msgspec.Struct, frozen=True, rename="camel"):
     member_id: str
     priority: float
     is_delayed: bool
+    votes: int = 1
 
 
 class Report(msgspec.Struct, frozen=True, rename="camel"):

@@ -123,7 +123,8 @@ def _reported(members: list[Answer], name: str) -> list[Finding]:
                     found.append(one.with_severity(stops_writes=False))
             elif one.member != name or not is_explained:
                 is_running = any(other.address == one.member for other in members)
-                found.append(_cut(one, answer) if one.kind in SILENT and is_running else one)
+                is_cut = is_running and one.kind in (*SILENT, Kind.WRONG_SERVER)
+                found.append(_cut(one, answer) if is_cut else one)
     return found
 
 

@@ -20,11 +20,11 @@ from msgspec import Struct, structs
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import is_loopback
+from psdb_base.limits import VOTERS_MAX
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet, is_number
 from psdb_shardsvr.replication.member_config import MemberConfig, bad_value
 
 MEMBERS_MAX: Final = 50
-VOTERS_MAX: Final = 7
 MEMBER_IDS: Final = "memberIds"
 NO_LINEAGE: Final = -1
 """The lineage of a log that does not reach the configuration of the member's incarnation."""

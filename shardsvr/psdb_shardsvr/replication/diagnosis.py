@@ -56,7 +56,7 @@ def report(replica_set: ReplicaSetState) -> Report:
         is_delayed=bool(engine.member.marks.get(DELAY)),
         invited_by=replica_set.invited_by,
         members=[
-            Row(row.host, row.member_id, row.priority, row.delay_seconds > 0)
+            Row(row.host, row.member_id, row.priority, row.delay_seconds > 0, row.votes)
             for row in (config.members if config else ())
         ],
     )

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.limits import VOTERS_MAX
 from psdb_shardsvr.replication import (
     force_guard,
     incarnations,
@@ -25,7 +26,7 @@ from psdb_shardsvr.replication import (
     placement,
     states,
 )
-from psdb_shardsvr.replication.config import NO_LINEAGE, VOTERS_MAX, Fork, ReplSetConfig
+from psdb_shardsvr.replication.config import NO_LINEAGE, Fork, ReplSetConfig
 from psdb_shardsvr.replication.member_config import TEMPORARY_VOTE, MemberConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_world.futures import shield

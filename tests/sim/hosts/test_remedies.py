@@ -247,6 +247,23 @@ async def test_only_a_member_without_a_vote_has_the_last_writes(incident, one, t
     await restart(one, two)
 
 
+@remedy("noMajority", shape=[*[{}] * 7, HIDDEN | {"votes": 0}])
+async def test_seven_voters_leave_no_vote_for_the_survivor(incident, *nodes):
+    stop(*nodes[:7])
+    await incident.paste("noMajority")
+    await incident.expect_writes()
+    await empty(*nodes[:6])
+    incident.seeds = nodes[:1]
+
+
+@remedy("noMajority", shape=Shape({"rs0": [{}, {}], "other": [{}]}))
+async def test_another_set_has_the_address_of_a_lost_voter(incident, one, two):
+    cluster, incident.seeds = incident.cluster, [one]
+    stop(two)
+    cluster.fabric.names.records[name_of(cluster, two)] = cluster.groups["other"].primary.name
+    await incident.paste("noMajority")
+
+
 @remedy("noMajority", shape=[{}, {}, DELAYED])
 async def test_no_survivor_is_electable(incident, one, two, _delayed):
     stop(one, two)
