@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from bson.errors import BSONError
 
+from psdb import OpenError
 from psdb.cli.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED
 from psdb.cli.messages import error_summary, print_error
 from psdb_base import libraries
@@ -59,7 +60,7 @@ def describe(error: BaseException, command: str = "") -> str:
         text = _describe_system_error(error)
     elif isinstance(error, KeyboardInterrupt):
         text = "interrupted"
-    elif isinstance(error, BSONError | DirectoryError | OverflowError | ValueError):
+    elif isinstance(error, BSONError | DirectoryError | OpenError | OverflowError | ValueError):
         text = str(error)
     else:
         text = f"unexpected {type(error).__name__}: {error}; add --verbose for the traceback"

@@ -52,9 +52,11 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
     tools.connecting.set_client_options(options)
     if options.command in ("backup", "journal", "repair", "restore"):
         return _run_recovery_tool(options)
-    if options.command in ("export", "import", "sync"):
-        return _run_data_tool(options)
-    return _run_admin_tool(options)
+    run = _run_data_tool if options.command in ("export", "import", "sync") else _run_admin_tool
+    if getattr(options, "served_directory", None) is None or getattr(options, "dry_run", False):
+        return run(options)
+    with tools.directories.serving(options):
+        return run(options)
 
 
 def run_server(options: argparse.Namespace, document: Document, command: list[str]) -> int:

@@ -8,11 +8,21 @@ from typing import Any, Final
 from psdb.cli import argument_types as types
 from psdb.cli.server_options import add_set_parameter
 from psdb.cli.tls_options import add_tool_flags
-from psdb.cli.transfer_options import add_export_flags, add_import_flags
+from psdb.cli.transfer_options import add_dbpath, add_export_flags, add_import_flags
 from psdb.recovery.times import parse_limit
 from psdb_base.mongodb_versions import CHOICES, FLAG, LATEST
 
 DEFAULT_URI: Final = "mongodb://127.0.0.1:27017/"
+_DEFAULT_ADDRESS: Final = "127.0.0.1:27017"
+
+
+class _DefaultSeeds(tuple[str, ...]):
+    """argparse would convert a default string, and then take the result for a given address."""
+
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return ",".join(self)
 
 
 def add_tools(commands: Any) -> None:
@@ -24,7 +34,11 @@ def add_tools(commands: Any) -> None:
     link.add_argument("directory", metavar="DIR", help="where to write them; created if necessary")
     _add_ping(commands)
     _add_status(commands)
-    _add_seeds(_add_tool(commands, "shell", "query and modify data interactively"), "the server")
+    _add_seeds(
+        _add_tool(commands, "shell", "query and modify data interactively"),
+        "the server",
+        or_dbpath=True,
+    )
     _add_dashboard(commands)
     _add_backup_and_restore(commands)
     _add_repair_and_journal(commands)
@@ -49,11 +63,14 @@ def _add_tool(
     return parser
 
 
-def _add_seeds(parser: argparse.ArgumentParser, target: str) -> None:
-    parser.add_argument(
+def _add_seeds(parser: argparse.ArgumentParser, target: str, *, or_dbpath: bool = False) -> None:
+    source = parser.add_mutually_exclusive_group() if or_dbpath else parser
+    if or_dbpath:
+        add_dbpath(source)
+    source.add_argument(
         "addresses",
         nargs="?",
-        default="127.0.0.1:27017",
+        default=_DefaultSeeds([_DEFAULT_ADDRESS]),
         type=types.seed_list,
         metavar="HOST:PORT[,…]|URI",
         help=f"address of {target}; multiple addresses are tried in order (default: %(default)s)",
@@ -209,7 +226,7 @@ def _add_status(commands: Any) -> None:
 
 def _add_dashboard(commands: Any) -> None:
     parser = _add_tool(commands, "dashboard", "serve a web dashboard for a running cluster")
-    _add_seeds(parser, "a router or replica set member")
+    _add_seeds(parser, "a router or replica set member", or_dbpath=True)
     parser.add_argument(
         "--port",
         type=types.port,

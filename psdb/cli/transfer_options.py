@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+from typing import Any
 
 from psdb.cli import argument_types as types
 from psdb.cli.tls_options import add_tool_flags
@@ -34,12 +35,30 @@ def _column_type(text: str) -> tuple[str, str]:
     return name, type_name
 
 
+def _directory(text: str) -> str:
+    if not text:
+        raise argparse.ArgumentTypeError("the path is empty")
+    return text
+
+
+def add_dbpath(parser: Any) -> None:
+    """Add the flag with which a tool serves a directory itself, to a parser or to a group."""
+    parser.add_argument(
+        "--dbpath",
+        dest="served_directory",
+        type=_directory,
+        metavar="DIR",
+        help="open this data directory or backup, instead of connecting to a server",
+    )
+
+
 def _add_common(parser: argparse.ArgumentParser, *, collection_required: bool) -> None:
     parser.add_argument("--uri", help="connection string (default: mongodb://127.0.0.1:27017/)")
     parser.add_argument(
         "--host", metavar="[SET/]HOST[:PORT],…", help="server to connect to, instead of --uri"
     )
     parser.add_argument("--port", type=types.port, help="port of --host (default: 27017)")
+    add_dbpath(parser)
     parser.add_argument(
         "-d", "--db", metavar="NAME", help="database (default: the connection string's, or test)"
     )

@@ -13,21 +13,25 @@ from psdb.cli.failures import describe_listen_error
 from psdb.cli.messages import print_error, print_line
 from psdb.dashboard.sessions import Sessions
 from psdb.dashboard.web import WebServer
-from psdb.tools.connecting import arguments
+from psdb.tools.connecting import arguments, direct_client
+from psdb_base.documents.values import Document
 from psdb_world.platforms import system
 from psdb_world.real import real_world
 from psdb_world.supervision import lifeline
 
 DEFAULT_PORT: Final = 8081
+_TIMEOUT_MS: Final = 30_000
 _PORTS_TRIED: Final = 20
 """The number of consecutive ports to try if `--port` is not given."""
 
 
 def run(options: argparse.Namespace) -> int:
     """Serve the dashboard until SIGINT or SIGTERM; return the exit code."""
-    tls = {name: value for name, value in arguments().items() if name.startswith("tls")}
     sessions = Sessions(
-        list(options.addresses), tls, real_world().secrets, may_write=options.allowWrites
+        list(options.addresses),
+        _anonymous_options(options),
+        real_world().secrets,
+        may_write=options.allowWrites,
     )
     try:
         server = _listen(options, sessions)
@@ -42,6 +46,18 @@ def run(options: argparse.Namespace) -> int:
     server.shutdown()
     sessions.stop()
     return 0
+
+
+def _anonymous_options(options: argparse.Namespace) -> Document:
+    """Return the client options of a browser that has not logged in.
+
+    A directory without users is as open as under `psdb up --dashboard`.
+    """
+    if options.served_directory is not None:
+        with direct_client(options.addresses[0], _TIMEOUT_MS) as client:
+            if client.admin.system.users.find_one() is None:
+                return arguments()
+    return {name: value for name, value in arguments().items() if name.startswith("tls")}
 
 
 def _listen(options: argparse.Namespace, sessions: Sessions) -> WebServer | None:

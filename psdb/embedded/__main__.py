@@ -1,4 +1,4 @@
-"""Entry point of the embedded server: `python -m psdb.embedded DIR [VERSION] [--temporary]`."""
+"""Entry point of the embedded server: `python -m psdb.embedded DIR [VERSION] [FLAG]`."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import sys
 from pathlib import Path
 
 from psdb.cli.exit_codes import EXIT_FAILED
-from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK
+from psdb.embedded.directory import ALREADY_SERVED, COPY, ENDPOINT, LOCK, TEMPORARY
 from psdb.launch.imports import importing_server
 from psdb_base.mongodb_versions import CHOICES, LATEST
 from psdb_world.files import ownership
 from psdb_world.files.file_lock import lock_file
 
 
-def main(directory: Path, version: str, *, temporary: bool) -> int:
+def main(directory: Path, version: str, flags: list[str]) -> int:
     """Serve a directory unless it already has an embedded server, and return the exit code."""
     lock = directory / LOCK
     is_first = not lock.exists()
@@ -30,20 +30,20 @@ def main(directory: Path, version: str, *, temporary: bool) -> int:
         with importing_server():
             from psdb.embedded.server import is_usable, run
 
-        if is_usable(directory):
-            return run(directory, held, version, temporary=temporary)
+        if COPY in flags or is_usable(directory, flags):
+            return run(directory, held, version, flags)
         if is_first:
             lock.unlink()  # a refusal leaves the directory as it was
         return EXIT_FAILED
     finally:
         is_ours = held.is_current
         held()
-        if temporary and is_ours:
+        if (TEMPORARY in flags or COPY in flags) and is_ours:
             shutil.rmtree(directory, ignore_errors=True)
 
 
 if __name__ == "__main__":
     chosen = next((word for word in sys.argv[2:] if word in CHOICES), str(LATEST))
-    code = main(Path(sys.argv[1]), chosen, temporary="--temporary" in sys.argv[2:])
+    code = main(Path(sys.argv[1]), chosen, sys.argv[2:])
     sys.stderr.flush()
     os._exit(code)  # the last client is waiting, and has no use for the interpreter's cleanup

@@ -17,6 +17,13 @@ HOST: Final = "127.0.0.1"
 USER: Final = "__psdb_owner"
 USER_DATABASE: Final = "admin"
 
+TEMPORARY: Final = "--temporary"
+"""A flag of the server: it removes its directory when it stops."""
+STANDALONE: Final = "--standalone"
+"""The directory is that of a single server."""
+COPY: Final = "--copy"
+"""The directory is temporary and read-only; see `psdb.recovery.readable_copy`."""
+
 ALREADY_SERVED: Final = b"already served\n"
 """The output of a server that lost the race for `LOCK`. A parent may not see its exit code."""
 READY: Final = b"ready\n"

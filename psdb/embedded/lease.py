@@ -10,7 +10,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -25,6 +25,7 @@ from psdb.embedded.directory import (
     READY,
     RELEASE,
     STOPPING,
+    TEMPORARY,
     Endpoint,
 )
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
@@ -99,7 +100,10 @@ def _receive(connection: socket.socket, patience: Patience) -> bytes:
 
 
 def acquire(
-    path: StrPath | None, meanwhile: Callable[[], object] = lambda: None, version: str | None = None
+    path: StrPath | None,
+    meanwhile: Callable[[], object] = lambda: None,
+    version: str | None = None,
+    flags: Sequence[str] = (),
 ) -> Lease:
     """Return a lease on the server of a directory, starting the server if none is running.
 
@@ -107,6 +111,7 @@ def acquire(
         path: The data directory, or None for a new temporary one.
         meanwhile: Work to do while a new server starts.
         version: The version of MongoDB that the server must behave as.
+        flags: Those of a new server; see `psdb.embedded.directory`.
     """
     wanted = str(mongodb_versions.parse(mongodb_versions.LATEST if version is None else version))
     if path is not None and not os.fspath(path):
@@ -116,7 +121,7 @@ def acquire(
     try:
         directory = Path(tempfile.mkdtemp(prefix="psdb-") if path is None else path).absolute()
         directory.mkdir(0o700, parents=True, exist_ok=True)
-        lease = _acquire(directory, meanwhile, wanted, temporary=path is None)
+        lease = _acquire(directory, meanwhile, [wanted, *([TEMPORARY] if path is None else flags)])
     except OSError as error:
         where = "a temporary database" if path is None else path
         raise OpenError(f"cannot open {where}: {error.strerror or error}") from error
@@ -129,15 +134,13 @@ def acquire(
     return lease
 
 
-def _acquire(
-    directory: Path, meanwhile: Callable[[], object], version: str, *, temporary: bool
-) -> Lease:
+def _acquire(directory: Path, meanwhile: Callable[[], object], words: list[str]) -> Lease:
     patience = _patience(directory, "starting")
     while True:
         if is_locked(str(directory / LOCK)):  # a server is starting, running or stopping
-            lease = _connect(directory, temporary=temporary)
+            lease = _connect(directory, temporary=TEMPORARY in words)
         else:
-            lease = _start(directory, meanwhile, version, temporary=temporary)
+            lease = _start(directory, meanwhile, words)
         if lease is not None:
             return lease
         if patience.has_run_out():
@@ -165,12 +168,10 @@ def _connect(directory: Path, *, temporary: bool) -> Lease | None:
     return None
 
 
-def _start(
-    directory: Path, meanwhile: Callable[[], object], version: str, *, temporary: bool
-) -> Lease | None:
+def _start(directory: Path, meanwhile: Callable[[], object], words: list[str]) -> Lease | None:
     """Start a server and request a lease. Returns None if another process was faster."""
-    arguments = [sys.executable, "-P", "-m", "psdb.embedded", str(directory), version]
-    child = start_detached(arguments + ["--temporary"] * temporary, server_environment())
+    arguments = [sys.executable, "-P", "-m", "psdb.embedded", str(directory), *words]
+    child = start_detached(arguments, server_environment())
     assert child.stdin is not None
     assert child.stdout is not None
     _children[child.pid] = child
@@ -181,7 +182,7 @@ def _start(
         lines = []
         for line in child.stdout:
             if line.endswith(READY):
-                lease = _connect(directory, temporary=temporary)
+                lease = _connect(directory, temporary=TEMPORARY in words)
                 with suppress(OSError):
                     child.stdin.write(RELEASE)  # a forked process may keep the pipe open
                 return lease

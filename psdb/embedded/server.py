@@ -25,41 +25,61 @@ from psdb_world.files.file_lock import FileIdentity
 from psdb_world.real import RealDisk
 
 _SECRET_BYTES: Final = 32
+_ADMINISTRATOR: Final = [Name("admin", "root")]
+_READER: Final = [Name("admin", role) for role in ("backup", "clusterMonitor", "readAnyDatabase")]
 
 
-def is_usable(directory: Path) -> bool:
+def is_usable(directory: Path, flags: list[str]) -> bool:
     """Return whether the directory is empty or whole, or else print the reason."""
     try:
-        data_directory.require_whole(directory, "one process")
+        data_directory.require_whole(
+            directory, "server" if files.STANDALONE in flags else "one process"
+        )
     except (data_directory.DirectoryError, MongoError, OSError, ValueError) as error:
         print_error(str(error))
         return False
     return True
 
 
-def run(directory: Path, lock: FileIdentity, version: str, *, temporary: bool) -> int:
+def run(directory: Path, lock: FileIdentity, version: str, flags: list[str]) -> int:
     """Serve a directory whose lock this process holds, and return the exit code."""
     with suppress(OSError):
         (directory / files.LOG).replace(directory / files.PREVIOUS_LOG)
     RealDisk().open(str(directory / files.LOG)).close()  # with the directory's owner
-    arguments = ["up", f"--dbpath={directory}", f"--logpath={directory / files.LOG}"]
+    is_copy = files.COPY in flags
+    is_single = files.STANDALONE in flags or (
+        is_copy and data_directory.contains(directory, "server")
+    )
+    arguments = [
+        "shardsvr" if is_single else "up",
+        f"--dbpath={directory}",
+        f"--logpath={directory / files.LOG}",
+    ]
     arguments += ["--port=0", f"--bind_ip={files.HOST}", "--quiet", "--auth"]
     arguments += ["--setParameter", "enableLocalhostAuthBypass=false", FLAG, version]
-    if temporary:  # the data does not outlive the process
+    if is_copy or files.TEMPORARY in flags:  # the data does not outlive the process
         arguments += ["--durability", "none"]
-    options = parse(arguments, build_up_parser())
-    host = partial(_serve_leases, directory, lock)
+    if is_copy:
+        arguments += ["--setParameter", "ttlMonitorEnabled=false"]
+    options = parse(arguments, None if is_single else build_up_parser())
+    options.is_copy = is_copy
+    host = partial(_serve_leases, directory, lock, _READER if is_copy else _ADMINISTRATOR)
     return serve(options, as_document(options, arguments), host, is_checked=True)
 
 
 async def _serve_leases(
-    directory: Path, lock: FileIdentity, router: Node, port: int, stopped: asyncio.Event
+    directory: Path,
+    lock: FileIdentity,
+    roles: list[Name],
+    router: Node,
+    port: int,
+    stopped: asyncio.Event,
 ) -> None:
     """Admit the directory's owner, and return when the server should stop."""
     secrets = router.world.secrets
     password, request, reply = (secrets(_SECRET_BYTES).hex() for _ in range(3))
     owner = Name(files.USER_DATABASE, files.USER)
-    router.accounts = WithEphemeralUser(router.accounts, owner, password, secrets)
+    router.accounts = WithEphemeralUser(router.accounts, owner, password, secrets, roles)
     leases = Leases(request, reply, stopped.set)
     version = str(router.parameters.version)
     endpoint = files.Endpoint(os.getpid(), port, password, leases.port, request, reply, version)

@@ -6,7 +6,9 @@ function calls instead of sockets.
 
 from __future__ import annotations
 
-from typing import Final
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -22,9 +24,12 @@ from psdb_server.peers.shards import CONFIG_IN_PROCESS, LocalShard, Shard, conne
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.search.registry import DELAY as SEARCH_DELAY
+from psdb_wire.connection import Connection
+from psdb_wire.frames import Message
 from psdb_world.ports import World
 
 SHARD_NAME: Final = "shard0"
+_RECOVERY_SECONDS: Final = 120
 
 
 def host_of(shard: str) -> str:
@@ -35,25 +40,33 @@ def host_of(shard: str) -> str:
 class LocalCluster:
     """The servers of a single-process cluster. Each member has a subdirectory of `dbpath`."""
 
-    def __init__(self, world: World, options: Document, dbpath: str, shards: int = 1) -> None:
+    def __init__(
+        self, world: World, options: Document, dbpath: str, shards: int | list[str] = 1
+    ) -> None:
         self._last_connection_id = 1_000_000
         world = replace(world, log=world.log.bind(service="S"))
         # Only the router accepts connections, and it authorizes every request that it forwards.
         security = {**options.get("security", {}), "authorization": "disabled"}
         member_options = {**options, "security": security}
         self.config = ConfigServer(world, member_options, f"{dbpath}/config")
+        names = (
+            [f"shard{number}" for number in range(shards)] if isinstance(shards, int) else shards
+        )
         self.shards = {
             name: Member(
                 world, MEMBER_COMMANDS, member_options, f"{dbpath}/{name}", clock=self.config.clock
             )
-            for name in (f"shard{number}" for number in range(shards))
+            for name in names
         }
-        self.shard = self.shards[SHARD_NAME]
         for member in self.members:
             member.connect = self._connect
         self.router = self.make_router(world, options)
         for member in self.members:  # as with the log, only the router can serve it to clients
             member.slow_log.queries = self.router.slow_log.queries
+
+    @property
+    def shard(self) -> Member:
+        return self.shards[SHARD_NAME]
 
     @property
     def members(self) -> list[Member]:
@@ -67,7 +80,7 @@ class LocalCluster:
         # With a shared clock, in-process messages need not gossip the cluster time.
         arguments = (options, config, self._connect, self.config.clock)
         router: Router
-        if len(self.shards) > 1:
+        if list(self.shards) != [SHARD_NAME]:
             router, followed = Router(world, ROUTER_COMMANDS, *arguments), [SEARCH_DELAY, DISABLED]
         else:
             router = LocalRouter(world, LOCAL_ROUTER_COMMANDS, *arguments)
@@ -81,12 +94,15 @@ class LocalCluster:
         self._last_connection_id += 1
         return self._last_connection_id
 
+    def _handler_of(self, member: Member) -> Callable[[Connection, Message], Awaitable[Any]]:
+        return member.handle
+
     def _connect(self, host: str) -> Shard:
         if host == CONFIG_IN_PROCESS:
-            return LocalShard(self.config.handle, self._connection_id)
+            return LocalShard(self._handler_of(self.config), self._connection_id)
         for name, member in self.shards.items():
             if host == host_of(name):
-                return LocalShard(member.handle, self._connection_id, member)
+                return LocalShard(self._handler_of(member), self._connection_id, member)
         return connect_over_network(self.config.world, host)
 
     async def start(self) -> None:
@@ -128,3 +144,38 @@ class LocalCluster:
                 failed = failed or error
         if failed is not None:
             raise failed
+
+
+class CopiedCluster(LocalCluster):
+    """A cluster of `psdb.recovery.readable_copy`, whose shards are registered already."""
+
+    def __init__(self, world: World, options: Document, dbpath: str) -> None:
+        names = [name for name in world.disk.list(dbpath) if world.disk.list(f"{dbpath}/{name}")]
+        super().__init__(world, options, dbpath, [name for name in names if name != "config"])
+        self._started = asyncio.Event()
+
+    def _handler_of(self, member: Member) -> Callable[[Connection, Message], Awaitable[Any]]:
+        """Delay the requests of resumed coordinators, which may precede their receiver's start."""
+
+        async def handle(connection: Connection, message: Message) -> Any:
+            await self._started.wait()
+            return await member.handle(connection, message)
+
+        return handle
+
+    async def start(self) -> None:
+        """Start the servers, and wait until no transaction is visible on only some shards."""
+        for member in self.members:
+            await member.start()
+        self.config.identity.given_config_host = CONFIG_IN_PROCESS
+        self._started.set()
+        await self.router.start()
+        try:
+            async with asyncio.timeout(_RECOVERY_SECONDS):
+                for member in self.members:
+                    for transaction in list(member.engine.state.prepared):
+                        await transaction.ended.wait()
+        except TimeoutError:
+            raise MongoError(
+                Code.EXCEEDED_TIME_LIMIT, "a prepared transaction remains undecided"
+            ) from None

@@ -304,7 +304,7 @@ def _check_deployment(found: Classification) -> None:
         if known is None:
             expected = listed
     elif known is None and found.members:  # a release without rosters has written the directory
-        expected = list(_ONE_PROCESS) if _has_shards(found.members.get(CONFIG)) else [CONFIG]
+        expected = list(_ONE_PROCESS) if has_shards(found.members.get(CONFIG)) else [CONFIG]
     if (found.path / REPAIRING).exists():
         found.faults.append(Fault(None, "a repair did not finish"))
         return  # the members that it has rebuilt no longer match the roster
@@ -314,7 +314,7 @@ def _check_deployment(found: Classification) -> None:
         _check_set(found, set_name, names, is_expected=any(name in expected for name in names))
 
 
-def _has_shards(config: Inventory | None) -> bool:
+def has_shards(config: Inventory | None) -> bool:
     """Return whether a config server has ever registered a shard."""
     if config is None:
         return False

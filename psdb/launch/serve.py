@@ -387,9 +387,10 @@ def _create_servers(world: World, options: argparse.Namespace, document: Documen
     from psdb_server.peers.shards import connect_over_network
 
     if options.command == "up":
-        from psdb.launch.cluster import LocalCluster
+        from psdb.launch.cluster import CopiedCluster, LocalCluster
 
-        cluster = LocalCluster(world, document, options.dbpath)
+        kind = CopiedCluster if getattr(options, "is_copy", False) else LocalCluster
+        cluster = kind(world, document, options.dbpath)
         for node in cluster.members:
             node.store_options = store_options(options)
         return _Servers([cluster.router, *cluster.members], cluster.start, cluster.stop)

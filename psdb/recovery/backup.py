@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
@@ -18,7 +18,7 @@ from pymongo import MongoClient
 
 from psdb.cli.progress import Progress
 from psdb.launch import data_directory
-from psdb.launch.data_directory import DirectoryError
+from psdb.launch.data_directory import DISK, DirectoryError
 from psdb.recovery import backup_files
 from psdb.recovery.backup_files import SINGLE, Index
 from psdb.recovery.times import cluster_text
@@ -60,12 +60,25 @@ def _warn(text: str) -> None:
 
 
 def _from_files(world: World, target: Path, dbpath: Path) -> Index:
-    """Copy a stopped member, or all members of `psdb up`.
+    """Copy a stopped member, or all members of `psdb up`."""
+    with stopped_members(dbpath, data_directory.kind_of(dbpath), _warn) as members:
+        size = backup_files.data_bytes(member.manifest for member in members.values())
+        with Progress("psdb backup", size) as progress:
+            for name, member in members.items():
+                backup_files.copy_member(DISK, member, world, f"{target}/{name}", progress)
+    log_ends = {name: member.journal.end.index for name, member in members.items()}
+    return asyncio.run(backup_files.write_index(world.disk, str(target), log_ends))
 
-    A member's whole log is copied, because the commit index on its disk lags behind the last
-    acknowledged write.
+
+@contextmanager
+def stopped_members(
+    dbpath: Path, kind: data_directory.Kind, warn: Callable[[str], None]
+) -> Iterator[dict[str, Inventory]]:
+    """Yield the verified members of a directory, and keep servers from starting on it.
+
+    Each has its whole log, because the commit index on its disk lags behind the last acknowledged
+    write.
     """
-    kind, disk = data_directory.kind_of(dbpath), data_directory.DISK
     with data_directory.stopped(dbpath, kind):
         found = data_directory.classify(dbpath, kind)
         if found.faults:
@@ -76,21 +89,16 @@ def _from_files(world: World, target: Path, dbpath: Path) -> Index:
         for member in members.values():
             member.check_has_data()
         if kind == "server":
-            members[SINGLE] = _without_delayed_entries(members[SINGLE])
-        size = backup_files.data_bytes(member.manifest for member in members.values())
-        with Progress("psdb backup", size) as progress:
-            for name, member in members.items():
-                backup_files.copy_member(disk, member, world, f"{target}/{name}", progress)
+            members[SINGLE] = _without_delayed_entries(members[SINGLE], warn)
+        yield members
     if kind == "server" and len((members[SINGLE].membership or {}).get("members", ())) > 1:
-        _warn(
+        warn(
             "this is one member of a replica set; unless it was the last primary, the other "
             "members may have later writes"
         )
-    log_ends = {name: member.journal.end.index for name, member in members.items()}
-    return asyncio.run(backup_files.write_index(world.disk, str(target), log_ends))
 
 
-def _without_delayed_entries(member: Inventory) -> Inventory:
+def _without_delayed_entries(member: Inventory, warn: Callable[[str], None]) -> Inventory:
     """Return what a delayed member has applied. The rest may be the accident to recover from."""
     if member.membership is None or member.member is None:
         return member
@@ -99,8 +107,8 @@ def _without_delayed_entries(member: Inventory) -> Inventory:
     pending = min(len(lines), member.journal.end.index - member.journal.applied)
     if row is None or not row.delay_seconds or pending <= 0:
         return member
-    _warn(
-        f"this member is delayed; the backup omits the {pending} entries that it has not applied, "
+    warn(
+        f"this member is delayed; the copy omits the {pending} entries that it has not applied, "
         "which psdb restore --replayFrom can add"
     )
     return backup_files.with_log(member, lines[:-pending])

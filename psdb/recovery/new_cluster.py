@@ -170,6 +170,19 @@ class NewCluster:
         return row | moved
 
 
+async def detach(engine: Engine) -> None:
+    """Remove everything by which one server of a cluster would contact the others."""
+    _rewrite(
+        engine,
+        "admin",
+        VERSION_COLLECTION,
+        lambda row: None if row["_id"] == SHARD_IDENTITY else row,
+    )
+    for collection in _COORDINATORS:
+        _rewrite(engine, "config", collection, lambda _: None)
+    await engine.committed(engine.log_end)
+
+
 def _new_hosts(configs: dict[str, Document | None], placement: Placement) -> dict[str, list[str]]:
     """Return the addresses of the members and external shards that get new ones."""
     names = {config["_id"]: name for name, config in configs.items() if config}

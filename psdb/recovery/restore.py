@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -110,6 +111,8 @@ class Restore:
         members: What is restored of each set, by the name of its shard, the config server first.
     """
 
+    title = "psdb restore"
+
     def __init__(
         self, world: World, disk: Disk, directory: str, report: Callable[[str], None]
     ) -> None:
@@ -124,19 +127,25 @@ class Restore:
     async def prepare(self, sources: Sequence[Source], until: Limit | None) -> None:
         """Verify the backup, and continue its logs with those of `sources`."""
         index = backup_files.read_index(self._directory, self._disk)
+        inspect = partial(backup_files.inspect_member, self._disk, self._directory, index)
+        self.choose({name: await inspect(name) for name in index.members})
+        if sources:
+            rolled = await self._roll_forward(self.members, sources, until)
+            self.members = {name: rolled[name] for name in self.members}
+
+    def choose(self, stored: dict[str, Inventory]) -> None:
+        """Select the members to restore, given all by the names of their directories."""
         members: dict[str, Inventory] = {}
+        self._is_cluster = list(stored) != [backup_files.SINGLE]
         # The backup of a stopped `psdb up` has every member of a set, as `SET-N`. Only the most
         # recent one is restored, because a set can be initiated only if the others are empty.
-        self._has_member_names = index.cluster and CONFIG not in index.members
-        for stored in index.members:
-            member = await backup_files.inspect_member(self._disk, self._directory, index, stored)
-            name = stored.rpartition("-")[0] if self._has_member_names else stored
+        self._has_member_names = self._is_cluster and CONFIG not in stored
+        for directory, member in stored.items():
+            name = directory.rpartition("-")[0] if self._has_member_names else directory
             if name not in members or member.recency >= members[name].recency:
                 members[name] = member
-        if sources:
-            members = await self._roll_forward(members, sources, until)
         self.members = dict(sorted(members.items(), key=lambda item: item[0] != CONFIG))
-        self._is_cluster, self._is_sharded = index.cluster, CONFIG in members
+        self._is_sharded = CONFIG in members
 
     async def _roll_forward(
         self, members: dict[str, Inventory], sources: Sequence[Source], until: Limit | None
@@ -169,7 +178,7 @@ class Restore:
             seed = seed_of(config) if config else 0
             subdirectory = f"{name}-{seed}" if self._has_member_names else name  # as in `psdb up`
             dbpath = f"{target}/{subdirectory}" if self._is_cluster else target
-            with Progress("psdb restore", backup_files.data_bytes([member.manifest])) as progress:
+            with Progress(self.title, backup_files.data_bytes([member.manifest])) as progress:
                 backup_files.copy_member(self._disk, member, self._world, dbpath, progress)
             documents = await self._apply_log(name, dbpath)
             self._restart_log(dbpath)
@@ -189,21 +198,25 @@ class Restore:
         The member leaves its replica set, whose other members are those of the original.
         """
         await HardState.create(self._world, dbpath)
-        with Progress("psdb restore", 0, "documents") as progress:
+        with Progress(self.title, 0, "documents") as progress:
             options = StoreOptions(background=False, leaves_set=True, on_loading=progress.update)
             engine = await Engine.open(self._world, dbpath, options=options)
         try:
             if self._is_sharded:
                 await self._cluster.rewrite(name, engine)
-            elif _is_part_of_cluster(engine):
-                self._report(
-                    "this is only a part of a sharded cluster, and still belongs to it; back up "
-                    "through a router to get an independent copy"
-                )
+            else:
+                await self._adapt_single(engine)
             await engine.checkpoint()
             return sum(c.count for c in engine.catalog.all())
         finally:
             await engine.close()
+
+    async def _adapt_single(self, engine: Engine) -> None:
+        if is_part_of_cluster(engine):
+            self._report(
+                "this is only a part of a sharded cluster, and still belongs to it; back up "
+                "through a router to get an independent copy"
+            )
 
     def _restart_log(self, dbpath: str) -> None:
         """Remove the checkpointed log, whose configurations new members would otherwise receive."""
@@ -213,7 +226,7 @@ class Restore:
         backup_files.write_journal(self._world, dbpath, manifest, entry_format, ())
 
 
-def _is_part_of_cluster(engine: Engine) -> bool:
+def is_part_of_cluster(engine: Engine) -> bool:
     versions = engine.collection("admin", VERSION_COLLECTION)
     is_shard = versions is not None and versions.by_id(order.key(SHARD_IDENTITY)) is not None
     return is_shard or engine.collection("config", "shards") is not None

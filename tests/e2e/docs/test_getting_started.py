@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -71,7 +72,7 @@ def test_the_files(world: Server) -> None:
         if '"u"' in command and not MONGOSH.exists():
             continue
         done = subprocess.run(
-            ["bash", "-c", command],
+            ["bash", "-c", command.replace(".venv/bin/psdb", f"{sys.executable} -m psdb")],
             capture_output=True,
             text=True,
             timeout=60,

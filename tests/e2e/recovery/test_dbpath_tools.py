@@ -1,0 +1,114 @@
+"""`--dbpath` of `psdb export`, `import`, `shell` and `dashboard`, on every kind of directory."""
+
+from __future__ import annotations
+
+import json
+import math
+import subprocess
+import sys
+
+import pytest
+from pymongo import MongoClient
+
+import psdb
+from e2e.cluster.up import Cluster
+from e2e.dashboard.dashboards import Dashboard
+from support.servers import Server
+from support.waiting import wait_until
+
+pytestmark = pytest.mark.workload
+PSDB = sys.executable, "-m", "psdb"
+CURRENT = [
+    {"_id": 0, "price": {"$numberDouble": "NaN"}},
+    {"_id": 1, "price": 5},
+    *({"_id": number, "price": 1} for number in range(3, 20)),
+]
+
+
+def tool(*words, text=""):
+    command = [*PSDB, *map(str, words)]
+    return subprocess.run(command, input=text, capture_output=True, text=True, check=False)
+
+
+def export(path, warning=""):
+    done = tool("export", "--dbpath", path, "-c", "c", "--sort", '{"_id": 1}', "--quiet")
+    assert done.returncode == 0, done.stderr
+    assert warning in done.stderr if warning else not done.stderr
+    return list(map(json.loads, done.stdout.splitlines()))
+
+
+def fill(client):
+    client.test.c.insert_many({"_id": n, "price": 1 if n else math.nan} for n in range(20))
+    client.admin.command("fsync")
+    client.test.c.update_one({"_id": 1}, {"$set": {"price": 5}})
+    client.test.c.delete_one({"_id": 2})
+
+
+def files(path):
+    return {one: one.read_bytes() for one in path.rglob("*") if one.is_file()}
+
+
+@pytest.mark.parametrize("role", ["up", "shardsvr"])
+def test_a_directory_after_a_crash_and_its_backup(tmp_path, role):
+    data, backup = tmp_path / "data", tmp_path / "backup"
+    with Server([role, "--dbpath", str(data)], data) as server:
+        with MongoClient(server.uri) as client:
+            fill(client)
+        assert "give its address" in tool("export", "--dbpath", data, "-c", "c").stderr
+        assert tool("backup", backup, "--uri", server.uri).returncode == 0
+        server.kill()
+    before = files(backup)
+    assert export(data) == export(backup) == CURRENT
+    for path, code in ((data, 0), (backup, 1)):
+        assert tool("import", "--dbpath", path, "-c", "c", text='{"_id": 20}').returncode == code
+        assert tool("shell", "--dbpath", path, text="use c\ninsert {_id: 21}").returncode == code
+    assert export(data) == [*CURRENT, {"_id": 20}, {"_id": 21}]
+    assert files(backup) == before
+    if role == "up":
+        assert "in place" in tool("import", "--dbpath", data / "shard0", "-c", "c").stderr
+
+
+def test_a_stopped_cluster_and_its_parts(tmp_path):
+    data, backup = tmp_path / "data", tmp_path / "backup"
+    with Cluster(data, "--shards", "2") as cluster:
+        client = cluster.client()
+        client.admin.command("enableSharding", "test", primaryShard="shard0")
+        client.admin.command("shardCollection", "test.c", key={"_id": 1})
+        fill(client)
+        client.admin.command("moveRange", "test.c", min={"_id": 10}, toShard="shard1")
+        assert tool("backup", backup, "--uri", f"127.0.0.1:{cluster.port}").returncode == 0
+    before = files(data)
+    assert export(data) == export(backup) == CURRENT  # without the donor's orphans
+    assert export(data / "shard1-0", "only a part of a sharded cluster") == CURRENT[9:]
+    assert files(data) == before
+
+
+def test_a_stopped_replica_set_and_one_member(tmp_path):
+    with Cluster(data := tmp_path / "data", "--replset", "rs", "--replicas", "2") as cluster:
+        fill(cluster.client())
+    before = files(data)
+    assert export(data) == export(data / "rs-1", "one member of a replica set") == CURRENT
+    assert files(data) == before
+
+
+def test_a_directory_that_an_application_has_open(tmp_path):
+    with psdb.open(tmp_path) as client:
+        fill(client)
+        assert export(tmp_path) == CURRENT
+        assert client.test.c.count_documents({}) == len(CURRENT)
+
+
+def test_mistakes_create_nothing(tmp_path):
+    path = tmp_path / "missing"
+    assert "not a data directory" in tool("export", "--dbpath", path, "-c", "c").stderr
+    assert "omit those" in tool("import", "--dbpath", path, "--port", 1, "-c", "c").stderr
+    assert "not allowed with" in tool("shell", "--dbpath", path, "127.0.0.1:1").stderr
+    assert not path.exists()
+
+
+def test_the_dashboard(tmp_path):
+    with psdb.open(tmp_path) as client:
+        fill(client)
+    with Dashboard(f"--dbpath={tmp_path}") as dashboard:
+        wait_until(lambda: "'test'" in repr(dashboard.ask("databases")), seconds=20)
+    assert not (tmp_path / "embedded.json").exists()
