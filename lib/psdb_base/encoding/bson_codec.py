@@ -1,7 +1,7 @@
 """BSON encoding and decoding, with PyMongo's C codec as the fast path.
 
-The C decoder is fast but lossy: it turns symbol into str, undefined into None and a `$ref` object
-into a DBRef, and it drops unknown regex options. Its result is therefore re-encoded and compared
+The C decoder is fast but lossy: it turns symbol into str and undefined into None, reorders the
+fields of a DBRef, and drops unknown regex flags. Its result is therefore re-encoded and compared
 with the input. Documents that do not round-trip go to `psdb_base.encoding.exact_codec`, which is
 slower but lossless. In the decoded `dict`, a duplicate field name keeps its first position and its
 last value.
@@ -18,12 +18,18 @@ from typing import Any, Final
 
 import bson
 from bson.binary import UuidRepresentation
-from bson.codec_options import CodecOptions, DatetimeConversion
+from bson.codec_options import CodecOptions, DatetimeConversion, TypeDecoder, TypeRegistry
+from bson.dbref import DBRef
 from bson.errors import InvalidBSON, InvalidDocument
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import exact_codec
-from psdb_base.encoding.exact_codec import NESTED_LEVEL_BYTES_MIN, check_depth, iterate
+from psdb_base.encoding.exact_codec import (
+    NESTED_LEVEL_BYTES_MIN,
+    RESERVED_NAME,
+    check_depth,
+    iterate,
+)
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
 from psdb_base.scheduling.pausing import (
@@ -46,6 +52,21 @@ OPTIONS: Final[CodecOptions[dict[str, Any]]] = CodecOptions(
 )
 """Codec options that produce the Python types listed in `psdb_base.documents.values`."""
 
+
+class _ReferenceDecoder(TypeDecoder):
+    """Turns a DBRef back into an object. One with further fields then fails to round-trip."""
+
+    bson_type = DBRef
+
+    def transform_bson(self, value: DBRef) -> Document:
+        if value.database is None:
+            return {"$ref": value.collection, "$id": value.id}
+        return {"$ref": value.collection, "$id": value.id, "$db": value.database}
+
+
+_REFERENCE: Final = re.compile(rb"\$ref\0")
+_WITH_REFERENCES: Final = OPTIONS.with_options(type_registry=TypeRegistry([_ReferenceDecoder()]))
+"""A registry costs a lookup for each value, so it is used only for bytes that have `_REFERENCE`."""
 _SHALLOW_BYTES: Final = NESTED_LEVEL_BYTES_MIN * NESTING_MESSAGE_MAX
 """A document up to this size cannot exceed the nesting limit."""
 # If PyMongo was installed without its C extension (as on Alpine), these are pure Python.
@@ -71,11 +92,6 @@ _CROWDED_CONTAINERS: Final = 50_000
 """Beyond these, garbage collections would take a third of the time to decode a document."""
 _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
-_CHARACTER: Final = rb"(?:[\x01-\x7f]|[\xc2-\xf4][\x80-\xbf]{1,3}+)"
-_DOLLAR_NAME: Final = re.compile(
-    rb"\$(?<=[\x01-\x13\x7f\xff]\$)(?:%b{8}|%b{0,7}\0)" % (_CHARACTER, _CHARACTER)
-)
-"""A type byte, `$`, and what could be a name, which the bytes of numbers and ids rarely are."""
 _NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")
 
 
@@ -88,53 +104,57 @@ def decode(raw: bytes) -> Document:
     """
     if len(raw) > _SHALLOW_BYTES:
         check_depth(raw, NESTING_MESSAGE_MAX)
-    if raw.find(b"$ref\0") < 0:
-        try:
-            doc: Document = _c_decode(raw, OPTIONS) if len(raw) < LARGE_BYTES else _decode_long(raw)
-            if _c_encode(doc, False, OPTIONS, False) == raw:
-                return doc
-        except (InvalidBSON, RecursionError, SystemError):
-            pass  # the exact decoder produces MongoDB's error message
+    options = _WITH_REFERENCES if 0x24 in raw and _REFERENCE.search(raw) else OPTIONS
+    try:
+        doc: Document = (_c_decode if len(raw) < LARGE_BYTES else _decode_long)(raw, options)
+        if _c_encode(doc, False, OPTIONS, False) == raw:
+            return doc
+    except (InvalidBSON, RecursionError, SystemError):
+        pass  # the exact decoder produces MongoDB's error message
     return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
 
 
 def decode_plain(raw: bytes) -> Document:
     """Decode, without validation, bytes that are known to be plain (see `is_plain`)."""
+    if 0x24 in raw and _REFERENCE.search(raw):
+        return decode(raw)
     try:
-        doc: Document = _c_decode(raw, OPTIONS) if len(raw) < LONG_SCAN_BYTES else _decode_long(raw)
+        doc: Document = (_c_decode if len(raw) < LONG_SCAN_BYTES else _decode_long)(raw, OPTIONS)
     except InvalidBSON:  # PyMongo 4.6 encodes a UUID of the wrong length, but does not decode it
         return exact_codec.decode(raw, NESTING_MESSAGE_MAX)
     return doc
 
 
-def _decode_long(raw: bytes) -> Document:
+def _decode_long(raw: bytes, options: CodecOptions[Document]) -> Document:
     """Decode with the C codec, and count the work."""
     is_crowded = (
         len(raw) >= _CROWDED_BYTES and raw.count(_OBJECT) + raw.count(_ARRAY) > _CROWDED_CONTAINERS
     )
     with LargeDocuments.building() if is_crowded else nullcontext():
-        doc: Document = _c_decode(raw, OPTIONS)
+        doc: Document = _c_decode(raw, options)
     pace_bytes(len(raw))
     return doc
 
 
 def decode_all_plain(raws: Iterable[bytes]) -> list[Document]:
     """Decode documents like `decode_plain`, with a single call to the C codec."""
-    listed = list(raws)
+    joined = b"".join(listed := list(raws))
+    if 0x24 in joined and _REFERENCE.search(joined):
+        return _decode_joined(listed, joined) or list(map(decode_plain, listed))
     try:
-        return _c_decode_all(b"".join(listed), OPTIONS)
+        return _c_decode_all(joined, OPTIONS)
     except InvalidBSON:
         return list(map(decode_plain, listed))
 
 
 def has_plain_names(docs: list[Document]) -> bool:
-    """Return True only if the C codec encodes the documents and no field name begins with `$`."""
+    """Return True only if the C codec encodes the documents and no field name is reserved."""
     try:
         raw = _c_encode({"": docs}, False, OPTIONS, False)
     except _C_CODEC_ERRORS:
         return False
     pace(len(raw) // BYTES_PER_STEP)
-    return 0x24 not in raw or _DOLLAR_NAME.search(raw) is None
+    return 0x24 not in raw or RESERVED_NAME.search(raw) is None
 
 
 def encode(doc: Mapping[str, Any]) -> bytes:
@@ -159,17 +179,17 @@ def is_plain(
 ) -> bool:
     """Return whether a valid document is plain: lossless in the C codec and in Extended JSON.
 
-    A plain document re-encodes to the same bytes and contains no NaN, infinity, `$ref` object or
-    field name that begins with `$`.
+    A plain document re-encodes to the same bytes and has no `RESERVED_NAME`, and no NaN with a
+    sign or a payload.
 
     Args:
         raw: A valid BSON document.
         doc: The decoded document, if the caller already has it.
-        is_finite: The caller knows that it contains no NaN or infinity.
+        is_finite: The caller has checked its doubles.
         round_trips: The caller knows that the C codec encodes `doc` as `raw`.
     """
-    needs_scan = (0x24 in raw and _DOLLAR_NAME.search(raw) is not None) or (
-        not is_finite and (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
+    needs_scan = (0x24 in raw and RESERVED_NAME.search(raw) is not None) or (
+        not is_finite and may_be_non_finite(raw)
     )
     if doc is None:
         doc = decode(raw)
@@ -183,6 +203,11 @@ def is_plain(
     if len(raw) >= LARGE_BYTES:
         pace_bytes(len(raw))
     return not needs_scan or not exact_codec.has_non_plain_values(raw)
+
+
+def may_be_non_finite(raw: bytes) -> bool:
+    """Return False only if a document has no NaN and no infinity."""
+    return (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
 
 
 def decode_all(raws: list[bytes]) -> list[Document]:
@@ -199,8 +224,7 @@ def try_decode_batch(raws: list[bytes]) -> list[Document] | None:
     for start in range(0, len(raws), count):
         part = raws[start : start + count]
         joined = b"".join(part)
-        is_suitable = b"$ref\0" not in joined and _are_shallow(part, NESTING_MESSAGE_MAX)
-        decoded = _decode_joined(part, joined) if is_suitable else None
+        decoded = _decode_joined(part, joined) if _are_shallow(part, NESTING_MESSAGE_MAX) else None
         if decoded is None:
             return None
         docs += decoded
@@ -213,16 +237,16 @@ def decode_many(
     """Decode unvalidated documents with the C codec only; return None if any is unsuitable.
 
     A document is unsuitable if it is malformed, is nested too deeply, does not round-trip, or has a
-    field name that begins with `$`. `decoded` is the result of `try_decode_batch`, if available.
+    reserved field name. `decoded` is the result of `try_decode_batch`, if available.
     """
     if len(joined) > NESTED_LEVEL_BYTES_MIN * depth_max and not _are_shallow(raws, depth_max):
         return None
     docs = _decode_joined(raws, joined) if decoded is None else decoded
-    if docs is None or b"$" not in joined:
+    if docs is None or 0x24 not in joined or not RESERVED_NAME.search(joined):
         return docs
     return (
         None
-        if any(map(exact_codec.has_non_plain_values, filter(_DOLLAR_NAME.search, raws)))
+        if any(map(exact_codec.has_non_plain_values, filter(RESERVED_NAME.search, raws)))
         else docs
     )
 
@@ -239,11 +263,12 @@ def _are_shallow(raws: list[bytes], depth_max: int) -> bool:
 
 
 def _decode_joined(raws: list[bytes], joined: bytes) -> list[Document] | None:
+    options = _WITH_REFERENCES if 0x24 in joined and _REFERENCE.search(joined) else OPTIONS
     try:
         if len(raws) == 1 and len(joined) < LONG_SCAN_BYTES:
-            doc = _c_decode(joined, OPTIONS)
+            doc = _c_decode(joined, options)
             return [doc] if _c_encode(doc, False, OPTIONS, False) == joined else None
-        docs: list[Document] = _c_decode_all(joined, OPTIONS)
+        docs: list[Document] = _c_decode_all(joined, options)
         pace(len(joined) // BYTES_PER_STEP)
         reencoded = _c_encode({"": docs}, False, OPTIONS, False)
     except (InvalidBSON, *_C_CODEC_ERRORS):

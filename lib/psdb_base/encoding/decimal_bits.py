@@ -6,6 +6,7 @@ them to a `decimal.Decimal`, but slowly. Ordering and Extended JSON need only th
 
 from __future__ import annotations
 
+import re
 from typing import Final, NamedTuple
 
 from bson.decimal128 import Decimal128
@@ -14,6 +15,9 @@ EXPONENT_BIAS: Final = 6176
 COEFFICIENT_MAX: Final = 10**34 - 1
 _LOW_113: Final = (1 << 113) - 1
 _SIGN: Final = 1 << 127
+_PLACES_MAX: Final = 6
+"""A number with up to this many decimal places is never written in scientific notation."""
+_FIXED_POINT: Final = re.compile(r"(-?)([0-9]{1,20})(?:\.([0-9]{1,14}))?")
 
 
 class Parts(NamedTuple):
@@ -55,6 +59,26 @@ def finite(sign: int, coefficient: int, exponent: int) -> Decimal128:
     """Encode a finite number whose parts are in range. `sign` is 1 for a negative one."""
     bits = sign << 127 | (exponent + EXPONENT_BIAS) << 113 | coefficient
     return Decimal128.from_bid(bits.to_bytes(16, "little"))
+
+
+def parse(written: str) -> Decimal128:
+    """Like `Decimal128(written)`, which builds its result bit by bit."""
+    if (match := _FIXED_POINT.fullmatch(written)) is None:
+        return Decimal128(written)
+    sign, whole, fraction = match.groups("")
+    return finite(len(sign), int(whole + fraction), -len(fraction))
+
+
+def exact_text(value: Decimal128) -> str:
+    """Return the text that determines all bits of a value. Raises TypeError if there is none."""
+    bits = int.from_bytes(value.bid, "little")
+    places, coefficient = EXPONENT_BIAS - (bits >> 113 & 0x3FFF), bits & _LOW_113
+    if 0 < places <= _PLACES_MAX and coefficient <= COEFFICIENT_MAX:  # as amounts of money are
+        digits = str(coefficient).zfill(places + 1)
+        return f"{'-' if bits >= _SIGN else ''}{digits[:-places]}.{digits[-places:]}"
+    if not (number := parts(value)).canonical:
+        raise TypeError("a non-canonical decimal has no exact text form")
+    return text(number)
 
 
 def text(number: Parts) -> str:

@@ -559,8 +559,21 @@ def _write(out: bytearray, name: str, value: Any) -> _EncodeFrame | None:
 # Values that Extended JSON cannot represent exactly
 
 
+RESERVED_NAME: Final = re.compile(
+    rb"\$(?<=[\x01-\x13\x7f\xff]\$)(?:binary|code|date|dbPointer|m(?:ax|in)Key|oid|psdbExact|regex"
+    rb"|number(?:Decimal|Double|Int|Long)|regularExpression|scope|symbol|timestamp|undefined|uuid)\0"
+)
+"""A field name, after its type byte, that a reader of Extended JSON could mistake for a type."""
+NAMED_DOUBLES: Final = {
+    b"\0\0\0\0\0\0\xf8\x7f": "NaN",
+    b"\0\0\0\0\0\0\xf0\x7f": "Infinity",
+    b"\0\0\0\0\0\0\xf0\xff": "-Infinity",
+}
+"""The doubles that are not finite, and whose name in Extended JSON determines all their bits."""
+
+
 def has_non_plain_values(raw: bytes) -> bool:
-    """Return whether a valid document contains NaN, infinity or a name that begins with `$`."""
+    """Return whether a valid document has a reserved name, or a NaN with a sign or a payload."""
     ends = [len(raw) - 1]
     position = counted = 4
     while ends:
@@ -572,13 +585,14 @@ def has_non_plain_values(raw: bytes) -> bool:
             position = ends.pop() + 1
             continue
         kind = raw[position]
-        if raw[position + 1] == 0x24:
+        if raw[position + 1] == 0x24 and RESERVED_NAME.match(raw, position + 1):
             return True
         start = raw.index(b"\0", position) + 1
         position = skip_value(raw, kind, start, end)
         if kind == _DOUBLE:
             if raw[start + 6] >= 0xF0 and raw[start + 7] & 0x7F == 0x7F:
-                return True
+                if raw[start:position] not in NAMED_DOUBLES:
+                    return True
         elif kind in _NESTED:
             ends.append(position - 1)
             position = start + 4

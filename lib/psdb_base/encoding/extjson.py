@@ -7,27 +7,30 @@ exponent), string, bool, null, object and array are plain JSON. Other types use 
     {"$date": "2026-01-31T23:59:59.999Z"}, outside 1970 to 9999 {"$date": {"$numberLong": text}}
     {"$binary": {"base64", "subType"}}  {"$regularExpression": {"pattern", "options"}}
     {"$code": text}, with scope {"$code": text, "$scope": object}  {"$minKey": 1}  {"$maxKey": 1}
+    {"$numberDouble": "NaN"}, and likewise "Infinity" and "-Infinity"
 
 A plain integer beyond 32 bits is read as a long. A document that this plain form cannot represent
 bit for bit uses the exact form, which stores the BSON next to a human-readable rendering:
 
     {"$psdbExact": base64 of the BSON, "readable": object}
 
-The exact form is needed for field names that begin with `$`, duplicate names, non-sequential array
-keys, NaN and infinity, deprecated types, unsorted regex options and non-canonical decimals. Because
-every document with a `$` name uses it, no user document can be mistaken for the exact form.
+The exact form is needed for field names that could be mistaken for a type or for this form,
+duplicate names, non-sequential array keys, a NaN with a sign or a payload, deprecated types,
+unsorted regex options and non-canonical decimals.
 """
 
 from __future__ import annotations
 
 import math
 import re
+import struct
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Any, Final
 
+import msgspec
 import orjson
 from bson.binary import Binary
 from bson.code import Code
@@ -43,13 +46,14 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 from psdb_base.encoding import bson_codec, decimal_bits
-from psdb_base.encoding.exact_codec import make_regex, regex_options
+from psdb_base.encoding.exact_codec import NAMED_DOUBLES, make_regex, regex_options
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import CHUNK, paced
 
 EXACT: Final = "$psdbExact"
 """The first field of the exact form."""
+EXACT_PREFIX: Final = b'{"$psdbExact"'
 LINE_SEPARATOR: Final = b",\n,"
 """The separator in `joined_lines`. Compact JSON has no raw newlines, so it is unambiguous."""
 
@@ -71,6 +75,9 @@ _INT32_END: Final = 1 << 31
 _INT64_MIN: Final = -(1 << 63)
 _INT64_END: Final = 1 << 63
 _INTEGER: Final = re.compile(r"[-+]?[0-9]+")
+_PACK_DOUBLE: Final = struct.Struct("<d").pack
+_WITH_DOUBLES: Final = frozenset((Code, dict, float, list))
+_HEX: Final = [b"%02x" % number for number in range(256)]
 _UUID: Final = re.compile("[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 
@@ -82,8 +89,9 @@ def _base64(data: bytes) -> str:
 
 
 def _encode_binary(value: bytes) -> Any:
-    subtype = getattr(value, "subtype", 0)
-    return {"$binary": {"base64": _base64(value), "subType": f"{subtype:02x}"}}
+    subtype = _HEX[value.subtype if type(value) is Binary else 0]
+    text = msgspec.json.encode(memoryview(value))  # a third of the time of `b2a_base64`
+    return _Fragment(b'{"$binary":{"base64":%b,"subType":"%b"}}' % (text, subtype))
 
 
 def _encode_code(value: Code) -> Any:
@@ -111,10 +119,7 @@ def _encode_date(value: DatetimeMS) -> Any:
 
 
 def _encode_decimal(value: Decimal128) -> Any:
-    parts = decimal_bits.parts(value)
-    if not parts.canonical:
-        raise TypeError("a non-canonical decimal has no exact text form")
-    return {"$numberDecimal": decimal_bits.text(parts)}
+    return _Fragment(f'{{"$numberDecimal":"{decimal_bits.exact_text(value)}"}}')
 
 
 def _encode_regex(value: Regex[Any] | RawRegex) -> Any:
@@ -142,6 +147,37 @@ def _hook(value: Any) -> Any:
     if type(value) is ObjectId:  # most documents have one, so it is worth saving a call
         return _Fragment(f'{{"$oid":"{value.binary.hex()}"}}')
     return _ENCODERS[type(value)](value)
+
+
+def _with_named_doubles(value: Any) -> Any:
+    """Replace NaN and infinity, which orjson writes as null. Raises TypeError for other NaNs."""
+    kind = type(value)
+    if kind is float and not math.isfinite(value):
+        if (name := NAMED_DOUBLES.get(_PACK_DOUBLE(value))) is None:
+            raise TypeError("this NaN has no exact text form")
+        return {"$numberDouble": name}
+    if kind is dict:
+        return {
+            name: _with_named_doubles(item) if type(item) in _WITH_DOUBLES else item
+            for name, item in paced(value.items())
+        }
+    if kind is list:
+        return [
+            _with_named_doubles(item) if type(item) in _WITH_DOUBLES else item
+            for item in paced(value)
+        ]
+    return _with_named_doubles(_encode_code(value)) if kind is Code else value
+
+
+def _corrected(raw: bytes, doc: Document, line: bytes) -> bytes:
+    """Return orjson's line, or another if it may have lost a double. Raises TypeError."""
+    if len(line) > _SEPARATE_LINE_BYTES * len(doc) and _WITH_DOUBLES.isdisjoint(
+        map(type, doc.values())
+    ):
+        return line  # a few long strings or binary values, which are slow to search
+    if b"null" in line and bson_codec.may_be_non_finite(raw):
+        return b"%b" % orjson.dumps(_with_named_doubles(doc), _hook, _OPTIONS)
+    return line
 
 
 def _render_float(value: float) -> Any:
@@ -199,14 +235,17 @@ def document_line(raw: bytes, doc: Document, *, is_source: bool = False) -> byte
         The plain or the exact form (see the module docstring), without a newline.
     """
     try:
-        line = orjson.dumps(doc, _hook, _OPTIONS)
-    except orjson.JSONEncodeError:
-        pass  # a deprecated type or a non-canonical decimal
+        line = _corrected(raw, doc, orjson.dumps(doc, _hook, _OPTIONS))
+    except TypeError:
+        pass  # a deprecated type, a non-canonical decimal or an unusual NaN
     else:
-        # orjson writes NaN and infinity as null.
-        if bson_codec.is_plain(raw, doc, is_finite=b"null" not in line, round_trips=is_source):
+        if bson_codec.is_plain(raw, doc, is_finite=True, round_trips=is_source):
             # orjson over-allocates by a few KiB. Lines stay in memory, so copy to the exact size.
             return b"%b" % line
+    return _exact_line(raw, doc)
+
+
+def _exact_line(raw: bytes, doc: Document) -> bytes:
     exact = {EXACT: _base64(raw)}
     try:
         return orjson.dumps({**exact, "readable": _render_object(doc)}, _hook, _OPTIONS)
@@ -214,8 +253,19 @@ def document_line(raw: bytes, doc: Document, *, is_source: bool = False) -> byte
         return orjson.dumps(exact)  # nested code scopes exceed orjson's depth limit
 
 
+def older_line(line: bytes) -> bytes:
+    """Return a line for the readers of entry formats up to 4.
+
+    They need the exact form for every name that begins with `$`, and for NaN and infinity.
+    """
+    if line.startswith(EXACT_PREFIX) or not _NEWER_NAME.search(line):
+        return line
+    doc = from_json(orjson.loads(line))
+    return _exact_line(bson_codec.encode(doc), doc)
+
+
 def joined_lines(docs: list[Document]) -> bytes:
-    """Serialize plain documents, or their parsed JSON, separated by `LINE_SEPARATOR`."""
+    """Serialize plain documents or their parsed JSON, with `LINE_SEPARATOR`. NaN becomes null."""
     if len(docs) == 1:
         return orjson.dumps(docs[0], _hook, _OPTIONS)
     separated: list[Any] = [_Fragment(b"\n")] * (2 * len(docs) - 1)
@@ -253,13 +303,9 @@ def plain_lines(
         else:
             text = joined_lines(docs)
             lines, may_have_null = text.split(LINE_SEPARATOR), b"null" in text
-    except orjson.JSONEncodeError:
+        return docs, list(map(_corrected, raws, docs, lines)) if may_have_null else lines
+    except TypeError:
         return None
-    if may_have_null:  # orjson also writes NaN and infinity as null
-        for raw, doc, line in zip(raws, docs, lines, strict=True):
-            if b"null" in line and not bson_codec.is_plain(raw, doc):
-                return None
-    return docs, lines
 
 
 # Reading
@@ -293,10 +339,10 @@ def _members(value: Any, *names: str) -> list[Any]:
 
 
 def _read_binary(fields: dict[str, Any]) -> bytes:
-    if "$type" in fields:
-        data, subtype = _members(fields, "$binary", "$type")
+    if len(fields) == 1 and len(inner := fields["$binary"]) == 2:
+        data, subtype = inner["base64"], inner["subType"]
     else:
-        data, subtype = _members(*_members(fields, "$binary"), "base64", "subType")
+        data, subtype = _members(fields, "$binary", "$type")
     if len(_text(subtype)) not in {1, 2}:
         raise ValueError("not a subtype")
     kind = int(subtype, 16)
@@ -366,7 +412,7 @@ _READERS: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
     "$dbPointer": _read_db_pointer,
     "$maxKey": lambda fields: _require_one(fields, "$maxKey") and MaxKey(),
     "$minKey": lambda fields: _require_one(fields, "$minKey") and MinKey(),
-    "$numberDecimal": lambda fields: Decimal128(_text(fields["$numberDecimal"])),
+    "$numberDecimal": lambda fields: decimal_bits.parse(_text(fields["$numberDecimal"])),
     "$numberDouble": _read_double,
     "$numberInt": lambda fields: _integer(fields["$numberInt"], _INT32_MIN, _INT32_END),
     "$numberLong": lambda fields: Int64(_integer(fields["$numberLong"], _INT64_MIN, _INT64_END)),
@@ -381,6 +427,10 @@ _READERS: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
 """Readers for Extended JSON type wrappers, by the name of the object's first field."""
 
 TYPE_TAGS: Final = frozenset(_READERS)
+_NEWER_NAME: Final = re.compile(
+    rb'"\$(?<=[{,]"\$)(?!(?:%b)")(?:[^"\\]|\\.)*+":'
+    % "|".join(sorted(tag[1:] for tag in TYPE_TAGS - {"$numberDouble"})).encode()
+)
 _TWO_FIELDS: Final = frozenset(("$binary", "$code", "$scope"))
 _MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, InvalidId)
 _PLAIN: Final = frozenset((bool, float, str, type(None)))

@@ -81,13 +81,15 @@ def try_wide_document(raw: bytes, span: slice | None = None) -> WideDocument | N
         if piece is None:
             return None
         encoded, fields, line = piece
+        if 0x24 in encoded and any(name.startswith("$") for name in fields):
+            return None  # a replacement must not have such a name, and its error needs the others
         start, at = at, at + len(encoded) - 5
         hashes.append(_hashes(fields))
         elements = view[start:at]
         if "_id" in fields:
             wide.id_field = {"_id": fields.pop("_id")}
             elements = memoryview(bson_codec.encode(fields))[4:-1]
-            line = extjson.joined_lines([fields])
+            (line,) = extjson.document_lines([fields])
         if fields:
             wide.elements.append(elements)
             wide.members.append(line[1:-1])

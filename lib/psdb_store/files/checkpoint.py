@@ -30,7 +30,7 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding.extjson import document_line
+from psdb_base.encoding.extjson import document_line, older_line
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
@@ -62,7 +62,7 @@ from psdb_store.files.line_reader import entries_of
 from psdb_store.files.manifest import NAME, document_fragment, empty, line_of, manifest_line
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.raft_log import RaftLog
-from psdb_store.log.segments import Position
+from psdb_store.log.segments import WITH_DOLLAR_NAMES, Position
 from psdb_store.options import StoreOptions
 from psdb_store.pages.roots import Root
 from psdb_store.pages.tables import PagedRecords
@@ -384,7 +384,8 @@ class Checkpointer:
                     data.garbage_bytes += await compaction.line_bytes(
                         self._space, data, saved, start
                     )
-            await hosted_for_all(_append_slice(writer, batch, captured.saved_rid))
+            is_older = self._raft_log.log_format() < WITH_DOLLAR_NAMES
+            await hosted_for_all(_append_slice(writer, batch, captured.saved_rid, is_older))
             await yield_point()
         await writer.finish()
         if c.data is None and c.dropped:
@@ -487,7 +488,10 @@ def _abandoned() -> MongoError:
 
 @pausable
 async def _append_slice(
-    writer: FileWriter, rows: list[tuple[int, Record | bytes | None]], saved_rid: int
+    writer: FileWriter,
+    rows: list[tuple[int, Record | bytes | None]],
+    saved_rid: int,
+    is_older: bool,
 ) -> None:
     """Write the lines of some dirty records, in pieces of bounded size."""
     texts = [text for _, text in rows if type(text) is bytes]
@@ -497,7 +501,7 @@ async def _append_slice(
         return
     rids, lines, size = [], [], 0
     for rid, unsaved in rows:
-        if line := _line(rid, unsaved, saved_rid):
+        if line := _line(rid, unsaved, saved_rid, is_older):
             rids.append(rid)
             lines.append(line)
             if (size := size + len(line)) > PIECE_BYTES:
@@ -519,14 +523,16 @@ async def _append_lines(writer: FileWriter, rids: list[int], lines: list[bytes])
 
 
 @pausable
-def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int) -> bytes:
+def _line(rid: int, unsaved: Record | bytes | None, saved_rid: int, is_older: bool) -> bytes:
     """Return the line for a dirty record; b"" if it was deleted before it was ever saved."""
     if unsaved is None:
         return deletion_line(rid) if rid <= saved_rid else b""
     if type(unsaved) is bytes:
         return record_line(rid, unsaved)
     assert type(unsaved) is Record
-    return record_line(rid, document_line(unsaved.raw, unsaved.peek()))
+    text = document_line(unsaved.raw, unsaved.peek())
+    # Until the log's format changes, an older release may receive this file or open it again.
+    return record_line(rid, older_line(text) if is_older else text)
 
 
 def _mark_dirty_again(capture: _Capture, state: StateMachine) -> None:

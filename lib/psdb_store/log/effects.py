@@ -14,7 +14,13 @@ from bson.objectid import ObjectId
 from psdb_base.documents import diff as differences
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.encoding.extjson import LINE_SEPARATOR, document_line, document_lines, joined_lines
+from psdb_base.encoding.extjson import (
+    LINE_SEPARATOR,
+    document_line,
+    document_lines,
+    joined_lines,
+    older_line,
+)
 from psdb_base.scheduling.pausing import declare_pure
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.records.rows import Rows
@@ -64,7 +70,9 @@ def _key_lines(
     """Encode the document keys: the shard key fields, then `_id`."""
     if pattern is not None:
         keys = list(map(pattern.document_key, docs))
-        return joined_lines(keys).split(LINE_SEPARATOR) if are_plain else document_lines(keys)
+        if are_plain and b"null" not in (text := joined_lines(keys)):
+            return text.split(LINE_SEPARATOR)
+        return document_lines(keys)
     if type(docs[0].get("_id")) in (int, ObjectId):
         return list(map(_id_line, docs))
     return document_lines([{"_id": doc["_id"]} if "_id" in doc else {} for doc in docs])
@@ -85,5 +93,10 @@ def _updated_format_1(rows: Rows, at: int, key: bytes) -> bytes:
         delta = differences.diff(rows.old_docs[at], doc)
         delta_raw = bson_codec.encode(delta)
         if 2 * len(delta_raw) <= len(raw):
-            return b'%b%d,"k":%b,"diff":%b}' % (head, rid, key, document_line(delta_raw, delta))
-    return b'%b%d,"o":%b}' % (head, rid, document_line(raw, doc))
+            return b'%b%d,"k":%b,"diff":%b}' % (
+                head,
+                rid,
+                key,
+                older_line(document_line(delta_raw, delta)),
+            )
+    return b'%b%d,"o":%b}' % (head, rid, older_line(document_line(raw, doc)))

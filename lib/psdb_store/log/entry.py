@@ -1,9 +1,9 @@
 """The format of log entries, with their encoder and parser.
 
-There are four formats. Format 1 has no `v` field, format 2 adds the detail that change streams
+There are five formats. Format 1 has no `v` field, format 2 adds the detail that change streams
 need, and format 3 adds prepared transactions. Format 4 adds `command`, and is written by servers
-that gossip the cluster time on every request. Older formats remain readable, and are written as
-long as a member of the replica set supports nothing newer.
+that gossip the cluster time on every request. Format 5 needs the exact form for fewer documents.
+Older formats remain readable, and are written while a member of the set supports nothing newer.
 
 After the checksum (see `lines` and `segments`) an entry has these fields, in this order:
 
@@ -13,7 +13,7 @@ After the checksum (see `lines` and `segments`) an entry has these fields, in th
 | `time` | cluster time, `{"$timestamp":{"t","i"}}`, strictly increasing |
 | `wall` | the leader's wall clock, in ms since 1970 |
 | `commit` | the leader's commit index when it created the entry |
-| `v` | 2, 3 or 4; absent in format 1 |
+| `v` | 2 to 5; absent in format 1 |
 | `kind` | `noop`, `config`, `write`, `catalogue`; since format 3 `prepare`, `commit`, `abort` |
 | `by` | origin: a command name, `migration`, `rangeDeletion` or `ttl`; absent if internal |
 | `effects` | the list of changes, see below |

@@ -28,7 +28,7 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, has_valid_checksum, line_hash, seal
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 """The newest entry format; `entry` describes the differences."""
 WITH_PREPARED: Final = 3
 """The first entry format that supports prepared transactions."""
@@ -38,6 +38,8 @@ WITH_MEMBER_KINDS: Final = 4
 """The first entry format whose configurations may have arbiters, delays and horizons."""
 WITH_COMMANDS: Final = 4
 """The first entry format that has the field `command`."""
+WITH_DOLLAR_NAMES: Final = 5
+"""The first entry format whose plain documents may have `$` names, NaN and infinity."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
 ONLY_PADDING: Final = "the file ends in padding"
 

@@ -18,12 +18,14 @@ from __future__ import annotations
 from itertools import chain, groupby, repeat
 from typing import TYPE_CHECKING, Final
 
+from psdb_base.encoding.extjson import older_line
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import IndexChange
 from psdb_store.log import effects
+from psdb_store.log.segments import WITH_DOLLAR_NAMES
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, ReversibleEffects
 from psdb_store.records.record import NOT_PLAIN, Record, pieces_of
@@ -94,6 +96,8 @@ class Changes:
         self._parts.append((rows, id_keys))
         if writer is None:
             return []
+        if writer.entry_format < WITH_DOLLAR_NAMES:
+            rows.lines = list(map(older_line, rows.lines))
         logged = effects.encode(rows, self._shard_key, is_format_1=is_format_1)
         return logged + self._evict(rows) if c.is_capped and is_insert else logged
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 from psdb_base.documents import diff as differences
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, is_plain
-from psdb_base.encoding.extjson import document_line, document_lines
+from psdb_base.encoding.extjson import EXACT_PREFIX, document_line, document_lines
 from psdb_base.encoding.patches import PATCHED_BYTES_MIN
 from psdb_base.encoding.wide_documents import fields_of
 from psdb_base.scheduling.pausing import LARGE_BYTES, declare_pure
@@ -25,8 +25,6 @@ from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 
 declare_pure(__name__)
 
-_EXACT_PREFIX: Final = b'{"$psdbExact"'
-"""The start of the JSON of a document or a diff that is not plain."""
 _DELTA_BYTES: Final = 15
 """The overhead that MongoDB adds to a diff before it compares it with the whole document."""
 _NO_FIELDS: Final[frozenset[str]] = frozenset()
@@ -99,7 +97,7 @@ def inserts(
     """Return the rows that insert documents. `lines` is their JSON, if all are plain."""
     if lines is None:
         lines = list(map(document_line, raws, docs))
-        plain = [not line.startswith(_EXACT_PREFIX) for line in lines]
+        plain = [not line.startswith(EXACT_PREFIX) for line in lines]
     else:
         plain = [True] * len(raws)
     return Rows(c, "upsert" if upsert else "insert", [], [], raws, plain, lines, docs, [])
@@ -131,13 +129,13 @@ def updates(
     if lines is None:
         pairs = zip(raws, docs, strict=True)
         lines = [document_line(raw, doc, is_source=is_source) for raw, doc in pairs]
-    plain = [not line.startswith(_EXACT_PREFIX) for line in lines]
+    plain = [not line.startswith(EXACT_PREFIX) for line in lines]
     return Rows(c, "replacement", rids, olds, raws, plain, lines, docs, old_docs)
 
 
 def _stays_plain(diff: bytes, old: Record, raw: bytes, doc: Document) -> bool:
     """A plain diff applied to a plain document gives a plain document."""
-    return not diff.startswith(_EXACT_PREFIX) and (old.doc is not NOT_PLAIN or is_plain(raw, doc))
+    return not diff.startswith(EXACT_PREFIX) and (old.doc is not NOT_PLAIN or is_plain(raw, doc))
 
 
 def pipeline_diff(old: Document, new: Document, raw: bytes) -> Document | None:

@@ -14,6 +14,7 @@ from itertools import count, pairwise
 from threading import Event
 
 import pytest
+from bson import DBRef
 from pymongo import MongoClient
 
 from psdb.tools import status
@@ -24,8 +25,9 @@ from support.servers import Server
 from support.sources import ROOT
 from support.waiting import wait_until
 
-RELEASES = {"0.4.0": "8f3741fe", "0.3.0": "69fc1042"}
+RELEASES = {"0.5.0": "3792afb1", "0.4.0": "8f3741fe", "0.3.0": "69fc1042"}
 SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
+TYPED = {"owner": DBRef("users", 1), "score": float("nan"), "schema": {"$ref": "#"}}
 DOCUMENTS = StoreOptions().eager_documents + 2000
 """Enough for the new version to page the collection at its first start."""
 
@@ -64,6 +66,14 @@ def is_primary(member):
     return ask(member, "hello")["isWritablePrimary"]
 
 
+def has_plain_references(member):
+    ask(member, "fsync")
+    lines = [
+        line for path in member.dbpath.rglob("*.jsonl") for line in path.read_bytes().splitlines()
+    ]
+    return any(b'"$ref"' in line and b"$psdbExact" not in line for line in lines)
+
+
 def upgrade(member):
     assert member.stop() == 0
     member.wrapper = ()
@@ -78,7 +88,9 @@ def writing(db):
     rounds, is_over = [], Event()
 
     def transfer(session, n):
-        db.items.update_one({"_id": n % DOCUMENTS}, {"$inc": {"k": 1}}, session=session)
+        db.items.update_one(
+            {"_id": n % DOCUMENTS}, {"$inc": {"k": 1}, "$set": TYPED}, session=session
+        )
         db.log.insert_many([{"round": n}, {"round": n}], session=session)
 
     def write():
@@ -86,7 +98,7 @@ def writing(db):
             for n in count():
                 if is_over.is_set():
                     return
-                db.items.insert_one({"_id": DOCUMENTS + n, "u": -1 - n, "k": 0})
+                db.items.insert_one({"_id": DOCUMENTS + n, "u": -1 - n, "k": 0, **TYPED})
                 session.with_transaction(lambda one, n=n: transfer(one, n))
                 rounds.append(n)
 
@@ -139,7 +151,9 @@ def test_a_rolling_upgrade_loses_no_write(release, version, tmp_path):
             assert status.collect(hosts[0], check=True)["writable"]
             if version == "0.3.0":
                 assert delay(primary) == 188
+            assert not any(map(has_plain_references, members))
             upgrade(primary)
+            wait_until(lambda: all(map(has_plain_references, members)), "the format changes")
             wait_until(lambda: delay(primary) is None, "the set accepts a delayed member")
             wait_for_more()
 

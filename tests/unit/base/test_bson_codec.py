@@ -18,7 +18,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from psdb_base.documents.values import MISSING, UNDEFINED, DBPointer, RawRegex, Symbol
-from psdb_base.encoding import bson_codec, exact_codec
+from psdb_base.encoding import bson_codec, exact_codec, extjson
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import NESTING_MESSAGE_MAX, NESTING_REPLY_MAX
 from support.strategies import bson_documents, plain_documents
@@ -135,12 +135,12 @@ def test_id_stays_where_it_is() -> None:
 @pytest.mark.parametrize(
     ("bits", "plain"),
     [
-        (0x7FF8000000000000, False),
+        (0x7FF8000000000000, True),
         (0x7FF8000000000001, False),
         (0xFFF8000000000000, False),
         (0x7FF0000000000001, False),
-        (0x7FF0000000000000, False),
-        (0xFFF0000000000000, False),
+        (0x7FF0000000000000, True),
+        (0xFFF0000000000000, True),
         (0x7FEFFFFFFFFFFFFF, True),
         (0x8000000000000000, True),
     ],
@@ -175,16 +175,18 @@ def test_plain_documents_are_plain(doc: dict[str, Any]) -> None:
 
 @pytest.mark.workload
 @given(bson_documents())
-def test_plain_means_no_dollar_names_and_finite(doc: dict[str, Any]) -> None:
+def test_plain_means_that_json_is_unambiguous(doc: dict[str, Any]) -> None:
+    reserved = {*extjson.TYPE_TAGS, "$psdbExact", "$regex"}
+
     def odd(value: Any) -> bool:
         if type(value) is float:
-            return not math.isfinite(value)
+            return math.isnan(value) and struct.pack(">d", value).hex() != "7ff8000000000000"
         if type(value) is list:
             return any(odd(item) for item in value)
         if type(value) is JavaScript:
             return odd(value.scope)
         if type(value) is dict:
-            return any(name.startswith("$") or odd(item) for name, item in value.items())
+            return any(name in reserved or odd(item) for name, item in value.items())
         return type(value) in {Symbol, DBPointer, RawRegex} or value is UNDEFINED
 
     assert bson_codec.is_plain(bson_codec.encode(doc)) is not odd(doc)

@@ -24,6 +24,7 @@ from hypothesis import strategies as st
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
 from psdb_base.encoding import bson_codec, decimal_bits, extjson
 from psdb_base.errors import Code, MongoError
+from psdb_store.files.document_json import read_document
 from support.strategies import any_decimals, bson_documents, finite_floats, plain_documents
 
 OID = ObjectId("0123456789abcdef01234567")
@@ -71,19 +72,18 @@ def line_of(doc: dict[str, Any]) -> bytes:
 )
 def test_readable_lines(value: Any, text: str) -> None:
     doc = {"f": value}
-    assert line_of(doc) == b'{"f":%b}' % text.encode()
+    assert line_of(doc) == extjson.older_line(line_of(doc)) == b'{"f":%b}' % text.encode()
     assert extjson.raw_from_line(orjson.loads(line_of(doc))) == bson_codec.encode(doc)
 
 
 @pytest.mark.parametrize(
     ("value", "readable"),
     [
-        (float("nan"), {"$numberDouble": "NaN"}),
-        (float("inf"), {"$numberDouble": "Infinity"}),
-        (float("-inf"), {"$numberDouble": "-Infinity"}),
+        (-float("nan"), {"$numberDouble": "NaN"}),
+        ({"a": 1, "$regex": "x"}, {"a": 1, "$regex": "x"}),
         ({"$oid": "x"}, {"$oid": "x"}),
         ({"$date": 1}, {"$date": 1}),
-        (JavaScript("", {"$x": 1}), {"$code": "", "$scope": {"$x": 1}}),
+        (JavaScript("", {"$oid": 1}), {"$code": "", "$scope": {"$oid": 1}}),
         (UNDEFINED, {"$undefined": True}),
         (Symbol("s"), {"$symbol": "s"}),
         (DBPointer("a.b", OID), {"$dbPointer": {"$ref": "a.b", "$id": {"$oid": str(OID)}}}),
@@ -98,6 +98,43 @@ def test_exact_lines_have_a_readable_side(value: Any, readable: Any) -> None:
     assert list(parsed) == ["$psdbExact", "readable"]
     assert parsed["readable"] == {"f": [readable]}
     assert extjson.raw_from_line(parsed) == bson_codec.encode({"f": [value]})
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (float("nan"), '{"$numberDouble":"NaN"}'),
+        ([None, float("-inf")], '[null,{"$numberDouble":"-Infinity"}]'),
+        (JavaScript("", {"x": 1e999}), '{"$code":"","$scope":{"x":{"$numberDouble":"Infinity"}}}'),
+        ({"$ref": "c", "$id": Int64(1)}, '{"$ref":"c","$id":{"$numberLong":"1"}}'),
+        ({"$ref": "c", "$id": 1, "$db": "d", "x": 2}, '{"$ref":"c","$id":1,"$db":"d","x":2}'),
+        ({"$id": 1, "$ref": "c"}, '{"$id":1,"$ref":"c"}'),
+        ({"$ref": "#/a", "$type": "b"}, '{"$ref":"#/a","$type":"b"}'),
+        ({"a": 1, '$oid"': 2}, '{"a":1,"$oid\\"":2}'),
+    ],
+    ids=lambda value: value if type(value) is str else "",
+)
+def test_lines_that_are_exact_only_for_older_readers(value: Any, text: str) -> None:
+    raw, line = bson_codec.encode(doc := {"f": value}), b'{"f":%b}' % text.encode()
+    assert [line_of(doc)] == extjson.document_lines([doc]) == [line]
+    decoded = [bson_codec.decode_plain(raw), *bson_codec.decode_all_plain([raw, raw])]
+    assert repr(decoded) == repr([doc] * 3)
+    older = orjson.loads(extjson.older_line(line))
+    assert list(older) == ["$psdbExact", "readable"]
+    assert extjson.raw_from_line(older) == extjson.raw_from_line(orjson.loads(line)) == raw
+
+
+@pytest.mark.parametrize("name", sorted(extjson.TYPE_TAGS))
+def test_a_name_that_denotes_a_type_needs_the_exact_form(name: str) -> None:
+    assert line_of({"f": {"a": 1, name: 1}}).startswith(extjson.EXACT_PREFIX)
+
+
+@pytest.mark.slow
+@given(st.integers(-(10**34) + 1, 10**34 - 1), st.integers(-9, 2))
+def test_decimals_are_written_and_read_as_by_the_driver(coefficient: int, exponent: int) -> None:
+    value = Decimal128(f"{coefficient}E{exponent}")
+    assert decimal_bits.exact_text(value) == str(value)
+    assert decimal_bits.parse(str(value)).bid == value.bid
 
 
 def test_a_users_document_is_never_taken_for_the_exact_form() -> None:
@@ -148,6 +185,10 @@ def test_every_document_survives_its_line(doc: dict[str, Any]) -> None:
     parsed = orjson.loads(line)
     assert extjson.raw_from_line(parsed) == raw
     assert bson_codec.encode(extjson.from_json(parsed)) == raw
+    assert extjson.raw_from_line(orjson.loads(extjson.older_line(line))) == raw
+    assert read_document(orjson.loads(line), line.count(b'{"$'))[0] == raw
+    if batch := extjson.plain_lines([raw, raw], raw + raw, 200):
+        assert batch[1] == [line, line]
 
 
 @pytest.mark.workload

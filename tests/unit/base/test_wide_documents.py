@@ -75,8 +75,8 @@ def test_a_damaged_document_is_accepted_only_if_it_is_still_valid_and_plain():
     [
         {"field0": "a duplicate"},
         {"$a": 1},
-        {"a": {"$ref": "c", "$id": 1}},
-        {"a": float("nan")},
+        {"a": {"$oid": "c"}},
+        {"a": -float("nan")},
         {"a": Symbol("s")},
         {"a": UNDEFINED},
         {"a": "x" * 1000},
@@ -92,4 +92,4 @@ def test_other_documents_are_left_to_the_ordinary_codec(element):
 
 def test_an_id_that_is_not_plain_is_refused():
     wide = try_wide_document(bson_codec.encode({f"field{n}": n for n in range(200)}))
-    assert wide.with_id(float("nan")) is None
+    assert wide.with_id(-float("nan")) is None

@@ -261,7 +261,7 @@ def test_records_are_forgotten_but_keep_their_identity_and_time():
         c = await add(engine, "c")
         held = c.by_id(key(1003))
         with engine.view() as view:
-            await put(engine, c, *({"_id": n, "u": n, "nan": float("nan")} for n in range(50)))
+            await put(engine, c, *({"_id": n, "u": n, "nan": -float("nan")} for n in range(50)))
             for _ in range(2):
                 await engine.checkpoint()
                 assert sum(map(len, c.batches(4))) == COUNT + 50
