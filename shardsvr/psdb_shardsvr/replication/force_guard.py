@@ -7,6 +7,9 @@ of the new addresses is not affected: the forced member is a copy, or was remove
 
 A restarted member does not know how much of its log is committed, so every write in the log counts.
 No-ops and configurations do not count, or else an idle set would always appear to be ahead.
+
+Each member is asked on a new connection. One from before a restart of its host would fail, and the
+member would count as lost.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_server.diagnostics.findings import Kind, of_refusal
 from psdb_shardsvr.replication import identity
 from psdb_shardsvr.replication.config import NO_LINEAGE, ReplSetConfig
 from psdb_shardsvr.replication.peer_view import PeerView
@@ -32,8 +36,9 @@ _READ_BYTES: Final = 2**20
 
 async def config_of(replica_set: ReplicaSet, host: str) -> ReplSetConfig:
     """Return another member's configuration. Unlike a heartbeat, the request has no effect."""
-    request = replica_set.transport.peers.request
-    reply = await request(host, {"replSetGetConfig": 1}, _REQUEST_SECONDS)
+    peers = replica_set.transport.peers
+    peers.reconnect(host)
+    reply = await peers.request(host, {"replSetGetConfig": 1}, _REQUEST_SECONDS)
     return ReplSetConfig.parse(reply["config"])
 
 
@@ -54,7 +59,9 @@ async def affected_outsiders(replica_set: ReplicaSet, new: ReplSetConfig) -> lis
         try:
             config = await config_of(replica_set, host)
         except MongoError as error:
-            if overlaps(named_by):
+            # The proxy of a lost member closes connections too, and must not prevent every force.
+            refused = of_refusal(host, error.message)
+            if overlaps(named_by) and not (refused and refused.kind == Kind.REFUSED_CONNECTION):
                 check_comparable(replica_set, host, error)
             return
         if overlaps(config):
@@ -76,7 +83,7 @@ def check_comparable(replica_set: ReplicaSet, host: str, failure: MongoError | N
         is_running &= not found.set_name
     else:
         is_running = failure.code in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED)
-        is_running |= "[SSL" in failure.message
+        is_running |= of_refusal(host, failure.message) is not None
     if is_running:
         raise MongoError(
             Code.NEW_REPLICA_SET_CONFIGURATION_INCOMPATIBLE,
@@ -94,6 +101,7 @@ async def check_newcomer(replica_set: ReplicaSet, host: str) -> None:
     if config is None or (fork := config.fork) is None or config.by_host(host):
         return
     view = PeerView()
+    replica_set.transport.peers.reconnect(host)
     replica_set.heartbeats.take(view, await identity.probe(replica_set, host))
     origin = PeerView(lineage=view.lineage, log_position=(fork.term, fork.index))
     if view.set_id and view.lineage < fork.incarnation:

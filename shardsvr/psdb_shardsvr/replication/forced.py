@@ -124,8 +124,14 @@ async def _resume_from(replica_set: ReplicaSet, host: str) -> None:
 
 async def _poll(replica_set: ReplicaSet, hosts: list[str]) -> dict[str, PeerView]:
     """Return the status of the members that respond, by address."""
-    views = await asyncio.gather(*map(replica_set.heartbeats.send, hosts))
-    return {host: replace(view) for host, view in zip(hosts, views, strict=True) if view.healthy}
+
+    async def ask(host: str) -> PeerView:
+        replica_set.transport.peers.reconnect(host)  # see `force_guard`
+        # A periodic heartbeat that fails meanwhile changes the shared view.
+        return replace(await replica_set.heartbeats.send(host))
+
+    views = await asyncio.gather(*map(ask, hosts))
+    return {host: view for host, view in zip(hosts, views, strict=True) if view.healthy}
 
 
 def _follow_directories(

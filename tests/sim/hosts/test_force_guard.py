@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from unittest import mock
 
 import pytest
 
@@ -71,6 +72,8 @@ def test_a_member_without_a_vote_hands_its_writes_over(fields, on):
         await restart(three, nonvoter)
         await expect_refusal(three, 2, naming=cluster.host(nonvoter))
         async with as_standalone(nonvoter):
+            await expect_refusal(three, naming=cluster.host(nonvoter))
+        with mock.patch.object(nonvoter.node.server, "connections_max", 0):
             await expect_refusal(three, naming=cluster.host(nonvoter))
         await force(cluster.nodes[on])
         assert await trial.within(20, lambda: three.member.is_primary)
