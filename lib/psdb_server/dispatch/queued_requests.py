@@ -35,7 +35,7 @@ class QueuedRequests(RequestPolicy):
         self,
         table: CommandTable,
         operations: Operations,
-        error_message: Callable[[MongoError, Message], bytes | None],
+        error_message: Callable[[Exception, Message], bytes | None],
     ) -> None:
         self._table = table
         self._operations = operations
