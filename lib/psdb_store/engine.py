@@ -26,10 +26,13 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store import catalog_changes, statistics
+from psdb_store.blocks.upkeep import BlockUpkeep
+from psdb_store.blocks.verification import Verifier
 from psdb_store.catalog_changes import Change, TargetCheck
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.damaged_member import without_data
 from psdb_store.errors import DiskFullError, StorageDamagedError, disk_failure, in_use, is_disk_full
+from psdb_store.files import derived
 from psdb_store.files.checkpoint import Checkpointer
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.durable import make_durable_dirs
@@ -68,6 +71,7 @@ class Engine:
         state, catalog, sessions, versions: The in-memory state built from the log.
         journal: The files of the write-ahead log.
         record_cache: The cache that evicts checkpointed records and reads them back.
+        blocks: Maintains the derived BSON of large collections.
         schedule: Triggers background checkpoints.
         catalog_lock: Held by the catalog change in progress.
         transactions: The open transactions.
@@ -111,8 +115,11 @@ class Engine:
         )
         self.log_reader = LogReader(journal, versions)
         space = FileSpace(world.disk, dbpath, self.record_cache)
+        self.blocks = BlockUpkeep(world, space, self.catalog, recovered.pager)
+        self.blocks.may_write = self._may_write_derived
+        self._tasks = BackgroundTasks(world)
         self.checkpointer = Checkpointer(
-            space, options, recovered, self.schedule, self.raft_log, self.log_reader,
+            self.blocks, options, recovered, self.schedule, self.raft_log, self.log_reader,
             self.committed, self.log,
         )  # fmt: skip
         self.damage = self.record_cache.damage
@@ -227,6 +234,12 @@ class Engine:
             self.schedule.begin(
                 self._checkpoint_in_background, self.state.prepared.large_ones_settled
             )
+            verifier = Verifier(self.world.clock, self.blocks, options)
+            self._tasks.supervise("BlockUpkeep", self.blocks.run)
+            self._tasks.supervise("DataFileVerifier", verifier.run)
+
+    def _may_write_derived(self) -> bool:
+        return not self.checkpointer.is_held and self.writer.before_append is None
 
     @property
     def _is_one_of_several(self) -> bool:
@@ -301,6 +314,9 @@ class Engine:
         self.writer.is_closed = True
         self.schedule.stop()
         await self._space_waiter.stop()
+        await self._tasks.stop()
+        if self.blocks.has_files.is_set():  # a canceled task may have left a write on the thread
+            await self.world.disk.submit(derived.THREAD, lambda: None)
         if not save:
             await self.checkpointer.abandon()
         await self.schedule.finish()
@@ -550,7 +566,9 @@ class Engine:
             self.log.debug(1, 7100011, "Checkpoint completed", index=self.commit_index)
         except OSError as error:
             failure = disk_failure(error, "a checkpoint")
-            if not is_disk_full(error):  # otherwise the journal keeps the changes until one fits
+            if is_disk_full(error):  # the journal keeps the changes until one fits
+                self.blocks.note_full_disk()
+            else:
                 self.writer.fail(failure)
             raise failure from error
 

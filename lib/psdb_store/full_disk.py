@@ -3,7 +3,8 @@
 1. A write of the journal or of `member.json` fails for lack of space. The writer refuses all writes
    and fails the waiters, and the uncommitted entries are undone in memory. They keep their
    positions in the log, so that a command which has yet to wait for its commit fails as well.
-2. The partial write is cut off the journal, as soon as the file system permits.
+2. The partial write is cut off the journal, as soon as the file system permits. The derived blocks
+   are removed.
 3. Once a probe fits, the entries that are not on disk are dropped, and writes resume in a new term.
 
 A failed sync is never retried, because the kernel may have dropped the pages that it could not
@@ -37,6 +38,7 @@ class SpaceWaiter:
 
     def begin(self, error: DiskFullError) -> None:
         self._engine.raft_log.step_down(error, error)
+        self._engine.blocks.note_full_disk()
         if self._task is None and not self._engine.is_closed:
             self._task = self._context.run(self._tasks.supervise, "DiskSpaceWaiter", self._wait)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_store.blocks.verification import compare_forms
 from psdb_store.engine import Engine
 from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.files.free_space import has_room
@@ -21,11 +22,12 @@ async def compact(engine: Engine, c: Collection) -> None:
 
 
 async def verify_files(engine: Engine, c: Collection) -> None:
-    """Verify a collection's data file and the whole log.
+    """Verify a collection's data file, its agreement with its blocks, and the whole log.
 
-    Raises DataCorruptionDetected (301) if either is corrupt.
+    Raises DataCorruptionDetected (301) if one of them is corrupt.
     """
     await engine.checkpointer.verify(c)
+    await compare_forms(engine.blocks, c)
     unpin = engine.log_reader.pin(engine.journal.first_index - 1)
     try:
         await engine.journal.verify_chain()

@@ -44,6 +44,8 @@ class StoreOptions(Struct, frozen=True):
             one is paged.
         unpaged_ratio: While the cache has room, a collection that has not been paged may exceed
             those sizes this many times, until the next shutdown.
+        verification_seconds: The pause between two passes of the background verification.
+        verification_bytes_per_second: The rate at which a pass reads the data files.
         history_ms: How long superseded versions are retained for reads at a past time.
         history_bytes: Superseded versions are discarded earlier once they exceed this size.
         gc_freeze: Exempt the loaded objects from garbage collection. Affects the whole process.
@@ -73,6 +75,8 @@ class StoreOptions(Struct, frozen=True):
     eager_documents: int = 10_000
     eager_bytes: int = 8 * 1024 * 1024
     unpaged_ratio: float = 25
+    verification_seconds: float = 24 * 3600.0
+    verification_bytes_per_second: int = 1024 * 1024
     history_ms: int = 0
     history_bytes: int = 64 * 1024 * 1024
     gc_freeze: bool = False

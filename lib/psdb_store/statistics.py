@@ -52,6 +52,7 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
             "coldRecords": Int64(record_cache.records),
             "coldBytes": Int64(record_cache.evicted_bytes),
             "recordsReadBack": Int64(record_cache.reads),
+            "recordsReadFromJson": Int64(record_cache.conversions),
             "recordsEvicted": Int64(record_cache.evictions),
             "pagedCollections": sum(c.pages is not None for c in collections),
             "pagesRead": Int64(record_cache.pages.reads),

@@ -111,7 +111,7 @@ def test_a_primary_that_reads_damage_steps_down_and_heals(count):
         await saved(replicas)
         node = replicas.primary()
         id_ = node.member.engine.member.id
-        content = edit(node, "/data/db/c/", b"name7", b"nome7")
+        content = edit(node, "/data/db/c/", b"name39", b"nome39")  # the last lines have no block
         with pytest.raises(MongoError, match="the line is damaged"):
             await read_all(node)
         await replicas.until(lambda: kept(node))
@@ -119,6 +119,20 @@ def test_a_primary_that_reads_damage_steps_down_and_heals(count):
         assert (kept(node), node.member.engine.member.id) == ([content], id_)
 
     replicas_with(count).run(script)
+
+
+@pytest.mark.workload
+def test_the_background_verification_starts_the_healing():
+    async def script(replicas):
+        await saved(replicas)
+        node = replicas.primary()
+        content = edit(node, "/data/db/c/", b"name7", b"nome7")
+        assert len((await read_all(node))["db.c"]["records"]) == 41  # from the blocks
+        await replicas.until(lambda: kept(node))
+        await check_equal(replicas, 41)
+        assert kept(node) == [content]
+
+    replicas_with(3, replace(PAGED, verification_seconds=5)).run(script)
 
 
 def test_a_member_heals_from_a_bad_sector():
@@ -227,8 +241,8 @@ def test_a_member_takes_no_copy_from_another_damaged_one():
     async def script(replicas):
         await saved(replicas)
         first, second = replicas.primary(), replicas.others()[0]
-        edit(first, "/data/db/c/", b"name7", b"nome7")
-        edit(second, "/data/db/c/", b"name8", b"nome8")
+        edit(first, "/data/db/c/", b"name37", b"nome37")
+        edit(second, "/data/db/c/", b"name38", b"nome38")
         before = [path_of(node, "/data/db/c/") for node in replicas.nodes]
         with pytest.raises(MongoError):
             await read_all(second)

@@ -13,6 +13,7 @@ from functools import partial
 from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code, MongoError
+from psdb_store.blocks.verification import compare_forms
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.free_space import PROBE_SECONDS
 from psdb_store.files.inventory import data_paths
@@ -24,6 +25,7 @@ from psdb_store.repair.salvage import Salvage
 from support.simdisk import SimDisk
 from support.store_kit import DBPATH, check_consistent, open_engine, run
 from support.thresholds import draw_page_thresholds, shrunk
+from support.typed_documents import damage_blocks, delete_derived, typed_fields
 
 NAMES = ("a", "b")
 GARBAGE_BYTES_MIN = 500
@@ -32,7 +34,7 @@ LONG = "x" * 60
 
 def changed(rng, document):
     """Return the next version of a document. Its diff depends on the earlier structure."""
-    new = json.loads(json.dumps(document))
+    new = decode(encode(document))
     match rng.randrange(5):
         case 0:
             new.pop("lock") if "lock" in new else new.update(lock=rng.randrange(9))
@@ -71,6 +73,7 @@ class History:
         choices = [
             *[self.write, self.checkpoint, self.lose_pages, self.repair] * 2,
             *[self.restart, self.restore, self.grow_garbage, self.make_room, self.fill_disk],
+            *[self.lose_blocks, self.build_blocks],
         ]
         for _ in range(events):
             await self.rng.choice(choices)()
@@ -90,7 +93,9 @@ class History:
     def insert(self, unit, c, documents, count=0, **fields):
         first, self.serial = self.serial, self.serial + (count or self.rng.choice([1, 3, 25]))
         docs = [
-            {"_id": n, "u": n, "n": self.rng.choice([1, 40, 40, 40]), "version": 0, **fields}
+            {"_id": n, "u": n, "n": self.rng.choice([1, 40, 40, 40]), "version": 0}
+            | typed_fields(n)
+            | fields
             for n in range(first, self.serial)
         ]
         raws = list(map(encode, docs))
@@ -127,6 +132,8 @@ class History:
 
     async def restart(self):
         await self.engine.close(save=self.rng.random() < 0.7)
+        if self.rng.random() < 0.4:
+            delete_derived(self.disk)
         self.engine = await open_engine(self.world, **self.options)
 
     async def restore(self):
@@ -157,6 +164,18 @@ class History:
         await self.commit(self.rng.choice(NAMES), partial(self.insert, count=25))
         await self.checkpoint()
         self.disk.on_read = None
+
+    async def lose_blocks(self):
+        await self.engine.checkpoint()
+        damage_blocks(self.disk, self.rng)
+        await self.rng.choice([self.checkpoint, self.restart, self.build_blocks])()
+
+    async def build_blocks(self):
+        """Do the background work during writes, and compare the blocks with the lines."""
+        for _ in range(3):
+            await asyncio.gather(self.engine.blocks.step(), self.write())
+        for name in NAMES:
+            await compare_forms(self.engine.blocks, self.engine.collection("db", name))
 
     async def grow_garbage(self):
         """Save many versions of one long document. No file may become mostly garbage."""

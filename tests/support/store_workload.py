@@ -26,7 +26,10 @@ from psdb_store.transactions.transaction import Transaction
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.store_kit import State, check_consistent, check_lines, open_engine, run, state_of
+from support.thresholds import shrunk
+from support.typed_documents import damage_blocks, delete_derived, typed_fields
 
+SMALL_BLOCKS = {"psdb_store.blocks.block_file._SPAN_BITS": 8}
 STEPS = 40
 LOG_WRITE_FAILED = Code.LOG_WRITE_FAILED
 
@@ -175,7 +178,7 @@ class Workload:
         self.serial += 1
         doc = {
             "_id": self.serial, "n": rng.randrange(5), "t": "x" * rng.randrange(200),
-            "tags": list(range(rng.randrange(4))), "f": 1.5,
+            "tags": list(range(rng.randrange(4))), "f": 1.5, **typed_fields(self.serial),
         }  # fmt: skip
         if rng.random() < 0.5:
             doc["u"] = rng.randrange(40)
@@ -365,7 +368,8 @@ def workload(seed: int, disk: SimDisk, points: int) -> list[Point]:
         if rng.random() < 0.5:
             await work.engine.close()
 
-    run(scenario, disk, seed)
+    with shrunk(SMALL_BLOCKS):
+        run(scenario, disk, seed)
     return cuts
 
 
@@ -395,5 +399,11 @@ def recover(point: Point, seed: int) -> None:
         assert state_of(again) == expected
         check_consistent(again)
 
-    run(scenario, point.disk, seed)
+    rng = random.Random(f"{seed} {point.operation}")
+    if (choice := rng.random()) < 0.2:
+        delete_derived(point.disk)
+    elif choice < 0.4:
+        damage_blocks(point.disk, rng)
+    with shrunk(SMALL_BLOCKS):
+        run(scenario, point.disk, seed)
     check_lines(point.disk)

@@ -275,6 +275,13 @@ _BY_MODULE = {
         "_TINY_BYTES_MAX": SIZES,
         "_TINY_DOCUMENTS_MAX": FEW,
     },
+    "psdb_store.blocks.block_file": {
+        "_READ_SPANS": FEW,
+        "_SPAN_BITS": (6, 8, 10),
+        "_WRITE_BYTES": SIZES,
+    },
+    "psdb_store.blocks.line_scan": {"_SLICE_BYTES": LARGE},
+    "psdb_store.blocks.upkeep": {"_STEP_BYTES": (8192,)},
     "psdb_store.columns.cache": {
         "SEGMENT_BYTES": SIZES,
         "SEGMENT_RECORDS": SEVERAL,
@@ -371,7 +378,8 @@ def draw_store_options(rng: random.Random) -> StoreOptions:
 
 def draw_page_thresholds(rng: random.Random) -> dict[str, int]:
     """Choose values with which a few documents fill several pages."""
-    modules = tuple(f"psdb_store.{name}." for name in ("files", "indexes.btree", "pages", "repair"))
+    names = ("blocks", "files", "indexes.btree", "pages", "repair")
+    modules = tuple(f"psdb_store.{name}." for name in names)
     return {name: rng.choice(few) for name, few in THRESHOLDS.items() if name.startswith(modules)}
 
 

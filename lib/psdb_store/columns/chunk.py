@@ -14,7 +14,6 @@ from psdb_base.numpy_import import np
 from psdb_query.columnar.segments import Array, Ints
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.packing import Packed, Path
-from psdb_store.pages.excerpts import Excerpts
 from psdb_store.pages.tables import PagedRecords, PinnedRecords
 from psdb_store.records.record import Record
 
@@ -66,9 +65,9 @@ class PagedRows:
         records = self._pinned.get_all(self._rids[rows].tolist())
         return np.fromiter(records, object, len(records))
 
-    def excerpts(self) -> Excerpts | None:
+    def cold_raws(self) -> tuple[list[bytes], list[int]] | None:
         span = self._pinned.rids  # a range is cheaper to look up in the directory
-        return self._pinned.excerpts(span if len(span) == len(self._rids) else self._rids.tolist())
+        return self._pinned.cold_raws(span if len(span) == len(self._rids) else self._rids.tolist())
 
 
 class Chunk:

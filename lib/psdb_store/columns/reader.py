@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import decode_all_plain, decode_plain, encode
+from psdb_base.encoding.bson_codec import decode, decode_all_plain, decode_plain, encode
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.columnar.bson_projection import project
@@ -22,7 +22,6 @@ from psdb_query.columnar.segments import Array, Ints, offsets_of
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.cache import ColumnCache, Segment
 from psdb_store.columns.chunk import Chunk, PagedRows
-from psdb_store.columns.excerpt_columns import ExcerptColumns
 from psdb_store.columns.packing import Into, Packed, Path
 from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.collection import Collection
@@ -56,10 +55,9 @@ class ColumnReader:
         self._state, self._uses = state, uses
         self._collection = state.collection
         self._cache: ColumnCache | None = None
-        self._opened: tuple[Chunk, BsonValues | Column | ExcerptColumns] | None = None
+        self._opened: tuple[Chunk, BsonValues | Column] | None = None
         self._last_changes: tuple[Chunk, Array, Ints, Chunk] | None = None
         self._last_opened: tuple[Chunk, Ints, BsonValues] | None = None
-        self._parsed_paths: list[Path] = []
         self._pinned: Chunk | None = None
         self._last_decoded: dict[Record, Document] = {}
         COLUMN_BUDGET.scans += 1
@@ -140,22 +138,19 @@ class ColumnReader:
     def _extract(self, chunk: Chunk, path: Path) -> Packed:
         """Read a column from the records. Their bytes are kept for the chunk's next column."""
         if self._opened is None or self._opened[0] is not chunk:
-            self._opened = chunk, self._excerpt_columns(chunk) or self._open(chunk)
-        if isinstance(source := self._opened[1], ExcerptColumns):
-            if (packed := attempt(source.extract, path)) is not None:
-                return packed
-            self._opened = chunk, (source := self._open(chunk))
+            self._opened = chunk, self._open(chunk)
         try:
-            return Packed.extract(source, path)
+            return Packed.extract(self._opened[1], path)
         except UnsupportedError:
             self._opened = chunk, (source := batch_of(self.documents(chunk.records[:], None)))
             return Packed.extract(source, path)
 
-    def _excerpt_columns(self, chunk: Chunk) -> ExcerptColumns | None:
-        excerpts = chunk.records.excerpts() if type(chunk.records) is PagedRows else None
-        return None if excerpts is None else ExcerptColumns(excerpts, self._parsed_paths)
-
     def _open(self, chunk: Chunk) -> BsonValues | Column:
+        if type(chunk.records) is PagedRows and len(chunk) and (cold := chunk.records.cold_raws()):
+            raws, unusual = cold
+            for at in unusual:  # see `_raws`
+                raws[at] = encode(decode(raws[at]))
+            return BsonValues.of_documents(raws)
         records = chunk.records[:]
         raws = self._raws(records.tolist())
         if len(raws) < _ENCODED_ROWS_MIN and sum(map(len, raws)) < _ENCODED_BYTES_MIN:

@@ -8,8 +8,8 @@
    pages and the root of each paged collection. This step is skipped as far as space is short.
 4. Wait until the captured log position is committed.
 5. Replace the manifest: write a temporary file, `fdatasync`, rename, fsync the directory.
-6. Only now make the saved records evictable (see `record_cache`), and remove the files that the new
-   manifest no longer lists and the old log segments.
+6. Only now append the blocks of the saved records and make those evictable (see `record_cache`).
+   Remove the files that the new manifest no longer lists, and the old log segments.
 
 The old manifest and the bytes it covers are untouched before step 5, so an interrupted checkpoint
 leaves the previous one intact. Step 1 has no cost per record, because a dirty set holds immutable
@@ -34,25 +34,19 @@ from psdb_base.encoding.extjson import document_line, older_line
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import hosted_for_all, pausable, yield_point
+from psdb_store.blocks.line_scan import verify_file
+from psdb_store.blocks.upkeep import BlockUpkeep
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.errors import StorageDamagedError, is_disk_full
 from psdb_store.files import compaction
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.damage import set_aside
-from psdb_store.files.data_file import (
-    THREAD,
-    deletion_line,
-    header_line,
-    record_line,
-    record_lines,
-    verify,
-)
+from psdb_store.files.data_file import THREAD, deletion_line, header_line, record_line, record_lines
 from psdb_store.files.derived import DerivedFileError
 from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import replace_file
 from psdb_store.files.file_writer import (
     PIECE_BYTES,
-    FileSpace,
     FileWriter,
     file_fields,
     remove_file_and_empty_directories,
@@ -78,7 +72,11 @@ Unsaved: TypeAlias = dict[int, Record | bytes | None]
 
 
 class _CapturedCollection(Struct):
-    """One collection as it was when the checkpoint began."""
+    """One collection as it was when the checkpoint began.
+
+    Attributes:
+        appended_at: The offset of the lines of `unsaved`, unless a compaction has moved them.
+    """
 
     c: Collection
     ns: str
@@ -88,6 +86,7 @@ class _CapturedCollection(Struct):
     saved_rid: int
     fields: dict[str, Any]
     root: Root | None
+    appended_at: int | None = None
 
 
 class _Capture(Struct):
@@ -116,7 +115,7 @@ class Checkpointer:
 
     def __init__(
         self,
-        space: FileSpace,
+        blocks: BlockUpkeep,
         options: StoreOptions,
         recovered: Recovered,
         schedule: CheckpointSchedule,
@@ -126,6 +125,7 @@ class Checkpointer:
         log: Logger,
     ) -> None:
         self._log, self._pager = log, recovered.pager
+        self._blocks, space = blocks, blocks.space
         self._space, self._disk, self._dbpath = space, space.disk, space.dbpath
         self._options, self._damage = options, space.record_cache.damage
         self._state, self._member = recovered.state, recovered.member
@@ -177,7 +177,7 @@ class Checkpointer:
         Raises MongoError if the disk fails or that log position will not be committed.
         """
         catalog, pager = self._state.catalog, self._pager
-        async with self._lock:
+        async with self._lock, self._blocks.lock:
             if self.is_held and not is_closing:
                 return
             await self._run(is_closing=is_closing)
@@ -187,9 +187,9 @@ class Checkpointer:
             COLUMN_BUDGET.measure()
 
     async def hold(self) -> None:
-        """Set `is_held`, and wait for a running checkpoint."""
+        """Set `is_held`, and wait for a running checkpoint and for a write of blocks."""
         self.is_held = True
-        async with self._lock:
+        async with self._lock, self._blocks.lock:
             pass
 
     async def _run(self, *, is_closing: bool) -> None:
@@ -219,8 +219,10 @@ class Checkpointer:
         self.count += 1
         await self._record_position()
         for captured in capture.collections:
+            await self._blocks.extend(captured.c, captured.unsaved, captured.appended_at)
             await self._make_evictable(captured.c, captured.unsaved)
         await self._remove(capture.discarded)
+        await self._blocks.remove_unused()
         await pager.remove_unused(catalog.all(), {one.uuid for one in capture.collections})
         await self._log_reader.trim(self.position.index)
 
@@ -263,12 +265,7 @@ class Checkpointer:
         """Verify a collection's data file. Raises DataCorruptionDetected (301) if it is corrupt."""
         async with self._lock:
             if c.data is not None:
-                path = f"{self._dbpath}/{c.data.path}"
-                try:
-                    await verify(self._disk, path, file_fields(c.data), self._options.block_bytes)
-                except StorageDamagedError as error:
-                    self._damage.report(path, error)
-                    raise
+                await verify_file(self._space, c.data)
 
     def _capture(self) -> _Capture:
         state = self._state
@@ -376,6 +373,7 @@ class Checkpointer:
         else:
             await writer.begin()
         c.reorder(captured.unsaved)
+        captured.appended_at = data.size
         rows, start = iter(captured.unsaved.items()), data.size
         while batch := list(islice(rows, self._options.slice_documents)):
             saved = [rid for rid, _ in batch if rid <= captured.saved_rid]
@@ -428,7 +426,8 @@ class Checkpointer:
             check_room(self._disk, self._dbpath, data.size - data.garbage_bytes)
             with self._reading(c):
                 await writer.add(header_line(captured.ns, captured.uuid), 0)
-                copied = await compaction.copy_live(self._space, data, writer)
+                blocks = self._blocks.writer_for_copy(c, writer.data)
+                copied = await compaction.copy_live(self._space, data, writer, blocks)
                 await writer.finish()
                 directory = copied
         except (OSError, DerivedFileError) as error:
@@ -438,9 +437,9 @@ class Checkpointer:
         if directory is None or c.dropped:  # a drop has discarded the old file
             await writer.abandon()
             return
-        writer.data.cached_file.drop()
+        captured.appended_at = None
         self._deferred.append(data.path)
-        data.cached_file.move(writer.data.path, directory)
+        data.cached_file.move(writer.data.cached_file, directory)
         data.path, data.size, data.garbage_bytes = writer.data.path, writer.data.size, 0
         data.lines, data.digest = writer.data.lines, writer.data.digest
 

@@ -1,15 +1,19 @@
 """Compaction: count the garbage of a data file, and copy its live lines to a new file.
 
 The record directory lists those lines, which are verified and copied verbatim. No document is
-decoded or encoded, and the records in memory are not used.
+decoded or encoded, and the records in memory are not used. The blocks are copied in the same pass.
 """
 
 from __future__ import annotations
 
 from contextlib import closing
 from functools import partial
+from itertools import compress
+from operator import not_
 
 from psdb_base.scheduling.pausing import yield_point
+from psdb_store.blocks.block_file import BlockWriter
+from psdb_store.blocks.line_scan import converted
 from psdb_store.files.data_file import THREAD, DataFile, check_exists
 from psdb_store.files.file_writer import FileSpace, FileWriter
 from psdb_store.files.line_reader import LineReader, entries_before, entries_of
@@ -39,7 +43,9 @@ async def line_bytes(space: FileSpace, data: DataFile, rids: list[int], end: int
     return await disk.submit(THREAD, read) if entries else 0
 
 
-async def copy_live(space: FileSpace, data: DataFile, writer: FileWriter) -> Directory:
+async def copy_live(
+    space: FileSpace, data: DataFile, writer: FileWriter, blocks: BlockWriter | None
+) -> Directory:
     """Copy the last line of every record that is not deleted, and return their new directory.
 
     Raises StorageDamagedError if one of those lines is damaged.
@@ -56,12 +62,21 @@ async def copy_live(space: FileSpace, data: DataFile, writer: FileWriter) -> Dir
             entries, done = sorted(by_entry), 0
             while done < len(entries):
                 lines = await disk.submit(THREAD, partial(reader.read, file, path, entries, done))
-                copied = map(by_entry.__getitem__, entries[done : done + len(lines)])
-                new.put_all(list(copied), entries_of(lines, writer.position))
+                before, moved = (
+                    entries[done : done + len(lines)],
+                    entries_of(lines, writer.position),
+                )
+                new.put_all(list(map(by_entry.__getitem__, before)), moved)
+                if blocks is not None and blocks.is_active:
+                    raws = data.cached_file.blocks.read_all(before)
+                    read = iter(await converted(list(compress(lines, map(not_, raws)))))
+                    await blocks.add(moved, [raw or next(read) for raw in raws])
                 await writer.add(b"".join(lines), len(lines))
                 await yield_point(len(lines))
                 done += len(lines)
     finally:
         file.close()
+    if blocks is not None:
+        await blocks.finish(writer.position)
     new.source = old.source
     return new

@@ -113,8 +113,12 @@ def line_entries(block: bytes, offset: int) -> tuple[list[int], list[int]]:
     if not offset:
         offset = block.index(b"\n") + 1
         block = block[offset:]
-    rids = [line.rid or line.gone for line in _parse_ids(block)]
-    return rids, entries_of(BytesIO(block).readlines(), offset)
+    return line_rids(block), entries_of(BytesIO(block).readlines(), offset)
+
+
+def line_rids(text: bytes) -> list[int]:
+    """Return the record ids of intact lines."""
+    return [line.rid or line.gone for line in _parse_ids(text)]
 
 
 def verified_blocks(disk: Disk, path: str, data: DataFile) -> Iterator[tuple[int, bytes]]:

@@ -19,7 +19,7 @@ from psdb_store.log.lines import PREFIX_BYTES, valid_checksums
 from psdb_world.ports import DiskFile
 
 IS_EXACT: Final = 1 << 23
-_OFFSET_SHIFT: Final = 24
+OFFSET_SHIFT: Final = 24
 _TAG_MASK: Final = IS_EXACT - 1
 _TAG: Final = slice(8, 14)
 _DELETION_INITIAL: Final = ord("g")
@@ -38,7 +38,7 @@ def entries_of(lines: list[bytes], offset: int) -> list[int]:
     return [
         0
         if line[PREFIX_BYTES + 1] == _DELETION_INITIAL
-        else at << _OFFSET_SHIFT
+        else at << OFFSET_SHIFT
         | IS_EXACT * (line.find(_EXACT_MARK, PREFIX_BYTES, _HEAD_BYTES) > 0)
         | int(line[_TAG], 16) & _TAG_MASK
         for at, line in zip(offsets, lines, strict=False)
@@ -47,15 +47,15 @@ def entries_of(lines: list[bytes], offset: int) -> list[int]:
 
 def entries_before(entries: list[int], offset: int) -> list[int]:
     """Return the entries of the lines that start before an offset, sorted."""
-    return sorted(entry for entry in entries if 0 < entry < offset << _OFFSET_SHIFT)
+    return sorted(entry for entry in entries if 0 < entry < offset << OFFSET_SHIFT)
 
 
 def _piece_end(entries: list[int], start: int) -> int:
     """Return the end of the run of sorted entries that is read together with the one at `start`."""
-    gap = _GAP_BYTES << _OFFSET_SHIFT
+    gap = _GAP_BYTES << OFFSET_SHIFT
     if start + 1 == len(entries) or entries[start + 1] - entries[start] >= gap:
         return start + 1
-    end = bisect_left(entries, entries[start] + (_PIECE_BYTES << _OFFSET_SHIFT), start + 1)
+    end = bisect_left(entries, entries[start] + (_PIECE_BYTES << OFFSET_SHIFT), start + 1)
     if entries[end - 1] - entries[start] < gap * (end - start) // 4:
         return end
     return next((at for at in range(start + 1, end) if entries[at] - entries[at - 1] >= gap), end)
@@ -86,8 +86,8 @@ class LineReader:
         return lines
 
     def _lines(self, file: DiskFile, entries: list[int]) -> list[bytes]:
-        first, step = entries[0] >> _OFFSET_SHIFT, max(4096, self._typical_bytes)
-        last = (entries[-1] >> _OFFSET_SHIFT) - first
+        first, step = entries[0] >> OFFSET_SHIFT, max(4096, self._typical_bytes)
+        last = (entries[-1] >> OFFSET_SHIFT) - first
         block = file.read_at(first, last + 2 * self._typical_bytes)
         while not (end := block.find(b"\n", last) + 1):
             if not (more := file.read_at(first + len(block), step)):
@@ -96,7 +96,7 @@ class LineReader:
         if not last:
             return [block[:end]]
         stream = BytesIO(block)  # its search for newlines is several times as fast as `split`
-        places = [(entry >> _OFFSET_SHIFT) - first for entry in entries]
+        places = [(entry >> OFFSET_SHIFT) - first for entry in entries]
         return [stream.readline() for _ in map(stream.seek, places)]
 
 
@@ -110,7 +110,7 @@ def _damage(
 ) -> StorageDamagedError:
     """Return the error that names the first wrong line."""
     line, offset = next(
-        (line, entry >> _OFFSET_SHIFT)
+        (line, entry >> OFFSET_SHIFT)
         for line, entry in zip(lines, entries, strict=True)
         if not _are_listed([line], [entry])
     )

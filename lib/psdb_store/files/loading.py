@@ -149,7 +149,7 @@ class Loader:
             disk, path = self._world.disk, self._cache.full_path(entry["path"])
             if not has_length(disk, path, entry["bytes"]):
                 await verify(disk, path, entry, self._options.block_bytes)  # raises with the line
-            cached_file = CachedFile(self._cache, entry["path"])
+            cached_file = CachedFile(self._cache, entry["path"], entry["bytes"])
             size, lines = entry["bytes"], entry["lines"]
             c.data = DataFile(entry["path"], cached_file, size, lines, None, entry["digest"])
             c.data.garbage_bytes = _garbage_bytes(row, entry)

@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Final, TypeAlias, cast
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding.bson_codec import decode_all_plain
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import (
@@ -30,7 +31,7 @@ from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import checked_keys
 from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import peek_all
+from psdb_store.records.record import narrowed, peek_all
 
 _YIELDS_PER_BATCH: Final = 16
 """The number of yields to the event loop per batch.
@@ -143,7 +144,13 @@ def _documents(
     which has no pause points.
     """
     if type(c.records) is PagedRecords:
-        if (excerpts := c.records.excerpts(c.records.existing(rids), {})) is not None:
+        rids = c.records.existing(rids)
+        if c.records.has_blocks:
+            raws, unusual = c.records.raws(rids, {})
+            if not unusual and (docs := _short_documents(raws, fields)) is not None:
+                yield rids, docs, False
+                return
+        elif (excerpts := c.records.excerpts(rids)) is not None:
             yield *excerpts.documents(fields), False
             return
     records = c.get_all(rids)
@@ -153,6 +160,12 @@ def _documents(
             yield [record.rid], [record.peek()], True
     else:
         yield [record.rid for record in records], peek_all(records, fields), False
+
+
+def _short_documents(raws: list[bytes], fields: list[str] | None) -> list[Document] | None:
+    """Decode at least `fields` of plain documents, or return None if that needs pause points."""
+    raws = narrowed(raws, fields)
+    return decode_all_plain(raws) if max(map(len, raws), default=0) < LONG_SCAN_BYTES else None
 
 
 @pausable

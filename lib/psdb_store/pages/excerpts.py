@@ -1,7 +1,7 @@
 """Reading a few fields of many documents straight from their lines.
 
-Index builds and column scans of records that are not in memory would otherwise convert each line to
-BSON, only to decode a part of that again.
+This serves index builds while a collection has no blocks. Above all, a startup without derived
+files would otherwise convert each line to BSON, only to decode a part of that again.
 """
 
 from __future__ import annotations
@@ -37,12 +37,10 @@ class Excerpts(Struct, frozen=True):
     Attributes:
         texts: Blocks of the verified lines of most of them, none of which is in the exact form.
         records: The others.
-        is_in_order: Whether the lines hold all of them, in the order that was asked for.
     """
 
     texts: list[bytes]
     records: list[Record]
-    is_in_order: bool
 
     def documents(self, names: list[str] | None) -> tuple[list[int], list[Document]]:
         """Return the record ids and the documents, with at least the top-level fields `names`."""

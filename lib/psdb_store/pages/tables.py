@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from functools import reduce
+from itertools import compress
 from operator import or_
 from sys import getrefcount
 from typing import Any, Final
@@ -84,17 +85,42 @@ class PagedRecords(MutableMapping[int, Record]):
         pairs = zip(rids, entries, strict=True)
         return [rid for rid, entry in pairs if (entry and rid not in gone) or rid in loaded]
 
-    def excerpts(self, rids: Sequence[int], held: Mapping[int, Record]) -> Excerpts | None:
-        """Return the documents of existing records, as far as possible from their lines.
+    @property
+    def has_blocks(self) -> bool:
+        """Whether most of the data file can be read from blocks."""
+        blocks = self._cached_file.blocks
+        return self._cached_file.uses_blocks and 2 * blocks.covered_bytes > blocks.saved_bytes
 
-        Return None if one is so long that it needs pause points.
+    def raws(
+        self, rids: Sequence[int], held: Mapping[int, Record]
+    ) -> tuple[list[bytes], list[int]]:
+        """Return the BSON of existing records for a scan, without creating or caching them.
+
+        Also return the positions of those that are not plain.
 
         Args:
             held: The versions to use instead of the latest ones.
         """
         known = filter(None, map(self.loaded.get, rids))
+        others = {record.rid: record for record in known if type(record) is Record} | dict(held)
+        cold = [rid for rid in rids if rid not in others] if others else rids
+        entries = self._cached_file.directory.get_all(cold)
+        raws = self._cached_file.raws(entries)
+        exact = {rid for rid, record in others.items() if record.doc is NOT_PLAIN}
+        if reduce(or_, entries, 0) & IS_EXACT:
+            exact.update(compress(cold, map(IS_EXACT.__and__, entries)))
+        if others:
+            read = iter(raws)
+            raws = [others[rid].raw if rid in others else next(read) for rid in rids]
+        return raws, [at for at, rid in enumerate(rids) if rid in exact] if exact else []
+
+    def excerpts(self, rids: Sequence[int]) -> Excerpts | None:
+        """Return the documents of existing records, as far as possible from their lines.
+
+        Return None if one is so long that it needs pause points.
+        """
+        known = filter(None, map(self.loaded.get, rids))
         others = {record.rid: record for record in known if record.cached_file is None}
-        others.update(held)
         entries = self._cached_file.directory.get_all(rids)
         if reduce(or_, entries, 0) & IS_EXACT:
             exact = [rid for rid, entry in zip(rids, entries, strict=True) if entry & IS_EXACT]
@@ -102,10 +128,10 @@ class PagedRecords(MutableMapping[int, Record]):
         records = [others[rid] for rid in rids if rid in others] if others else []
         if records:
             entries = [entry for rid, entry in zip(rids, entries, strict=True) if rid not in others]
-        texts = self._cached_file.texts(by_offset := sorted(entries), LONG_SCAN_BYTES)
+        texts = self._cached_file.texts(sorted(entries), LONG_SCAN_BYTES)
         if texts is None or any(len(record.raw) >= LONG_SCAN_BYTES for record in records):
             return None
-        return Excerpts(texts, records, not records and by_offset == entries)
+        return Excerpts(texts, records)
 
     def _create(self, entries: dict[int, int]) -> list[Record]:
         rids = list(entries)
@@ -201,12 +227,12 @@ class PinnedRecords:
             return self._records.get_all(rids)
         return [self.superseded.get(rid) or self._records[rid] for rid in rids]
 
-    def excerpts(self, rids: Sequence[int]) -> Excerpts | None:
-        """Like `PagedRecords.excerpts`, but also None if most records are in memory."""
+    def cold_raws(self, rids: Sequence[int]) -> tuple[list[bytes], list[int]] | None:
+        """Like `PagedRecords.raws`, but None if most records are in memory."""
         sample = list(map(type, map(self._records.loaded.get, rids[::_SAMPLE_STEP])))
         if 2 * sample.count(Record) > len(sample):
             return None
-        return self._records.excerpts(rids, self.superseded)
+        return self._records.raws(rids, self.superseded)
 
 
 class PagedIds(MutableMapping[bytes, int]):

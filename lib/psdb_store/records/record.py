@@ -126,15 +126,20 @@ def pieces_of(records: list[Record]) -> Iterator[list[Record]]:
     return cache_sized(records, sum([len(record.raw) for record in records]))
 
 
+def narrowed(raws: list[bytes], fields: Iterable[str] | None) -> list[bytes]:
+    """Reduce plain documents to some top-level fields, if that is faster than decoding the rest."""
+    if fields is not None and (selector := FieldSelector(fields)).beats_decoding(raws):
+        return list(map(selector.select, raws))
+    return raws
+
+
 def peek_all(records: list[Record], fields: Iterable[str] | None = None) -> list[Document]:
     """Return the documents like `Record.peek`, decoding them in one batch.
 
     With `fields`, the other top-level fields may be omitted.
     """
     raws = [record.raw for record in records if record.doc is None]
-    if fields is not None and (selector := FieldSelector(fields)).beats_decoding(raws):
-        raws = list(map(selector.select, raws))
-    decoded = decode_all_plain(raws)
+    decoded = decode_all_plain(narrowed(raws, fields))
     if len(decoded) == len(records):
         return decoded
     rest = iter(decoded)

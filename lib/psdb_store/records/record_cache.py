@@ -7,7 +7,8 @@ uncheckpointed changes therefore never depend on a file.
 
 The `MemoryBudget` sets its limit. Eviction takes the oldest residents of the file with the most
 resident bytes, skipping records whose decoded document is cached. A scan of a large collection thus
-evicts its own records, not those of a small one. Reads are synchronous.
+evicts its own records, not those of a small one. Reads are synchronous. They take the BSON from the
+file's blocks, and convert a line only if no block has it.
 """
 
 from __future__ import annotations
@@ -16,13 +17,15 @@ import errno
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import groupby, islice, repeat
+from itertools import chain, groupby, islice, repeat
 from operator import contains
 from typing import Final
 
 from psdb_base.encoding.extjson import EXACT
 from psdb_base.errors import Code, MongoError
 from psdb_base.memory_budget import MemoryBudget
+from psdb_base.scheduling.pausing import pausable
+from psdb_store.blocks.block_file import BlockFile
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.damage import Damage
 from psdb_store.files.data_file import parse_lines
@@ -36,7 +39,7 @@ from psdb_world.ports import Disk, DiskFile
 RECORD_BYTES: Final = 250
 """Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
 _BATCH_BYTES: Final = 4 * 1024 * 1024
-_OPEN_FILES: Final = 16
+_OPEN_FILES: Final = 32
 _STALE_BYTES_MIN: Final = 256 * 1024
 _SKIPS_MAX: Final = 64
 """An eviction ends after this many decoded records. They may be all that is left in the cache."""
@@ -50,6 +53,9 @@ class RecordCache:
         damage: The files that are known to be damaged.
         pages: The pages of indexes and record directories.
         on_superseded: Receives the memory of each checkpointed record that is changed.
+        on_blocks_lost: Receives the path of blocks that have a fault, and the reason.
+        uses_blocks: Returns whether reads may use blocks.
+        conversions: Number of records read back from JSON.
         resident_bytes, resident_count: BSON size and number of the checkpointed records in memory.
         reads: Number of records read back.
         evictions: Number of records evicted.
@@ -57,14 +63,16 @@ class RecordCache:
 
     def __init__(self, disk: Disk, dbpath: str, bytes_max: int, damage: Damage) -> None:
         self.damage = damage
-        self._disk = disk
+        self.disk = disk
         self._dbpath = dbpath
         self.budget = MemoryBudget(bytes_max)
         self._bytes_max = bytes_max
         self.pages = PageCache(bytes_max, self.budget.update)
         self.on_superseded: Callable[[int], object] = int
         self.resident_bytes = self.resident_count = 0
-        self.reads = 0
+        self.on_blocks_lost: Callable[[str, str], None] = lambda _path, _reason: None
+        self.uses_blocks: Callable[[], bool] = lambda: True
+        self.reads = self.conversions = 0
         self.evictions = 0
         self._cached_files: dict[int, CachedFile] = {}
         self._files: dict[str, DiskFile] = {}
@@ -116,13 +124,13 @@ class RecordCache:
             self.resident_count -= cached_file.resident_count
 
     def file(self, path: str) -> DiskFile:
-        """Return an open handle for a data file, from a small LRU cache."""
+        """Return an open handle for a data file or its blocks, from a small LRU cache."""
         file = self._files.pop(path, None)
         if file is None:
             full = f"{self._dbpath}/{path}"
-            if not self._disk.exists(full):
+            if not self.disk.exists(full):
                 raise StorageDamagedError(full, 0, "the file is missing")
-            file = self._disk.open(full)
+            file = self.disk.open(full)
         self._files[path] = file
         if len(self._files) > _OPEN_FILES:
             self.close_file(next(iter(self._files)))
@@ -153,6 +161,7 @@ class CachedFile:
     Attributes:
         path: The data file, relative to the dbpath.
         directory: Locates each record's line.
+        blocks: The BSON of those lines.
         on_evicted: Receives the ids of records that were just evicted.
         resident_bytes, resident_count: BSON size and number of its evictable records in memory.
         evicted_count: Number of evicted records.
@@ -160,10 +169,11 @@ class CachedFile:
         superseded_bytes: The BSON size of the records changed since the last checkpoint began.
     """
 
-    def __init__(self, cache: RecordCache, path: str) -> None:
+    def __init__(self, cache: RecordCache, path: str, saved_bytes: int = 0) -> None:
         self._cache = cache
         self.path = path
         self.directory = Directory()
+        self.blocks = BlockFile(cache, path, saved_bytes)
         self.on_evicted: Callable[[list[int]], None] | None = None
         self.resident_bytes = self.resident_count = 0
         self.evicted_count = 0
@@ -244,6 +254,7 @@ class CachedFile:
         self._cache.unregister(self)
         self._dropped = True
         self.close()
+        self.blocks.close()
         self._cache.close_file(self.path)
 
     def note_lines(self, rids: list[int], entries: list[int]) -> None:
@@ -262,10 +273,17 @@ class CachedFile:
     def is_damaged(self) -> bool:
         return self.path in self._cache.damage
 
-    def move(self, path: str, directory: Directory) -> None:
+    @property
+    def uses_blocks(self) -> bool:
+        """Whether reads try the blocks, which must not hide the known damage of a data file."""
+        return not self.is_damaged and self._cache.uses_blocks()
+
+    def move(self, copy: CachedFile, directory: Directory) -> None:
         """Switch to the file that compaction wrote."""
+        self._cache.unregister(copy)
         self._cache.close_file(self.path)
-        self.path, self.directory = path, directory
+        self.blocks.close()
+        self.path, self.directory, self.blocks = copy.path, directory, copy.blocks
 
     # -- reading back ----------------------------------------------------------------------------
 
@@ -298,32 +316,49 @@ class CachedFile:
 
     def texts(self, entries: list[int], bytes_max: int) -> list[bytes] | None:
         """Return the lines of sorted entries in blocks, or None if one exceeds `bytes_max`."""
-        found = []
-        for lines in self._read(entries):
+        found, done = [], 0
+        self._cache.reads += len(entries)
+        while done < len(entries):
+            done += len(lines := self._lines(entries, done))
             found.append(b"".join(lines))
             if len(found[-1]) > bytes_max and max(map(len, lines)) > bytes_max:
                 return None
         return found
 
+    def raws(self, entries: list[int]) -> list[bytes]:
+        """Return the BSON for directory entries, without caching it."""
+        raws = list(chain.from_iterable(self._read(by_offset := sorted(entries))))
+        if by_offset == entries:
+            return raws
+        return list(map(dict(zip(by_offset, raws, strict=True)).__getitem__, entries))
+
     def _read(self, entries: list[int]) -> Iterator[list[bytes]]:
-        """Yield the lines of sorted entries, a block at a time."""
+        """Yield the BSON for sorted entries, in pieces of bounded size."""
+        done, uses_blocks = 0, self.uses_blocks
+        self._cache.reads += len(entries)
+        while done < len(entries):
+            raws = self.blocks.read(entries, done) if uses_blocks else []
+            if not raws or not all(raws):
+                raws = raws_of_lines(self._lines(entries, done))
+            yield raws
+            done += len(raws)
+
+    def _lines(self, entries: list[int], start: int) -> list[bytes]:
+        """Return the first lines of sorted entries from `start` on."""
         if self._dropped:
             raise MongoError(Code.QUERY_PLAN_KILLED, "collection dropped while it was read")
-        cache, done = self._cache, 0
-        cache.reads += len(entries)
-        while done < len(entries):
-            try:
-                file, path = cache.file(self.path), cache.full_path(self.path)
-                lines = self._reader.read(file, path, entries, done)
-            except StorageDamagedError as error:
-                cache.damage.report(self.path, error)
-                raise
-            except MongoError as error:
-                if getattr(error.__cause__, "errno", None) == errno.EIO:  # a bad sector
-                    cache.damage.report(self.path, StorageDamagedError(path, 0, "unreadable"))
-                raise
-            yield lines
-            done += len(lines)
+        cache, path = self._cache, self._cache.full_path(self.path)
+        try:
+            lines = self._reader.read(cache.file(self.path), path, entries, start)
+        except StorageDamagedError as error:
+            cache.damage.report(self.path, error)
+            raise
+        except MongoError as error:
+            if getattr(error.__cause__, "errno", None) == errno.EIO:  # a bad sector
+                cache.damage.report(self.path, StorageDamagedError(path, 0, "unreadable"))
+            raise
+        cache.conversions += len(lines)
+        return lines
 
     def _read_evicted(self, records: list[Record]) -> Iterator[tuple[list[Record], list[bytes]]]:
         """Yield the evicted ones among these records with their BSON, a block at a time."""
@@ -334,8 +369,8 @@ class CachedFile:
         by_entry = dict(zip(entries, evicted, strict=True))
         entries = sorted(by_entry)
         in_order = map(by_entry.__getitem__, entries)
-        for lines in self._read(entries):
-            yield list(islice(in_order, len(lines))), _raws(lines)
+        for raws in self._read(entries):
+            yield list(islice(in_order, len(raws))), raws
 
     def _restore(self, records: list[Record], raws: list[bytes]) -> int:
         total = sum(map(len, raws))
@@ -349,7 +384,8 @@ class CachedFile:
         return total
 
 
-def _raws(lines: list[bytes]) -> list[bytes]:
+@pausable
+def raws_of_lines(lines: list[bytes]) -> list[bytes]:
     """Convert the lines of records to BSON."""
     text = b"".join(lines)
     values = [line.o for line in parse_lines(text)]

@@ -172,6 +172,8 @@ def test_a_damaged_data_file_is_reported_when_read(kind):
             more = disk.read(other) if kind == "longer file" else b""
             overwrite(disk, path, lambda _: disk.read(other) + more)
         damaged = disk.read(path)
+        for blocks in paths(disk, "/blocks/"):
+            disk.remove(blocks)
         engine = await open_engine(world, **PAGED)
         assert disk.read(path) == damaged
         for _ in range(2):
@@ -311,7 +313,7 @@ def test_the_files_of_dropped_collections_and_old_pages_are_removed():
                 unit.commit()
             await engine.checkpoint()
             sizes.append(sum(len(world.disk.read(path)) for path in paths(world.disk, "/derived/")))
-        assert len(paths(world.disk, "/derived/")) == 2
+        assert len(paths(world.disk, "/derived/")) == 4  # root, pages, blocks and offsets
         assert min(sizes[4:]) < 2 * sizes[0]
         check_consistent(engine)
 

@@ -76,7 +76,7 @@ def test_a_scan_reads_adjacent_records_together(restart: bool) -> None:
         size = disk.open(f"{DBPATH}/{c.data.path}").size() if c.data is not None else 0
         seen = sum(len(record.raw) for batch in c.batches(256) for record in batch)
         assert seen == c.data_size_bytes
-        assert len(reads) < 40
+        assert len(reads) < 60
         assert sum(reads) < 1.5 * size
 
     run(scenario, SimDisk())

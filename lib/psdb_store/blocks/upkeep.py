@@ -1,0 +1,218 @@
+"""The life cycle of blocks. Only a collection that is too large to be loaded at startup has them.
+
+1. A checkpoint appends the blocks of the records that it has saved, which are still in memory. It
+   does so after it has replaced the manifest, so no crash takes back a line that is in a block.
+2. A compaction copies the live documents from the blocks of the old file to those of the new one.
+3. A background task converts the lines whose blocks are missing: after an upgrade, a restore, a
+   fault, or the deletion of `derived/`. Readers convert the lines that it has not reached.
+4. When the disk is nearly full, all blocks are removed, because the journal needs the space more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import posixpath
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from itertools import compress, islice
+from typing import Final
+
+from psdb_base.errors import MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.scheduling.pausing import yield_point
+from psdb_store.blocks.block_file import DIRECTORY, BlockFile, BlockWriter
+from psdb_store.blocks.line_scan import Lines, converted, read_lines
+from psdb_store.errors import is_disk_full
+from psdb_store.files import derived
+from psdb_store.files.data_file import DataFile, line_rids
+from psdb_store.files.file_writer import FileSpace
+from psdb_store.files.free_space import has_room
+from psdb_store.pages.pager import Pager
+from psdb_store.pages.tables import PagedRecords
+from psdb_store.records.catalog import Catalog
+from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
+from psdb_world.ports import World
+
+_STEP_BYTES: Final = 2 * 1024 * 1024
+"""The JSON that is converted while a checkpoint waits."""
+_PAUSE_SECONDS: Final = 0.1
+_RETRY_SECONDS: Final = 60.0
+_SUSPENDED_SECONDS: Final = 3600.0
+"""The pause after a failed write. A quota may not show in the free space."""
+
+
+class BlockUpkeep:
+    """Writes and removes the blocks of one engine.
+
+    Attributes:
+        lock: Held by a checkpoint, and by each step of other work on data files and their blocks.
+        may_write: Returns whether background work may change files now.
+        has_files: Set once a collection is large enough for blocks.
+    """
+
+    def __init__(self, world: World, space: FileSpace, catalog: Catalog, pager: Pager) -> None:
+        self._clock, self._log = world.clock, world.log.bind(component="STORAGE")
+        self.space, self._catalog, self._pager = space, catalog, pager
+        self.lock = asyncio.Lock()
+        self.may_write: Callable[[], bool] = lambda: True
+        self.has_files, self._has_work = asyncio.Event(), asyncio.Event()
+        self._suspended_until = 0.0
+        self._needs_space = False
+        space.record_cache.on_blocks_lost = self._note_loss
+
+    def files(self) -> list[tuple[Collection, DataFile]]:
+        """Return the collections that should have blocks, and their data files."""
+        return [(c, c.data) for c in self._catalog.all() if c.data and self._wants_blocks(c)]
+
+    def _wants_blocks(self, c: Collection) -> bool:
+        is_large = c.pages is not None or self._pager.load_cost(c.count, c.data_size_bytes) > 1
+        return is_large and not c.dropped and c.data is not None and not c.data.is_damaged
+
+    def _note_loss(self, path: str, reason: str) -> None:
+        self._log.warning(7100014, "Rebuilding derived files", file=path, error=reason)
+        self._has_work.set()
+
+    def _note_failure(self, error: OSError) -> None:
+        self._log.warning(7100015, "Cannot save derived files", error=str(error))
+        self._suspended_until = self._clock.monotonic() + _SUSPENDED_SECONDS
+        if is_disk_full(error):
+            self.note_full_disk()
+
+    def note_full_disk(self) -> None:
+        """Have all blocks removed."""
+        self._needs_space = True
+        self._has_work.set()
+
+    def _writer(self, blocks: BlockFile, size_bytes: int) -> BlockWriter | None:
+        """Return a writer if the disk has room for the blocks of this much JSON."""
+        disk, dbpath = self.space.disk, self.space.dbpath
+        if self._clock.monotonic() < self._suspended_until or not has_room(
+            disk, dbpath, size_bytes
+        ):
+            return None
+        return BlockWriter(disk, dbpath, blocks, self._note_failure)
+
+    # -- checkpoints -------------------------------------------------------------------------------
+
+    def writer_for_copy(self, c: Collection, copy: DataFile) -> BlockWriter | None:
+        """Return the writer for a compacted file, if the present file has blocks to copy."""
+        assert c.data is not None
+        if not self._wants_blocks(c) or not c.data.cached_file.blocks.is_complete:
+            return None
+        return self._writer(copy.cached_file.blocks, 2 * (c.data.size - c.data.garbage_bytes))
+
+    async def extend(self, c: Collection, rids: Iterable[int], start: int | None) -> None:
+        """Append the blocks of a completed checkpoint, before its records become evictable.
+
+        Args:
+            rids: The saved records, in the order of their lines.
+            start: The offset of the first of those lines, or None if there is no such order.
+        """
+        if (data := c.data) is None:
+            return
+        blocks = data.cached_file.blocks
+        blocks.saved_bytes = data.size
+        if not self._wants_blocks(c) or blocks.is_complete:
+            return
+        self._has_work.set()
+        if start is None:
+            rids, start = (), data.size
+        if start - blocks.covered_bytes > _STEP_BYTES and data.cached_file.evicted_count:
+            return
+        if (writer := self._writer(blocks, data.size - blocks.covered_bytes)) is None:
+            return
+        with suppress(MongoError):  # the collection is dropped, or its damage has been reported
+            await self._add_lines(c, writer, start, start)
+            remaining = iter(rids)
+            while batch := list(islice(remaining, YIELD_DOCUMENTS)):
+                entries = data.cached_file.directory.get_all(batch)
+                raws = _resident(c, compress(batch, entries))
+                await writer.add(list(filter(None, entries)), [raw or b"" for raw in raws])
+                await yield_point()
+            await writer.finish(data.size)
+
+    async def _add_lines(self, c: Collection, writer: BlockWriter, goal: int, end: int) -> int:
+        """Add lines up to the offset `goal` at least and `end` at most; return where they end."""
+        assert c.data is not None
+        offset = writer.blocks.covered_bytes
+        while offset < min(goal, end) and writer.is_active:
+            lines = await read_lines(self.space, c.data, offset, end)
+            await writer.add(lines.entries, await _raws(c, lines))
+            offset = lines.end
+        return offset
+
+    async def remove_unused(self) -> None:
+        """Remove the blocks of former data files, or all if space is short. Hold `lock`."""
+        disk, directory = self.space.disk, f"{self.space.dbpath}/{DIRECTORY}"
+        needs_space, self._needs_space = self._needs_space, False
+        if not (present := disk.list(directory)):
+            return
+        kept = [c.data.cached_file.blocks for c in self._catalog.all() if c.data is not None]
+        if needs_space or not has_room(disk, self.space.dbpath, 0):
+            self._log.warning(7100018, "Removing the derived blocks to free disk space")
+            self._suspended_until = self._clock.monotonic() + _SUSPENDED_SECONDS
+            self._has_work.set()
+            while kept:
+                kept.pop().close()
+        names = {posixpath.basename(path) for blocks in kept for path in blocks.paths}
+        if not names.issuperset(present):
+            await disk.submit(
+                derived.THREAD, partial(derived.retain_derived, disk, directory, names)
+            )
+
+    # -- the background task -----------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Write the missing blocks, and then wait until some are missing again."""
+        while True:
+            self._has_work.clear()
+            if self.files():
+                self.has_files.set()
+            if await self.step():
+                await asyncio.sleep(_PAUSE_SECONDS)
+                continue
+            is_done = all(data.cached_file.blocks.is_complete for _, data in self.files())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None if is_done else _RETRY_SECONDS):
+                    await self._has_work.wait()
+
+    async def step(self) -> bool:
+        """Write some of the missing blocks. Return False if none can be written now."""
+        async with self.lock:
+            if not self.may_write():
+                return False
+            if self._needs_space:
+                await self.remove_unused()
+            for c, data in self.files():
+                blocks = data.cached_file.blocks
+                start, end = blocks.covered_bytes, blocks.saved_bytes
+                if not blocks.is_complete and (writer := self._writer(blocks, end - start)):
+                    with suppress(MongoError):  # as in `extend`
+                        await writer.finish(
+                            await self._add_lines(c, writer, start + _STEP_BYTES, end)
+                        )
+                        return True
+        return False
+
+
+def _resident(c: Collection, rids: Iterable[int]) -> list[bytes | None]:
+    """Return the BSON of the records' last lines: empty if superseded, and None if evicted."""
+    get, dirty = (c.records.loaded if type(c.records) is PagedRecords else c.records).get, c.dirty
+    return [
+        b"" if rid in dirty else record.raw if type(record := get(rid)) is Record else None
+        for rid in rids
+    ]
+
+
+async def _raws(c: Collection, lines: Lines) -> list[bytes]:
+    """Return the BSON of lines, converting only those that are current and not in memory."""
+    assert c.data is not None
+    rids = line_rids(b"".join(lines.texts))
+    rows = zip(
+        _resident(c, rids), lines.entries, c.data.cached_file.directory.get_all(rids), strict=True
+    )
+    raws = [raw if entry == latest else b"" for raw, entry, latest in rows]
+    read = iter(await converted(list(compress(lines.texts, [raw is None for raw in raws]))))
+    return [next(read) if raw is None else raw for raw in raws]

@@ -1,0 +1,129 @@
+"""Verification of the data files that have blocks, also known as scrubbing.
+
+Readers of such a file no longer see its lines, so its damage would go unnoticed until the blocks
+are lost too. A slow background pass therefore checks every line and every block. It reports damage
+as a reader would, which starts the healing of a member. Its position is kept in a derived file,
+because a server that restarts daily would otherwise never reach the end of a large collection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from itertools import compress
+from typing import Final
+
+from msgspec import Struct, msgpack
+
+from psdb_base.errors import MongoError
+from psdb_store.blocks.line_scan import converted, read_lines, verify_file
+from psdb_store.blocks.upkeep import BlockUpkeep
+from psdb_store.errors import StorageDamagedError
+from psdb_store.files import derived
+from psdb_store.files.data_file import DataFile
+from psdb_store.files.file_writer import FileSpace
+from psdb_store.options import StoreOptions
+from psdb_store.records.collection import Collection
+from psdb_world.ports import Clock
+
+_PATH: Final = f"{derived.DIRECTORY}/verification"
+_IDENTITY: Final = "verification 1"
+_DELAY_SECONDS: Final = 10.0
+"""A server that has just started has more urgent work."""
+_SAVE_SECONDS: Final = 10.0
+
+
+class _Position(Struct, array_like=True):
+    """The next line to verify. A pass takes the files in the order of their paths."""
+
+    due_ms: int = 0
+    path: str = ""
+    offset: int = 0
+
+
+class Verifier:
+    """The background verification of one engine."""
+
+    def __init__(self, clock: Clock, upkeep: BlockUpkeep, options: StoreOptions) -> None:
+        self._clock, self._upkeep, self._options = clock, upkeep, options
+        self._disk, self._path = upkeep.space.disk, f"{upkeep.space.dbpath}/{_PATH}"
+        self._saved_at = 0.0
+
+    async def run(self) -> None:
+        await self._upkeep.has_files.wait()
+        position, interval = self._load(), self._options.verification_seconds
+        while True:
+            seconds = (position.due_ms - self._clock.now_ms()) / 1000
+            await asyncio.sleep(min(max(seconds, _DELAY_SECONDS), interval))
+            for c, data in sorted(self._upkeep.files(), key=lambda pair: pair[1].path):
+                if data.path >= position.path:
+                    await self._verify(c, data, position.offset * (data.path == position.path))
+            position = _Position(self._clock.now_ms() + int(1000 * interval))
+            await self._save(position)
+
+    async def _verify(self, c: Collection, data: DataFile, offset: int) -> None:
+        """Verify a file up to its present end. A compaction, which does the same, ends this."""
+        path, end = data.path, data.cached_file.blocks.saved_bytes
+        while offset < end:
+            async with self._upkeep.lock:
+                if c.dropped or data.path != path:
+                    return
+                try:
+                    size = await _check_slice(self._upkeep.space, data, offset) - offset
+                except MongoError:
+                    return  # damage has been reported, and the next pass retries anything else
+            offset += size
+            if self._clock.monotonic() - self._saved_at >= _SAVE_SECONDS:
+                await self._save(_Position(0, path, offset))
+            await asyncio.sleep(size / self._options.verification_bytes_per_second)
+
+    def _load(self) -> _Position:
+        try:
+            header = derived.open_derived(self._disk, self._path, _IDENTITY).header
+        except derived.DerivedFileError:
+            return _Position()
+        return msgpack.decode(header, type=_Position)
+
+    async def _save(self, position: _Position) -> None:
+        """Store the position, except after damage, which a restarted server must find again."""
+        upkeep, header = self._upkeep, msgpack.encode(position)
+        self._saved_at = self._clock.monotonic()
+        write = partial(derived.write_derived, self._disk, self._path, _IDENTITY, header, [])
+        async with upkeep.lock:
+            if upkeep.may_write() and not upkeep.space.record_cache.damage.errors:
+                with suppress(OSError):
+                    await self._disk.submit(derived.THREAD, write)
+
+
+async def compare_forms(upkeep: BlockUpkeep, c: Collection) -> None:
+    """Check that each document in a block is what its line converts to.
+
+    Raises DataCorruptionDetected (301) otherwise.
+    """
+    path, offset, end = "", 0, 0
+    while True:
+        async with upkeep.lock:
+            if (data := c.data) is None or c.dropped:
+                return
+            if data.path != path:  # a compaction moves the lines
+                blocks = data.cached_file.blocks
+                path, offset, end = data.path, 0, min(blocks.covered_bytes, blocks.saved_bytes)
+            if offset >= end:
+                return
+            offset = await _check_slice(upkeep.space, data, offset, converts=True)
+
+
+async def _check_slice(
+    space: FileSpace, data: DataFile, offset: int, *, converts: bool = False
+) -> int:
+    """Verify the lines after an offset and their blocks, and return the offset of the next ones."""
+    blocks = data.cached_file.blocks
+    lines = await read_lines(space, data, offset, blocks.saved_bytes)
+    losses, raws = blocks.losses, blocks.read_all(lines.entries)
+    if blocks.losses != losses:  # intact lines may have been moved or replaced
+        await verify_file(space, data)
+    elif converts and await converted(list(compress(lines.texts, raws))) != [*filter(None, raws)]:
+        reason = f"a document between bytes {offset} and {lines.end} differs from its derived copy"
+        raise StorageDamagedError(f"{space.dbpath}/{data.path}", 0, reason)
+    return lines.end

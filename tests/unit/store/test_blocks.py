@@ -1,0 +1,233 @@
+"""Derived BSON blocks: reads convert no JSON, and the JSON files remain the database."""
+
+import asyncio
+import random
+
+import msgspec
+import pytest
+
+from psdb_base.documents.order import key
+from psdb_base.encoding.bson_codec import encode
+from psdb_base.errors import MongoError
+from psdb_store.columns.reader import ColumnReader
+from psdb_store.errors import StorageDamagedError
+from psdb_store.files import checkpoint
+from psdb_store.maintenance import compact, verify_files
+from support.simdisk import SimDisk
+from support.slices import sample
+from support.store_kit import DBPATH, check_consistent, open_engine, put, run, state_of
+from support.thresholds import shrunk
+from support.typed_documents import damage_blocks, delete_derived, typed_fields
+
+COUNT = 40
+PAGED = {"eager_documents": 20, "cache_bytes": 0}
+HOUR = 3600
+
+
+@pytest.fixture(autouse=True)
+def _small_blocks():
+    sizes = {"block_file._SPAN_BITS": 9, "line_scan._SLICE_BYTES": 700, "upkeep._STEP_BYTES": 2000}
+    with shrunk({f"psdb_store.blocks.{name}": size for name, size in sizes.items()}):
+        yield
+
+
+async def stopped(world, mark="mark"):
+    """Leave a paged collection whose last line completes its span, and return its state."""
+    engine = await open_engine(world, eager_documents=20)
+    c = await engine.create_collection("db", "c", {})
+    for first in range(0, COUNT, 10):
+        numbers = range(first, first + 10)
+        await put(engine, c, *({"_id": n, "m": f"{mark}{n}", **typed_fields(n)} for n in numbers))
+        await engine.checkpoint()
+    await put(engine, c, {"_id": COUNT, "long": "x" * 3000})
+    state = state_of(engine)
+    await engine.close()
+    return state
+
+
+def block_files(disk):
+    return {path: data for path, data in disk.files().items() if "/blocks/" in path}
+
+
+def check_reads_no_json(engine, state):
+    cache = engine.record_cache
+    reads, conversions = cache.reads, cache.conversions
+    cache.make_room()
+    assert state_of(engine) == state
+    assert (cache.reads > reads, cache.conversions) == (True, conversions)
+
+
+def edit_lines(engine, edit):
+    disk, path = engine.world.disk, f"{DBPATH}/{engine.collection('db', 'c').data.path}"
+    lines, file = disk.read(path).splitlines(keepends=True), disk.open(path)
+    file.truncate(0)
+    file.write(b"".join(edit(lines)))
+
+
+def test_no_cold_reader_converts_json():
+    async def scenario(world):
+        state = await stopped(world)
+        engine = await open_engine(world, **PAGED)
+        check_reads_no_json(engine, state)
+        c = engine.collection("db", "c")
+        ids = ColumnReader(c).slice_after(0).documents.heap.field("_id")
+        assert ids.data.tolist() == list(range(COUNT + 1))
+        await engine.create_index(c, {"key": {"m": 1}, "name": "m"})
+        with engine.unit() as unit:
+            unit.remove(c, 3)
+            unit.update(c, c.by_id(key(5)), encode({"_id": 5, "long": "y" * 600}))
+            unit.commit()
+        state = state_of(engine)
+        await compact(engine, c)
+        check_reads_no_json(engine, state)
+        check_consistent(engine)
+        await verify_files(engine, c)
+        assert (engine.record_cache.conversions, len(block_files(world.disk))) == (0, 2)
+        engine.record_cache.uses_blocks = lambda: False
+        assert state_of(engine) == state
+        assert engine.record_cache.conversions
+        await engine.drop_collection(c)
+        await engine.checkpoint()
+        assert not block_files(world.disk)
+
+    run(scenario, SimDisk())
+
+
+def test_a_small_collection_has_no_derived_files():
+    async def scenario(world):
+        engine = await open_engine(world, background=True)
+        await put(engine, await engine.create_collection("db", "c", {}), {"_id": "x" * 5000})
+        await asyncio.sleep(HOUR)
+        await engine.close()
+        assert not world.disk.exists(f"{DBPATH}/derived")
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("seed", sample(range(24), 3))
+def test_lost_blocks_change_no_answer_and_are_rebuilt(seed):
+    async def scenario(world):
+        def damage():
+            damage_blocks(world.disk, random.Random(seed)) if seed % 3 else delete_derived(
+                world.disk
+            )
+
+        state = await stopped(world)
+        if seed % 2:
+            damage()
+        engine = await open_engine(world, **PAGED, background=True)
+        if not seed % 2:
+            damage()
+        assert state_of(engine) == state
+        await asyncio.sleep(30)
+        check_reads_no_json(engine, state)
+        assert not engine.damage.errors
+
+    run(scenario, SimDisk())
+
+
+def test_the_blocks_of_other_lines_at_the_same_offsets_are_not_used():
+    async def scenario(world):
+        other = msgspec.structs.replace(world, disk=SimDisk())
+        await stopped(other, "fake")
+        state = await stopped(world)
+        assert block_files(other.disk).keys() == block_files(world.disk).keys()
+        delete_derived(world.disk)
+        world.disk.load(block_files(other.disk))
+        assert state_of(await open_engine(world, **PAGED)) == state
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        lambda lines: [line.replace(b"mark30", b"mork30") for line in lines],
+        lambda lines: [lines[0].replace(b"db.c", b"db.x"), *lines[1:]],
+        lambda lines: [*lines[:7], lines[8], lines[7], *lines[9:]],
+        lambda lines: lines[:7] + lines[8:],
+        lambda lines: lines[:-1],
+    ],
+    ids=["changed", "header", "exchanged", "removed", "truncated"],
+)
+def test_the_next_pass_finds_damage_that_reads_do_not(edit):
+    async def scenario(world):
+        state, reads = await stopped(world), []
+        engine = await open_engine(world, **PAGED, background=True, verification_seconds=HOUR)
+        await asyncio.sleep(100)
+        edit_lines(engine, edit)
+        assert state_of(engine) == state
+        world.disk.on_read = lambda path, _size: reads.append(path)
+        await asyncio.sleep(HOUR - 200)
+        assert not reads
+        await asyncio.sleep(200)
+        assert list(engine.damage.errors) == [engine.collection("db", "c").data.path]
+
+    run(scenario, SimDisk())
+
+
+def test_the_verification_keeps_its_rate_and_continues_after_restarts():
+    async def scenario(world):
+        await stopped(world)
+        found = []
+        for _ in range(6):
+            engine = await open_engine(
+                world, **PAGED, background=True, verification_bytes_per_second=10
+            )
+            edit_lines(engine, lambda lines: [one.replace(b"mark25", b"mork25") for one in lines])
+            await asyncio.sleep(100)
+            found.append([error.line for error in engine.damage.errors.values()])
+            await engine.close()
+        assert (found[:2], found[-2:]) == ([[], []], [[27], [27]])
+
+    run(scenario, SimDisk())
+
+
+def test_a_block_does_not_hide_a_wrong_line_from_validation(monkeypatch):
+    def wrong(rids, texts, right=checkpoint.record_lines):
+        return right(rids, [text.replace(b"mark", b"mork") for text in texts])
+
+    async def scenario(world):
+        await stopped(world)
+        engine = await open_engine(world, **PAGED)
+        with pytest.raises(StorageDamagedError, match="differs from its derived copy"):
+            await verify_files(engine, engine.collection("db", "c"))
+
+    monkeypatch.setattr(checkpoint, "record_lines", wrong)
+    run(scenario, SimDisk())
+
+
+def test_nothing_is_written_while_checkpoints_are_held():
+    async def scenario(world):
+        state = await stopped(world)
+        delete_derived(world.disk)
+        engine = await open_engine(world, **PAGED, background=True)
+        await engine.checkpointer.hold()
+        await asyncio.sleep(0.2)  # for the journal's last marker line
+        before = world.disk.files()
+        assert state_of(engine) == state
+        await asyncio.sleep(300)
+        assert world.disk.files() == before
+        assert not block_files(world.disk)
+        engine.checkpointer.is_held = False
+        await asyncio.sleep(100)
+        check_reads_no_json(engine, state)
+
+    run(scenario, SimDisk())
+
+
+def test_a_full_disk_gets_the_space_of_the_blocks():
+    async def scenario(world):
+        state, disk = await stopped(world), world.disk
+        engine = await open_engine(world, **PAGED, background=True)
+        disk.capacity_bytes = disk.used_bytes
+        with pytest.raises(MongoError, match="no space"):
+            await put(engine, engine.collection("db", "c"), {"_id": -1})
+        await asyncio.sleep(5)
+        assert not block_files(disk)
+        assert state_of(engine) == state
+        disk.capacity_bytes = None
+        await asyncio.sleep(HOUR + 100)
+        check_reads_no_json(engine, state)
+
+    run(scenario, SimDisk())
