@@ -17,6 +17,7 @@ from psdb_query.switches import QUERY_OPTIMIZATIONS
 DISABLED: Final = "disabledOptimizations"
 
 Name: TypeAlias = Literal[
+    "bsonBlocks",
     "bulkInsert",
     "fastPath",
     "keptColumns",
@@ -32,6 +33,7 @@ Name: TypeAlias = Literal[
 ]
 
 OPTIMIZATIONS: Final[dict[Name, str]] = {
+    "bsonBlocks": "Reads evicted documents from derived BSON blocks instead of JSON lines",
     "bulkInsert": "Checks, indexes and logs the documents of an insert together",
     "fastPath": "Serves a repeated request without parsing it",
     "keptColumns": "Keeps the cached columns of the fields that an update leaves unchanged",
@@ -58,6 +60,12 @@ class Optimizations:
 
     def allows(self, name: Name) -> bool:
         return name not in self._parameters[DISABLED]
+
+    def attempts(self, name: Name) -> bool:
+        """Like `allows`, and count a use if it does."""
+        is_allowed = self.allows(name)
+        self._uses[name] += is_allowed
+        return is_allowed
 
     @property
     def disabled(self) -> tuple[str, ...]:

@@ -511,6 +511,7 @@ class Member(Node):
         if self.replica_set is None:
             engine.on_resumed = self._resume_alone
         self.proofs.stored_key = lambda: time_key.stored(engine)
+        engine.record_cache.uses_blocks = lambda: self.optimizations.attempts("bsonBlocks")
         engine.writer.shard_key = self.sharding.shard_key
         self.change_streams.follow(engine)
         self.search_indexes.follow(engine)
