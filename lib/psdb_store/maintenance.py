@@ -21,6 +21,12 @@ async def compact(engine: Engine, c: Collection) -> None:
             raise DiskFullError(f"a copy of {c.ns}")
 
 
+async def verify_lines(engine: Engine, c: Collection) -> None:
+    """Verify a data file if its readers use blocks. Raises DataCorruptionDetected (301)."""
+    if c.data is not None and c.data.cached_file.blocks.spans:
+        await engine.checkpointer.verify(c)
+
+
 async def verify_files(engine: Engine, c: Collection) -> None:
     """Verify a collection's data file, its agreement with its blocks, and the whole log.
 

@@ -181,7 +181,7 @@ _BY_MODULE = {
         "_READ_LINE_BYTES": SIZES,
     },
     "psdb_shardsvr.commands.maintenance.key_checksums": {"_GROUPS": FEW},
-    "psdb_shardsvr.commands.maintenance.validate": {"_CACHED_KEYS_MIN": FEW},
+    "psdb_shardsvr.commands.maintenance.validate": {"_BATCH_BYTES": SIZES, "_CACHED_KEYS_MIN": FEW},
     "psdb_shardsvr.commands.writes.bulk_write": {"_STEP_OPERATIONS_MAX": FEW},
     "psdb_shardsvr.commands.queries.aggregate": {"_PREPARED_STAGES_MAX": FEW},
     "psdb_shardsvr.migration.donor": {"_BATCH_BYTES": LARGE, "_BATCH_DOCUMENTS": FEW},

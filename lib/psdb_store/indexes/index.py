@@ -45,10 +45,11 @@ _RECENT_ENTRIES_MAX: Final = 16_384
 def _pairs(entries: Iterable[bytes]) -> list[tuple[bytes, int]]:
     """Split entries into their keys and record ids."""
     found = list(entries)
-    return list(zip(map(_key_bytes, found), _rids(found), strict=True))
+    return list(zip(map(_key_bytes, found), rids_of(found), strict=True))
 
 
-def _rids(entries: list[bytes]) -> list[int]:
+def rids_of(entries: list[bytes]) -> list[int]:
+    """Return the record ids of encoded entries."""
     rids = array("Q", b"".join(map(_rid_bytes, entries)))
     if sys.byteorder == "little":
         rids.byteswap()
@@ -292,7 +293,11 @@ class Index:
     def rids_between(self, low: bytes, high: bytes, limit: int) -> tuple[list[int], bytes]:
         """Return up to `limit` record ids in the range [low, high), and the next call's `low`."""
         found = list(islice(self._ordered().irange(low, high, (True, False)), limit))
-        return _rids(found), found[-1] + b"\0" if found else high
+        return rids_of(found), found[-1] + b"\0" if found else high
+
+    def entries_after(self, last: bytes, limit: int) -> list[bytes]:
+        """Return up to `limit` encoded entries that are greater than `last`."""
+        return list(islice(self._ordered().irange(last + b"\0", None), limit))
 
     def count(self, low: bytes, high: bytes) -> int:
         """Count the entries in the range [low, high). Both bounds are key prefixes."""

@@ -294,6 +294,18 @@ class Collection:
             return data.cached_file.peek_all(records)
         return [record.raw for record in records]
 
+    def peek_existing(self, rids: Sequence[int]) -> tuple[list[int], list[bytes], bool]:
+        """Return the ids and the BSON of the records that exist, and whether all are plain.
+
+        This is for a single pass over many records, and creates no `Record`.
+        """
+        if type(self.records) is PagedRecords:
+            raws, unusual = self.records.raws(found := self.records.existing(rids), {})
+            return found, raws, not unusual
+        records = self.get_all(rids)
+        are_plain = all(record.is_plain for record in records)
+        return [record.rid for record in records], self.peek_raws(records), are_plain
+
     def batches(self, size: int) -> Iterator[list[Record]]:
         """Yield all records in natural order, `size` at a time."""
         after: int | None = None

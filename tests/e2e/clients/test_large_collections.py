@@ -65,6 +65,7 @@ def test_a_sharded_collection_that_exceeds_the_cache(tmp_path):
 
     path.write_bytes(path.read_bytes().replace(b'"n":23000}', b'"n":23001}'))
     with cluster, cluster.client() as client:
+        assert not client.app.command("validate", "events")["valid"]  # reads use the blocks
         with pytest.raises(OperationFailure, match=f"{path.name}:11002") as error:
             client.app.events.find_one({"_id": 23_000})
         assert error.value.code == 301

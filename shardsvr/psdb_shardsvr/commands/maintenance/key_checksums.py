@@ -7,10 +7,11 @@ reads the records and each index once, and looks up only the keys of the records
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from itertools import repeat
 from typing import Final
 
-from psdb_base.scheduling.pausing import paced, pausable
+from psdb_base.scheduling.pausing import chunks, pausable
+from psdb_store.indexes.index import rids_of
 
 _GROUPS: Final = 65521
 """The number of checksums. Records share one if their ids are congruent."""
@@ -25,13 +26,15 @@ class KeyChecksums:
 
     @pausable
     def add_keys(self, index_name: str, keys: list[bytes], rid: int) -> None:
-        for key in keys if len(keys) == 1 else paced(keys):
-            self._sums[rid % _GROUPS] ^= hash((index_name, key, rid))
+        suffix = rid.to_bytes(8, "big")
+        for chunk in chunks(keys):
+            self.add_entries(index_name, [key + suffix for key in chunk])
 
-    @pausable
-    def add_entries(self, index_name: str, entries: Iterable[tuple[bytes, int]]) -> None:
-        for key, rid in paced(entries):
-            self._sums[rid % _GROUPS] ^= hash((index_name, key, rid))
+    def add_entries(self, index_name: str, entries: list[bytes]) -> None:
+        """Add a batch of encoded entries."""
+        sums, hashes = self._sums, map(hash, zip(repeat(index_name), entries))
+        for rid, hashed in zip(rids_of(entries), hashes, strict=True):
+            sums[rid % _GROUPS] ^= hashed
 
     def suspect(self, rid: int) -> None:
         """Have a record checked, whatever its checksum is."""

@@ -7,7 +7,7 @@ latest version, so concurrent changes cause no false errors.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
@@ -18,7 +18,14 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.paced_sort import paced_sorted
-from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, paced, pausable, raise_if_interrupted
+from psdb_base.scheduling.pausing import (
+    BYTES_PER_STEP,
+    LONG_SCAN_BYTES,
+    pace,
+    paced,
+    pausable,
+    raise_if_interrupted,
+)
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.maintenance.key_checksums import KeyChecksums
@@ -27,14 +34,16 @@ from psdb_shardsvr.commands.targets import existing_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.validation import complies
 from psdb_store.errors import StorageDamagedError
-from psdb_store.maintenance import verify_files
+from psdb_store.indexes.index import rids_of
+from psdb_store.maintenance import verify_files, verify_lines
 from psdb_store.records.collection import Collection, Index
 from psdb_store.records.record import Record
 
 _ERRORS_MAX: Final = 20
 """The maximum number of errors of one kind that are reported individually."""
 _CACHED_KEYS_MIN: Final = 32
-_Entries: TypeAlias = list[tuple[bytes, int]]
+_BATCH_BYTES: Final = 64 * 1024
+_Entries: TypeAlias = list[bytes]
 
 _INCOMPATIBLE: Final = (
     ("background", "full"),
@@ -97,6 +106,18 @@ def _decoded(record: Record) -> Document | None:
         return None
 
 
+def _decoded_together(raws: list[bytes]) -> list[Document] | None:
+    """Decode plain records, or return None if there are none, or one is long or invalid."""
+    if not raws or max(map(len, raws)) >= LONG_SCAN_BYTES:
+        return None
+    try:
+        documents = bson_codec.decode_all_plain(raws)
+    except MongoError:
+        raise_if_interrupted()
+        return None
+    return documents if len(documents) == len(raws) else None
+
+
 def _is_duplicate(index: Index, key: bytes, record: Record) -> bool:
     return index.unique and index.conflict([key], record.rid) is not None
 
@@ -129,7 +150,10 @@ class Validation:
         self.scanned = True
         collection, by_id = self.collection, self.indexes.get("_id_")
         ordered = [index for index in self.indexes.values() if index is not self._hashed]
-        await self._each_record(self._check_record)
+        size = _BATCH_BYTES * collection.count // max(collection.data_size_bytes, 1)
+        for rids in collection.rid_slices(None, max(1, min(size, YIELD_DOCUMENTS))):
+            self._check_records(rids)
+            await self._checkpoint(len(rids))
         if by_id is not None and by_id.entry_count != collection.count:
             message = f"{by_id.entry_count} keys for {collection.count} documents"
             self.problems[by_id.name].append(message)
@@ -153,30 +177,32 @@ class Validation:
     async def _each_batch_of_entries(
         self, index: Index, check: Callable[[Index, _Entries], None]
     ) -> None:
-        last: tuple[bytes, int] | None = None
-        while self._live(index.name) and (
-            entries := index.scan(b"", b"", after=last, limit=YIELD_DOCUMENTS)
-        ):
+        last = b""
+        while self._live(index.name) and (entries := index.entries_after(last, YIELD_DOCUMENTS)):
             if index.unique:
-                self._suspect_duplicates(entries if last is None else [last, *entries])
+                self._suspect_duplicates([last, *entries] if last else entries)
             last = entries[-1]
             check(index, entries)
             await self._checkpoint(len(entries))
 
     def _suspect_duplicates(self, entries: _Entries) -> None:
-        for (key, rid), (next_key, next_rid) in pairwise(entries):
-            if key == next_key:
-                self._checksums.suspect(rid)
-                self._checksums.suspect(next_rid)
+        for pair in pairwise(entries):
+            if pair[0][:-8] == pair[1][:-8]:
+                for rid in rids_of(list(pair)):
+                    self._checksums.suspect(rid)
 
     @pausable
     def _add_entries(self, index: Index, entries: _Entries) -> None:
         self._checksums.add_entries(index.name, entries)
 
-    async def check_files(self) -> None:
-        """Verify the checksums, digest and hash chain of the data file and the journal."""
+    async def check_files(self, *, is_full: bool) -> None:
+        """Verify the data file, which reads from blocks do not. See also `verify_files`."""
+        engine, collection = self._member.engine, self.collection
         try:
-            await verify_files(self._member.engine, self.collection)
+            if is_full:
+                await verify_files(engine, collection)
+            else:
+                await verify_lines(engine, collection)
         except MongoError as error:
             self.damage.append(error.message)
 
@@ -197,17 +223,41 @@ class Validation:
         return self.collection.indexes.get(name) is self.indexes[name]
 
     @pausable
+    def _check_records(self, rids: Sequence[int]) -> None:
+        """Check records together, unless one of them is unusual, invalid or needs pause points."""
+        found, raws, are_plain = self.collection.peek_existing(rids)
+        if not are_plain or (documents := _decoded_together(raws)) is None:
+            for record in self.collection.get_all(found):
+                self._check_record(record)
+            return
+        self.records += len(found)
+        for name, index in self.indexes.items():
+            entries = index.entries_of(documents, found)[0]
+            if index is not self._hashed:
+                self._checksums.add_entries(name, entries)
+            else:
+                for entry, rid in zip(entries, rids_of(entries), strict=True):
+                    if not index.holds(entry[:-8], rid):
+                        self._checksums.suspect(rid)
+            pace(len(entries))
+        self._check_contents(raws, documents)
+
+    @pausable
+    def _check_contents(self, raws: list[bytes], documents: list[Document]) -> None:
+        for raw in raws if self._conformance else ():
+            self.nonconformant += not conforms(raw)
+        if (validator := self._member.validators.filter_of(self.collection)) is not None:
+            for document in documents:
+                self.noncompliant += not complies(validator, document, self._env)
+
+    @pausable
     def _check_record(self, record: Record) -> None:
         """Check a record's BSON and schema, and add its keys to the checksums."""
         self.records += 1
         if (document := _decoded(record)) is None:
             self.unreadable += 1
             return
-        if self._conformance and not conforms(record.raw):
-            self.nonconformant += 1
-        validator = self._member.validators.filter_of(self.collection)
-        if validator is not None and not complies(validator, document, self._env):
-            self.noncompliant += 1
+        self._check_contents([record.raw], [document])
         for name, index in self.indexes.items():
             keys = index.keys_of(document)
             if index is not self._hashed:
@@ -234,9 +284,9 @@ class Validation:
     @pausable
     def _find_records(self, index: Index, entries: _Entries) -> None:
         """Look up the records of the entries that are suspect."""
-        for key, rid in paced(entries, 8):
+        for entry, rid in zip(paced(entries, 8), rids_of(entries), strict=True):
             if self._checksums.is_suspect(rid):
-                self._entry(index, key, rid)
+                self._entry(index, entry[:-8], rid)
 
     def _is_current(self, index: Index, record: Record) -> bool:
         return self._live(index.name) and self.collection.get(record.rid) is record
@@ -333,8 +383,8 @@ async def validate(request: Request[Member]) -> Reply:
             await validation.run()
         except StorageDamagedError as error:
             validation.damage.append(error.message)
-    if args.get("full") and not validation.damage:
-        await validation.check_files()
+        else:
+            await validation.check_files(is_full=bool(args.get("full")))
     if args.get("repair"):
         await validation.repair()
     mode = "AdjustMultikey" if args.get("fixMultikey") else "None"
