@@ -146,7 +146,8 @@ def _send_entries(state: State, to: str, progress: PeerProgress) -> bool:
     if full or nothing_new or _is_backlogged(state, to, progress):
         return False
     previous = progress.next - 1
-    if state.log.term_at(previous) is None:
+    is_new = not previous and progress.flow is Flow.PROBE and not progress.had_snapshot
+    if state.log.term_at(previous) is None or (is_new and state.prefers_snapshot(to)):
         progress.want_snapshot(state.log.before.index)
         state.snapshots.append(SendSnapshot(to, state.term))
         return False

@@ -30,6 +30,7 @@ class PeerProgress(Struct):
         applied: The peer's applied index.
         waiting: In PROBE, whether a message is in flight.
         snapshot_index: In SNAPSHOT, the index before the leader's log when that state began.
+        had_snapshot: Whether it has been in SNAPSHOT. If that failed, the log is tried next.
         window: The `(last index, bytes)` of each message in flight.
         window_bytes: Their total size.
         commit_sent: The highest commit index sent.
@@ -45,6 +46,7 @@ class PeerProgress(Struct):
     flow: Flow = Flow.PROBE
     waiting: bool = False
     snapshot_index: int = 0
+    had_snapshot: bool = False
     window: deque[tuple[int, int]] = field(default_factory=deque)
     window_bytes: int = 0
     commit_sent: int = 0
@@ -77,7 +79,7 @@ class PeerProgress(Struct):
     def want_snapshot(self, index: int) -> None:
         """Switch to SNAPSHOT until the peer has a snapshot at or after `index`."""
         self._begin(Flow.SNAPSHOT)
-        self.snapshot_index = index
+        self.snapshot_index, self.had_snapshot = max(index, 1), True
 
     def _begin(self, flow: Flow) -> None:
         self.flow = flow

@@ -32,6 +32,7 @@ class State:
     """A member's Raft state. Drivers may read it; only the core modifies it.
 
     Attributes:
+        prefers_snapshot: Returns whether a peer without entries should skip the complete log.
         id, group: The ids of this member and its replica set.
         term, vote: The current term and vote. `saved` holds their durable values.
         role, leader: The current role, and this term's leader if known.
@@ -64,6 +65,7 @@ class State:
         self.group = group
         self.settings = settings
         self.below = below
+        self.prefers_snapshot: Callable[[str], bool] = lambda _peer: False
         self.term = 0
         self.vote: str | None = None
         self.saved = HardState(0)

@@ -26,6 +26,8 @@ class StoreOptions(Struct, frozen=True):
             whole last segment, even the part that is checkpointed.
         oplog_bytes: Log retained for oplog readers. Checkpoints remove older segments.
         oplog_retention_ms: Log younger than this is retained regardless of size.
+        replay_bytes: A new member replays up to this much checkpointed log. Beyond that, it
+            receives a snapshot.
         checkpoint_log_bytes: Log growth that triggers a checkpoint.
         checkpoint_seconds: Interval between checkpoints, if anything was written.
         idle_seconds: Idle time after which the durable index is recorded in the log.
@@ -59,6 +61,7 @@ class StoreOptions(Struct, frozen=True):
     segment_bytes: int = 16 * 1024 * 1024
     oplog_bytes: int = 990 * 1024 * 1024
     oplog_retention_ms: int = 0
+    replay_bytes: int = 32 * 1024 * 1024
     checkpoint_log_bytes: int = 64 * 1024 * 1024
     checkpoint_seconds: float = 60.0
     idle_seconds: float = 0.1

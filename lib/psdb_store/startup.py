@@ -7,13 +7,14 @@ from typing import Any
 from msgspec import Struct
 
 from psdb_base.identifiers.session_id import SessionId
-from psdb_store.files import relocation
+from psdb_store.files import derived, relocation
 from psdb_store.files.damage import Damage
 from psdb_store.files.file_writer import remove_leftovers
 from psdb_store.files.inventory import JOURNAL, Inventory, data_paths, file_number, take_inventory
 from psdb_store.files.loading import Loader
 from psdb_store.files.manifest import entry_format_of, membership_of, time_of
 from psdb_store.files.session_file import SessionFile, load_sessions, session_record
+from psdb_store.files.snapshot_derived import INCOMING
 from psdb_store.log.hard_state import HardState
 from psdb_store.log.journal import Journal
 from psdb_store.log.recovery import open_journal, recovered_terms, refresh_journal, report
@@ -97,6 +98,7 @@ async def recover(
     if log.end.term > member.term:
         await member.advance(log.end.term)
     remove_leftovers(disk, inventory, record_cache.damage)
+    derived.retain_derived(disk, f"{dbpath}/{INCOMING}", ())
     report(world, log, state.catalog, started)
     # Without a manifest no data file is proven obsolete, so none may be overwritten.
     unproven = [] if inventory.has_manifest else data_paths(disk, dbpath)

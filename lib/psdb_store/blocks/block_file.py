@@ -63,6 +63,15 @@ def block_paths(data_path: str) -> tuple[str, str]:
     return f"{DIRECTORY}/{number}.blocks", f"{DIRECTORY}/{number}.offsets"
 
 
+def stored_sizes(disk: Disk, blocks: str, offsets: str, data_bytes: int) -> tuple[int, int]:
+    """Return the lengths of those two files for a part of their data file. Raises OSError."""
+    with closing(derived.open_existing(disk, offsets)) as file:
+        spans = max(0, min(file.size() // _WORD - 1, data_bytes >> _SPAN_BITS))
+        size = int.from_bytes(file.read_at(_WORD * spans, _WORD), "little")
+    with closing(derived.open_existing(disk, blocks)) as file:
+        return min(size, file.size()), _WORD * (spans + 1)
+
+
 class BlockFile:
     """The blocks of one data file. Their files are first opened when they are needed.
 

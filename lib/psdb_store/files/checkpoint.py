@@ -222,8 +222,9 @@ class Checkpointer:
             await self._blocks.extend(captured.c, captured.unsaved, captured.appended_at)
             await self._make_evictable(captured.c, captured.unsaved)
         await self._remove(capture.discarded)
-        await self._blocks.remove_unused()
-        await pager.remove_unused(catalog.all(), {one.uuid for one in capture.collections})
+        if not self._pins:  # a snapshot includes derived files
+            await self._blocks.remove_unused()
+            await pager.remove_unused(catalog.all(), {one.uuid for one in capture.collections})
         await self._log_reader.trim(self.position.index)
 
     async def _record_position(self) -> None:

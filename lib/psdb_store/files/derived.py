@@ -80,8 +80,7 @@ class DerivedFile:
             if self._unlinked is not None:
                 data = self._unlinked.read_at(start, end - start)
             else:
-                with closing(_open(self._disk, self.path)) as file:
-                    data = file.read_at(start, end - start)
+                data = read_part(self._disk, self.path, start, end - start)
         except OSError as error:
             raise DerivedFileError(self.path, str(error)) from error
         if xxh3_64_intdigest(data) != self._checksums[number]:
@@ -91,14 +90,20 @@ class DerivedFile:
     def hold_open(self) -> None:
         """Keep the file readable after its removal, for as long as this object is in use."""
         with suppress(OSError):
-            self._unlinked = _open(self._disk, self.path)
+            self._unlinked = open_existing(self._disk, self.path)
             weakref.finalize(self, self._unlinked.close)
 
 
-def _open(disk: Disk, path: str) -> DiskFile:
+def open_existing(disk: Disk, path: str) -> DiskFile:
     if not disk.exists(path):  # `open` would create it
         raise FileNotFoundError("the file is missing")
     return disk.open(path)
+
+
+def read_part(disk: Disk, path: str, offset: int, size_bytes: int) -> bytes:
+    """Read bytes of any file without verifying them. Raises OSError."""
+    with closing(open_existing(disk, path)) as file:
+        return file.read_at(offset, size_bytes)
 
 
 def write_derived(
@@ -129,13 +134,15 @@ def write_derived(
     return DerivedFile(disk, path, table, encoded)
 
 
-def open_derived(disk: Disk, path: str, identity: str, checksum: int | None = None) -> DerivedFile:
-    """Verify a file's table, identity and size, and its checksum if given. Pages are not read.
+def open_derived(
+    disk: Disk, path: str, identity: str | None, checksum: int | None = None
+) -> DerivedFile:
+    """Verify a file's table and size, and its identity and checksum if given. Pages are not read.
 
     Raises DerivedFileError.
     """
     try:
-        with closing(_open(disk, path)) as file:
+        with closing(open_existing(disk, path)) as file:
             size = file.size()
             preamble = file.read_at(0, _PREAMBLE.size).ljust(_PREAMBLE.size)
             magic, table_size, stated = _PREAMBLE.unpack(preamble)
@@ -147,7 +154,7 @@ def open_derived(disk: Disk, path: str, identity: str, checksum: int | None = No
         table = msgpack.decode(encoded, type=_Table)
     except (OSError, DecodeError) as error:
         raise DerivedFileError(path, str(error)) from error
-    if table.identity != identity or checksum not in (None, stated):
+    if identity not in (None, table.identity) or checksum not in (None, stated):
         raise DerivedFileError(path, "the file belongs to other data or to another version")
     if size != _PREAMBLE.size + table_size + sum(table.sizes):
         raise DerivedFileError(path, "the file is incomplete")

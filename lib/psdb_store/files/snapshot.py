@@ -19,9 +19,8 @@ from __future__ import annotations
 
 import asyncio
 import posixpath
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing
-from functools import partial
 from typing import Any, Final, TypeVar
 
 from msgspec import Struct
@@ -43,6 +42,7 @@ from psdb_store.files.manifest import (
     with_normalized_paths,
     without_data,
 )
+from psdb_store.files.snapshot_derived import IncomingDerived, derived_pieces
 from psdb_store.log.journal import THREAD as JOURNAL_THREAD
 from psdb_store.log.recovery import NEW_SUFFIX
 from psdb_store.log.segments import Position, first_segment, header_line
@@ -116,6 +116,12 @@ class PinnedSnapshot(Struct):
             raise
         return data
 
+    async def derived(self, piece_bytes: int) -> AsyncIterator[tuple[int, int, bytes]]:
+        """Yield the arguments of `IncomingSnapshot.write` for the derived files."""
+        disk, dbpath, first = self._engine.world.disk, self._engine.dbpath, len(self.files)
+        async for number, offset, data in derived_pieces(disk, dbpath, self.manifest, piece_bytes):
+            yield first + number, offset, data
+
     def release(self) -> None:
         """Allow checkpoints to remove the files and log segments that only this snapshot needs."""
         self._release()
@@ -171,16 +177,20 @@ class IncomingSnapshot:
                     Code.OPERATION_FAILED, f"the snapshot has an invalid path: {file['path']}"
                 )
         self.manifest["nextFile"] = next_file_number()
+        self._derived = IncomingDerived(self._disk, engine.dbpath, self.manifest)
         self._open: tuple[int, DiskFile] | None = None
 
     async def write(self, number: int, offset: int, data: bytes) -> None:
         """Write the next chunk of a file. Chunks must arrive in order."""
-        if not 0 <= number < len(self._files):
+        if not 0 <= number < len(self._files) + self._derived.count:
             raise MongoError(Code.BAD_VALUE, f"the snapshot has no file {number}")
         self._check_engine_open()
         await self._disk.submit(THREAD, lambda: self._write(number, offset, data))
 
     def _write(self, number: int, offset: int, data: bytes) -> None:
+        if number >= len(self._files):
+            self._derived.write(number - len(self._files), offset, data)
+            return
         if self._open is None:  # do not take the journal's space for a copy that cannot fit
             size = sum(file["bytes"] for file in self._files[number:])
             check_room(self._disk, self._engine.dbpath, size, is_optional=False)
@@ -217,6 +227,7 @@ class IncomingSnapshot:
         await self._disk.submit(THREAD, self._sync_directories)
         for file in self._files:
             await verify(self._disk, self._path(file), file, self._engine.options.block_bytes)
+        await self._disk.submit(THREAD, self._derived.verify)
 
     def _sync_directories(self) -> None:
         """Fsync every directory that contains a received file, and its ancestors, once each."""
@@ -243,6 +254,7 @@ class IncomingSnapshot:
         opened, self._open = self._open, None
         if opened is not None:
             opened[1].close()  # no fsync: it may be what failed
+        self._derived.remove()
         for file in self._files:
             if self._disk.exists(self._path(file)):
                 self._disk.remove(self._path(file))
@@ -253,7 +265,11 @@ class IncomingSnapshot:
         The old engine is closed, and its collections are marked as dropped so that their cursors
         fail.
         """
-        return await reopen(self._engine, partial(switch_manifest, self._engine, self.manifest))
+        return await reopen(self._engine, self._switch)
+
+    def _switch(self) -> None:
+        switch_manifest(self._engine, self.manifest)
+        self._derived.install()
 
 
 def switch_manifest(engine: Engine, manifest: dict[str, Any]) -> None:

@@ -8,6 +8,7 @@ whatever happens to the manifest. Its identity adds the version of the code that
 from __future__ import annotations
 
 import posixpath
+import re
 from array import array
 from collections.abc import Iterable
 from contextlib import closing
@@ -28,6 +29,7 @@ from psdb_store.pages.tree import Outline
 from psdb_world.ports import Disk
 
 DIRECTORY: Final = f"{derived.DIRECTORY}/collections"
+_PAGE_FILE: Final = re.compile(r"[0-9a-f]+-[0-9]+\.pages")
 _TAIL_BYTES: Final = 4096
 
 
@@ -133,17 +135,45 @@ def write_root(disk: Disk, name: str, identity: str, content: bytes, pages_path:
     disk.fsync_dir(directory)
 
 
+def _stored(disk: Disk, path: str, identity: str | None = None) -> _StoredRoot:
+    try:
+        return msgpack.decode(derived.open_derived(disk, path, identity).page(0), type=_StoredRoot)
+    except DecodeError as error:
+        raise DerivedFileError(path, str(error)) from error
+
+
+def page_file_of(disk: Disk, path: str) -> tuple[str, int]:
+    """Return the name and the length of a root's file of pages. Raises DerivedFileError."""
+    root = _stored(disk, path)
+    return posixpath.basename(root.file), root.size
+
+
+def verify_pages(disk: Disk, path: str, pages_path: str) -> str:
+    """Read all pages of a root from a file, and return the name that the file must have.
+
+    Raises DerivedFileError or OSError.
+    """
+    root = _stored(disk, path)
+    if not _PAGE_FILE.fullmatch(root.file):
+        raise DerivedFileError(path, "the name of its pages is invalid")
+    with closing(PageFile(derived.open_existing(disk, pages_path), pages_path)) as file:
+        for locations in (root.locations, *(tree.locations for tree in root.trees)):
+            for page in _pages(file, locations):
+                page.read()
+    return root.file
+
+
 def read_root(
     disk: Disk, files: PageFiles, dbpath: str, name: str, identity: str
 ) -> tuple[Root, PageFile]:
     """Return a stored root and the open file of its pages. Raises DerivedFileError."""
     path = f"{dbpath}/{DIRECTORY}/{name}"
     try:
-        root = msgpack.decode(derived.open_derived(disk, path, identity).page(0), type=_StoredRoot)
+        root = _stored(disk, path, identity)
         path = f"{dbpath}/{DIRECTORY}/{posixpath.basename(root.file)}"
         if not disk.exists(path) or (file := files.open(path)).size < root.size:
             raise DerivedFileError(path, "the file is missing or incomplete")
-    except (OSError, DecodeError) as error:
+    except OSError as error:
         raise DerivedFileError(path, str(error)) from error
     trees = [
         Outline(t.fences, array("I", t.counts), t.size_bytes, t.pending, _pages(file, t.locations))

@@ -133,6 +133,7 @@ class ReplicaSet(ReplicaSetState):
         driver.on_progress = self._on_progress
         driver.send = self.transport.send
         driver.on_snapshot = self.snapshots.send
+        driver.core.prefers_snapshot = self.snapshots.beats_replay
         driver.on_install = self._install
         lock = self.storage.fsync_lock
         driver.applies = lambda: (

@@ -1,9 +1,10 @@
-"""Snapshot transfer (initial sync) for a member that is too far behind to catch up from the log.
+"""Snapshot transfer (initial sync) for a member that is new, or too far behind to catch up.
 
 The primary pins its newest checkpoint and sends the files in acknowledged pieces. Neither side
 holds more than one piece in memory, and a slow receiver delays only its own transfer. Both sides
 verify every file against the manifest: a sender with damage heals (see `healing`), and a receiver
-removes a failed copy.
+removes a failed copy. The derived files follow if the receiver's replies ask for them, which those
+of earlier releases do not.
 
 If the connection breaks, the sender repeats the unacknowledged piece. The receiver finishes each
 piece even then, and answers a repetition with the first outcome.
@@ -38,6 +39,8 @@ PIECE_BYTES: Final = 1024 * 1024
 _REPLY_SECONDS: Final = 30.0
 _PAUSE_SECONDS: Final = 1.0
 """The delay before a failed transfer is retried."""
+TAKES_DERIVED: Final = "takesDerived"
+"""A field of the reply to a piece."""
 MANIFEST: Final = -1
 """The file number that identifies pieces of the manifest."""
 _END: Final = (2**63, 0)
@@ -63,6 +66,28 @@ class Snapshots:
             task.cancel()
 
     # -- sending ---------------------------------------------------------------------------------
+
+    def beats_replay(self, member_id: str) -> bool:
+        """Return whether an empty member should get a snapshot although the log is complete.
+
+        Replaying a short log is cheap, and gives the member the history for change streams. A
+        delayed member must not have the latest state, and the log is all that an arbiter stores.
+        """
+        driver, config = self._set.driver, self._set.config
+        row = None if config is None else config.by_member_id(member_id)
+        if driver is None or row is None or row.is_arbiter:
+            return False
+        engine = driver.engine
+        peer = next((one for one in driver.core.config.members if one.id == member_id), None)
+        has_config = engine.state.membership_at(engine.checkpointer.position.index) is not None
+        return (
+            peer is not None
+            and not peer.is_delayed
+            and not engine.damage.errors
+            # Otherwise a new checkpoint may be needed, and wait for this member's acknowledgment.
+            and (has_config or not peer.voter)
+            and engine.journal.size_bytes - engine.schedule.log_bytes > engine.options.replay_bytes
+        )
 
     def send(self, member_id: str) -> None:
         """Start sending a snapshot to a member, unless a transfer to it is running."""
@@ -104,12 +129,14 @@ class Snapshots:
         number = self._set.world.random.below(2**31)  # a counter would repeat after a restart
         check = partial(self._check_wanted, term, member_id, host)
 
-        async def request(command: Document) -> None:
+        async def request(command: Document) -> Document:
             command["from"] = driver.engine.member.id
-            await self._transport.peers.transfer(host, member_id, command, _REPLY_SECONDS, check)
+            return await self._transport.peers.transfer(
+                host, member_id, command, _REPLY_SECONDS, check
+            )
 
-        async def piece(file: int, offset: int, data: bytes) -> None:
-            await request(
+        async def piece(file: int, offset: int, data: bytes) -> Document:
+            return await request(
                 {"_replSetSnapshot": number, "file": file, "offset": offset, "data": Binary(data)}
             )
 
@@ -122,10 +149,13 @@ class Snapshots:
             pinned.omit_data()
         try:
             for offset in range(0, len(pinned.line), PIECE_BYTES):
-                await piece(MANIFEST, offset, pinned.line[offset : offset + PIECE_BYTES])
+                reply = await piece(MANIFEST, offset, pinned.line[offset : offset + PIECE_BYTES])
             for place, file in enumerate(pinned.files):
                 for offset in range(0, file["bytes"], PIECE_BYTES):
                     await piece(place, offset, await pinned.read(file, offset, PIECE_BYTES))
+            if reply.get(TAKES_DERIVED):
+                async for part in pinned.derived(PIECE_BYTES):
+                    await piece(*part)
             message = self._message(member_id, pinned)
             await request({"_replSetSnapshotEnd": number, "m": to_fields(message)})
         finally:

@@ -47,11 +47,11 @@ class Node:
         self.member: Member
         self._client: AsyncMongoClient[dict[str, Any]] | None = None
 
-    async def start(self) -> None:
+    async def start(self, store: StoreOptions = OPTIONS) -> None:
         world = real_world()
         options = {"replication": {"replSetName": "rs0"}, "net": {"bindIp": "127.0.0.1"}}
         self.member = Member(world, MEMBER_COMMANDS, options, str(self.directory))
-        self.member.storage.options = OPTIONS
+        self.member.storage.options = store
         await self.member.start()
         server = Server(world, self.member.handle)
         self.member.server = server
@@ -134,6 +134,52 @@ def test_a_member_without_its_log_catches_up_by_files_under_writes(tmp_path: Pat
         await _write(nodes[0], 900, 910)
         await _until(lambda: _reached(nodes[2], 910))
         assert nodes[0].member.engine.journal.end == nodes[2].member.engine.journal.end
+        for node in reversed(nodes):
+            await node.stop()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("replay_bytes", "row", "gets_snapshot"),
+    [
+        (1000, {}, True),
+        (10**7, {}, False),
+        (1000, {"arbiterOnly": True}, False),
+        (1000, {"priority": 0, "votes": 0, "secondaryDelaySecs": 1}, False),
+    ],
+    ids=["long log", "short log", "arbiter", "delayed"],
+)
+def test_a_new_member_skips_a_long_log(tmp_path, replay_bytes, row, gets_snapshot) -> None:
+    rebuilt = []
+    store = msgspec.structs.replace(
+        OPTIONS,
+        oplog_bytes=10**9,
+        replay_bytes=replay_bytes,
+        on_loading=lambda *at: rebuilt.append(at),
+    )
+
+    async def main() -> None:
+        nodes = primary, new = [Node(tmp_path / str(port), port) for port in free_ports(2)]
+        for node in nodes:
+            await node.start(store)
+        admin, rows = primary.client.admin, [{"_id": 0, "host": primary.host}]
+        await admin.command("replSetInitiate", {"_id": "rs0", "members": rows})
+        await _until(lambda: _is_primary(primary))
+        await admin.command("setDefaultRWConcern", defaultWriteConcern={"w": 1})
+        await _write_batches(primary, 0, 200)
+        await primary.member.engine.checkpoint()
+        config = (await admin.command("replSetGetConfig"))["config"]
+        config["members"].append({"_id": 1, "host": new.host, **row})
+        await admin.command("replSetReconfig", config | {"version": config["version"] + 1})
+        await _write(primary, 200, 210)
+
+        async def has_log() -> bool:
+            return new.member.engine.log_end == primary.member.engine.log_end
+
+        await _until(has_log if "arbiterOnly" in row else lambda: _reached(new, 210))
+        assert (new.member.engine.journal.first_index > 1) == gets_snapshot
+        assert all(total < 200 for _, total in rebuilt)
         for node in reversed(nodes):
             await node.stop()
 

@@ -13,12 +13,15 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.engine import Engine
 from psdb_store.files import snapshot
+from psdb_store.indexes import key_version
 from psdb_store.log.lines import PREFIX_BYTES, seal
+from psdb_store.maintenance import compact
 from psdb_world.ports import World
 from support.simdisk import SimDisk
 from support.slices import sample
-from support.store_kit import DBPATH, check_consistent, open_engine, run, state_of
+from support.store_kit import DBPATH, check_consistent, open_engine, put, run, state_of
 from support.store_workload import INDEXES, Workload
+from support.typed_documents import typed_fields
 
 
 async def _leader(world: World, seed: int) -> Engine:
@@ -202,5 +205,40 @@ def test_evicted_results_are_part_of_the_snapshot() -> None:
         installed = await (await _received(leader, engine)).install()
         record = installed.sessions.get(lsid)
         assert (record.results_in_range(0, 0), record.own_runs) == ({0: result}, [])
+
+    run(main, SimDisk())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["none", "root", "pages", "blocks", "offsets", "key version"])
+def test_derived_files_accompany_a_snapshot_and_are_used_if_intact(fault, monkeypatch) -> None:
+    async def main(world: World) -> None:
+        paged = {"eager_documents": 0, "unpaged_ratio": 0, "cache_bytes": 0}
+        leader = await open_engine(world, **paged)
+        c = await leader.create_collection("d", "c", {})
+        await leader.create_index(c, INDEXES[0])
+        await put(leader, c, *({"_id": n, "n": n % 7, **typed_fields(n)} for n in range(30)))
+        await put(leader, c, {"_id": 30, "long": "x" * 9000})
+        await leader.checkpoint()
+        state, pinned, rebuilt = state_of(leader), await snapshot.pin(leader), []
+        await put(leader, c, {"_id": 31, "long": "x" * 9000})
+        await leader.checkpoint()  # extends the pinned files
+        await compact(leader, c)  # replaces them
+        other = msgspec.structs.replace(world, disk=SimDisk())
+        engine = await open_engine(other, **paged, on_loading=lambda *at: rebuilt.append(at))
+        incoming = snapshot.IncomingSnapshot(engine, pinned.line)
+        await incoming.write(0, 0, await pinned.read(pinned.files[0], 0, 10**6))
+        async for number, offset, data in pinned.derived(700):
+            is_damaged = fault == ["root", "pages", "blocks", "offsets"][number - 1]
+            await incoming.write(number, offset, data[::-1] if is_damaged else data)
+        await incoming.finish()
+        if fault == "key version":
+            monkeypatch.setattr(key_version, "FORMAT", 0)
+        installed = await incoming.install()
+        assert state_of(installed) == state
+        check_consistent(installed)
+        assert bool(rebuilt) == (fault in ("root", "pages", "key version"))
+        assert bool(installed.record_cache.conversions) == (fault in ("blocks", "offsets"))
+        assert not [path for path in other.disk.files() if "/incoming/" in path]
 
     run(main, SimDisk())

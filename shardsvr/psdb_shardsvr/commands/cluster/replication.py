@@ -25,6 +25,7 @@ from psdb_shardsvr.replication import (
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.heartbeats import describe
 from psdb_shardsvr.replication.replica_set import ReplicaSet
+from psdb_shardsvr.replication.snapshots import TAKES_DERIVED
 from psdb_shardsvr.replication.states import REMOVED
 from psdb_shardsvr.replication.transport import parts_of
 from psdb_store.log.hard_state import OPLOG_BYTES
@@ -96,7 +97,7 @@ async def snapshot_piece(request: Request[Member]) -> Reply:
     await replica_set_of(request).snapshots.take(
         args["from"], args["_replSetSnapshot"], args["file"], args["offset"], bytes(args["data"])
     )
-    return {}
+    return {TAKES_DERIVED: True}
 
 
 async def snapshot_end(request: Request[Member]) -> Reply:
