@@ -10,7 +10,7 @@ Only whole spans have a block, so blocks never change and their files are append
 
 | File | Content |
 |---|---|
-| `.blocks` | For each span with a line: an XXH3 checksum, and the map in MessagePack and Snappy |
+| `.blocks` | For each span with a line: an XXH3 checksum, and the map in MessagePack and LZ4 |
 | `.offsets` | 0, and then the offset at which each span's block ends, in 8 bytes each |
 
 Blocks are never trusted. After any fault all blocks of the data file count as lost, readers use
@@ -135,7 +135,7 @@ class BlockFile:
         if not 0 <= size <= min(self._size - base, _READ_BYTES_MAX):
             raise DerivedFileError(self.paths[1], "an offset is damaged")
         data = memoryview(self._cache.file(self.paths[0]).read_at(base, size))
-        decompress = libraries.cramjam.snappy.decompress_raw
+        decompress = libraries.cramjam.lz4.decompress_block
         for start, stop in pairwise(offsets):
             if start != stop:
                 at = start - base + _WORD
@@ -147,7 +147,15 @@ class BlockFile:
                 found |= _decode(decompress(block))
         return found
 
-    def read(self, entries: list[int], start: int) -> list[bytes]:
+    def _cached(self, span: int, wanted: int) -> dict[int, bytes]:
+        """Return a block, and cache it if it has more than the `wanted` number of documents."""
+        key = self, span
+        if (found := self._cache.blocks.get(key)) is None:
+            if len(found := self._blocks(span, span + 1)) > wanted:
+                self._cache.keep_block(key, found)
+        return found
+
+    def read(self, entries: list[int], start: int, *, caches: bool = True) -> list[bytes]:
         """Return the BSON for sorted entries from `start` on, as far as a few blocks have it.
 
         The result is empty if the first entry has no block.
@@ -160,7 +168,9 @@ class BlockFile:
                 while stop < count and entries[stop] >> shift == end < spans and left:
                     end, left = end + 1, left - 1
                     stop = bisect_left(entries, end << shift, stop + 1)
-                raws += map(self._blocks(first, end).__getitem__, entries[start:stop])
+                is_lookup = caches and end == first + 1
+                found = self._cached(first, stop - start) if is_lookup else self._blocks(first, end)
+                raws += map(found.__getitem__, entries[start:stop])
                 start, left = stop, left - (len(raws[-1]) >> _SPAN_BITS)
         except KeyError:
             self.lose("the blocks were made from other lines")
@@ -173,7 +183,7 @@ class BlockFile:
     def read_all(self, entries: list[int]) -> list[bytes]:
         """Return the BSON for sorted entries, with an empty string where no block has it."""
         raws: list[bytes] = []
-        while more := self.read(entries, len(raws)):
+        while more := self.read(entries, len(raws), caches=False):
             raws += more
         return raws + [b""] * (len(entries) - len(raws))
 
@@ -188,6 +198,8 @@ class BlockFile:
 
     def close(self) -> None:
         """Stop using the files, so that they can be removed or written from their beginning."""
+        if self._spans:
+            self._cache.forget_blocks()
         self._is_open, self._spans, self._size = True, 0, 0
         self.losses += 1
         for path in self.paths:
@@ -234,7 +246,7 @@ class BlockWriter:
         if span <= self._span:
             return
         if self._content:
-            block = memoryview(libraries.cramjam.snappy.compress_raw(msgpack.encode(self._content)))
+            block = memoryview(libraries.cramjam.lz4.compress_block(msgpack.encode(self._content)))
             self._buffer += xxh3_64_digest(block, _FORMAT)
             self._buffer += block
         end = self._sizes[0] + len(self._buffer)

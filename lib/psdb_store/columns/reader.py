@@ -196,6 +196,11 @@ class ColumnReader:
         return documents
 
 
+def with_fields(raws: list[bytes], names: list[str]) -> list[bytes] | None:
+    """Return plain documents with only some top-level fields, or None if that is unsupported."""
+    return attempt(project, raws, dict.fromkeys(names))
+
+
 def _is_small(collection: Collection) -> bool:
     """Return whether all decoded documents fit in a quarter of their cache, for a scan to fill."""
     return 4 * collection.data_size_bytes <= DOCUMENT_CACHE.bytes_max

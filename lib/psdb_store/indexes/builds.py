@@ -15,6 +15,7 @@ from typing import Final, TypeAlias, cast
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode_all_plain
 from psdb_base.errors import Code, MongoError
+from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import (
     LONG_SCAN_BYTES,
@@ -26,6 +27,7 @@ from psdb_base.scheduling.pausing import (
     yield_point,
 )
 from psdb_query.bounds.ranges import PREFIX_END
+from psdb_store import columns
 from psdb_store.indexes.btree import EntrySorter
 from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import checked_keys
@@ -42,7 +44,8 @@ costs more than scanning a document.
 _QUIET_BATCHES: Final = 3
 """After this many batches without any write, an ordinary index is built in larger steps."""
 _SCAN_SHARE: Final = 0.7
-_EXCERPT_DIVISOR: Final = 6
+_VECTORIZED_MIN: Final = 64
+_EXCERPT_DIVISOR: Final = 24
 """A paged collection is scanned in larger pieces, because only the indexed fields are decoded."""
 Progress: TypeAlias = Callable[[int, int], None] | None
 """Called with (records done, total). An exception that it raises aborts the build."""
@@ -164,7 +167,9 @@ def _documents(
 
 def _short_documents(raws: list[bytes], fields: list[str] | None) -> list[Document] | None:
     """Decode at least `fields` of plain documents, or return None if that needs pause points."""
-    raws = narrowed(raws, fields)
+    is_vectorized = len(raws) >= _VECTORIZED_MIN and has_numpy()
+    selected = columns.reader.with_fields(raws, fields) if fields and is_vectorized else None
+    raws = selected or narrowed(raws, fields)
     return decode_all_plain(raws) if max(map(len, raws), default=0) < LONG_SCAN_BYTES else None
 
 

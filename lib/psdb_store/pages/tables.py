@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from functools import reduce
-from itertools import compress
-from operator import or_
+from itertools import compress, repeat
+from operator import and_, or_
 from sys import getrefcount
 from typing import Any, Final
 from weakref import WeakSet
@@ -76,6 +76,25 @@ class PagedRecords(MutableMapping[int, Record]):
         found += self._create({rid: entry for rid, entry in pairs if entry})
         return list(filter(None, map(loaded.get, rids)))
 
+    def read_all(self, rids: Sequence[int]) -> list[Record]:
+        """Like `get_all`, for a caller that needs their BSON.
+
+        A run of records that are all on disk is read at once, without first being evicted records.
+        """
+        cached_file = self._cached_file
+        if rids and self.loaded.keys().isdisjoint(rids) and self.gone.isdisjoint(rids):
+            entries = cached_file.directory.get_all(rids := list(rids))
+            if all(entries) and cached_file.is_one_batch(entries):
+                records = cached_file.load(rids, self.timestamps.of(rids), entries)
+                self._add(rids, records, entries)
+                return records
+        return self.get_all(rids)
+
+    def _add(self, rids: list[int], records: list[Record], entries: Iterable[int]) -> None:
+        for record in compress(records, map(and_, entries, repeat(IS_EXACT))):
+            record.doc = NOT_PLAIN
+        self.loaded.update(zip(rids, records, strict=True))
+
     def existing(self, rids: Sequence[int]) -> list[int]:
         """Return the ids of those records that exist, without creating any."""
         loaded, gone = self.loaded, self.gone
@@ -136,10 +155,7 @@ class PagedRecords(MutableMapping[int, Record]):
     def _create(self, entries: dict[int, int]) -> list[Record]:
         rids = list(entries)
         records = evicted_records(rids, self.timestamps.of(rids), self._cached_file)
-        for record, entry in zip(records, entries.values(), strict=True):
-            if entry & IS_EXACT:
-                record.doc = NOT_PLAIN
-        self.loaded.update(zip(rids, records, strict=True))
+        self._add(rids, records, entries.values())
         self._note_evicted(rids)
         return records
 

@@ -41,6 +41,8 @@ class Timestamps:
 
     def of(self, rids: list[int]) -> list[int]:
         groups, base = self._groups, self.base
+        if not groups:
+            return [base] * len(rids)
         return [
             (group[rid % _GROUP_RECORDS] or base)
             if (group := groups.get(rid // _GROUP_RECORDS))

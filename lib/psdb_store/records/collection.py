@@ -238,6 +238,11 @@ class Collection:
             return records.get_all(rids)
         return list(filter(None, map(records.get, rids)))
 
+    def read_all(self, rids: Sequence[int]) -> list[Record]:
+        """Like `get_all` for distinct ids, and faster if `warm` follows."""
+        records = self.records
+        return records.read_all(rids) if type(records) is PagedRecords else self.get_all(rids)
+
     def records_of(self, rids: Iterator[int], expected: int) -> Iterator[Record]:
         """Iterate over existing records, of which the caller takes up to about `expected`."""
         records = self.records
@@ -259,7 +264,7 @@ class Collection:
             # and queues.
             after = self._first_rid - 1
         for rids in self.rid_slices(after, limit, reverse=reverse):
-            found += self.get_all(rids)
+            found += self.get_all(rids) if found else self.read_all(rids)
             if len(found) >= limit:
                 found = found[:limit]
                 break

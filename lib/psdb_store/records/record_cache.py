@@ -30,7 +30,7 @@ from psdb_store.errors import StorageDamagedError
 from psdb_store.files.damage import Damage
 from psdb_store.files.data_file import parse_lines
 from psdb_store.files.document_json import raws_of_plain, read_document
-from psdb_store.files.line_reader import LineReader
+from psdb_store.files.line_reader import OFFSET_SHIFT, LineReader
 from psdb_store.pages.directory import PAGE_RECORDS, Directory
 from psdb_store.pages.store import PageCache
 from psdb_store.records.record import EvictedRecord, Record
@@ -53,6 +53,7 @@ class RecordCache:
         damage: The files that are known to be damaged.
         pages: The pages of indexes and record directories.
         on_superseded: Receives the memory of each checkpointed record that is changed.
+        blocks: The blocks that lookups have decompressed. They only take memory that is spare.
         on_blocks_lost: Receives the path of blocks that have a fault, and the reason.
         uses_blocks: Returns whether reads may use blocks.
         conversions: Number of records read back from JSON.
@@ -72,6 +73,8 @@ class RecordCache:
         self.resident_bytes = self.resident_count = 0
         self.on_blocks_lost: Callable[[str, str], None] = lambda _path, _reason: None
         self.uses_blocks: Callable[[], bool] = lambda: True
+        self.blocks: dict[object, dict[int, bytes]] = {}
+        self._block_bytes = 0
         self.reads = self.conversions = 0
         self.evictions = 0
         self._cached_files: dict[int, CachedFile] = {}
@@ -91,7 +94,7 @@ class RecordCache:
 
     @property
     def used_bytes(self) -> int:
-        return self.resident_bytes + self.resident_count * RECORD_BYTES
+        return self.resident_bytes + self.resident_count * RECORD_BYTES + self._block_bytes
 
     @property
     def has_room(self) -> bool:
@@ -107,7 +110,18 @@ class RecordCache:
         self.budget.update()
         self._evict(wanted)
 
+    def keep_block(self, key: object, block: dict[int, bytes]) -> None:
+        """Cache a block while the records use less than half of their memory."""
+        if 2 * self.used_bytes < self._bytes_max:
+            self.blocks[key] = block
+            self._block_bytes += sum(map(len, block.values())) + len(block) * RECORD_BYTES
+
+    def forget_blocks(self) -> None:
+        self.blocks, self._block_bytes = {}, 0
+
     def _evict(self, wanted: int) -> None:
+        if self.blocks and self.used_bytes + wanted > self._bytes_max:
+            self.forget_blocks()
         while self.resident_bytes and (over := self.used_bytes + wanted - self._bytes_max) > 0:
             cached_file = max(self._cached_files.values(), key=_resident_bytes)
             if not cached_file.evict(max(over, self.budget.step_bytes // 2)):
@@ -289,8 +303,22 @@ class CachedFile:
 
     def read_back(self, record: Record) -> bytes:
         """Make an evicted record resident and return its BSON."""
-        self.read_back_all([record])
-        return record.raw
+        (raws,) = self._read([self.directory.get(record.rid)])
+        self._cache.make_room(len(raws[0]) + RECORD_BYTES)
+        self._restore([record], raws)
+        return raws[0]
+
+    def load(self, rids: list[int], stamps: list[int], entries: list[int]) -> list[Record]:
+        """Create resident records with these timestamps, for lines that have no `Record` yet."""
+        raws, none = self.raws(entries), repeat(None)
+        self._cache.make_room((size := sum(map(len, raws))) + len(raws) * RECORD_BYTES)
+        records = list(map(Record, rids, raws, stamps, none, none, repeat(self)))
+        self._note_resident(records, size)
+        return records
+
+    def is_one_batch(self, entries: list[int]) -> bool:
+        """Return whether the lines of entries are so close together that all fit in memory."""
+        return max(entries) - min(entries) >> OFFSET_SHIFT < _BATCH_BYTES
 
     def read_back_all(self, records: list[Record]) -> None:
         """Make the evicted ones among these records resident."""
@@ -377,11 +405,14 @@ class CachedFile:
         for record, raw in zip(records, raws, strict=True):
             record.raw = raw
             record.__class__ = Record
+        self._note_resident(records, total)
+        return total
+
+    def _note_resident(self, records: list[Record], total: int) -> None:
         self._resident += records
         self.evicted_count -= len(records)
         self.evicted_bytes -= total
         self._account(total, len(records))
-        return total
 
 
 @pausable

@@ -38,7 +38,7 @@ async def records_in(
         if not rids:
             return
         while True:
-            records = collection.get_all(rids)
+            records = collection.read_all(rids)
             collection.warm(records)
             records, rest, weight = _first_slice(records)
             yield records
