@@ -6,7 +6,7 @@ reads the records and each index once, and looks up only the keys of the records
 
 from __future__ import annotations
 
-from collections import defaultdict
+from array import array
 from itertools import repeat
 from typing import Final
 
@@ -21,7 +21,7 @@ class KeyChecksums:
     """An entry that is added twice, for its record and for its index, cancels out."""
 
     def __init__(self) -> None:
-        self._sums = defaultdict[int, int](int)
+        self._sums = array("q", [0]) * _GROUPS
         self._suspects: set[int] = set()
 
     @pausable
@@ -42,7 +42,7 @@ class KeyChecksums:
 
     @property
     def has_suspects(self) -> bool:
-        return bool(self._suspects) or any(self._sums.values())
+        return bool(self._suspects) or self._sums != array("q", [0]) * _GROUPS
 
     def is_suspect(self, rid: int) -> bool:
-        return rid % _GROUPS in self._suspects or bool(self._sums.get(rid % _GROUPS))
+        return rid % _GROUPS in self._suspects or bool(self._sums[rid % _GROUPS])

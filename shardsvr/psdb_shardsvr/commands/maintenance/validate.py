@@ -43,6 +43,8 @@ _ERRORS_MAX: Final = 20
 """The maximum number of errors of one kind that are reported individually."""
 _CACHED_KEYS_MIN: Final = 32
 _BATCH_BYTES: Final = 64 * 1024
+_ENTRIES_PER_DOCUMENT: Final = 4
+"""This many index entries cost no more to check than one document."""
 _Entries: TypeAlias = list[bytes]
 
 _INCOMPATIBLE: Final = (
@@ -177,8 +179,8 @@ class Validation:
     async def _each_batch_of_entries(
         self, index: Index, check: Callable[[Index, _Entries], None]
     ) -> None:
-        last = b""
-        while self._live(index.name) and (entries := index.entries_after(last, YIELD_DOCUMENTS)):
+        last, limit = b"", _ENTRIES_PER_DOCUMENT * YIELD_DOCUMENTS
+        while self._live(index.name) and (entries := index.entries_after(last, limit)):
             if index.unique:
                 self._suspect_duplicates([last, *entries] if last else entries)
             last = entries[-1]
@@ -186,6 +188,8 @@ class Validation:
             await self._checkpoint(len(entries))
 
     def _suspect_duplicates(self, entries: _Entries) -> None:
+        if len({entry[:-8] for entry in entries}) == len(entries):
+            return
         for pair in pairwise(entries):
             if pair[0][:-8] == pair[1][:-8]:
                 for rid in rids_of(list(pair)):
