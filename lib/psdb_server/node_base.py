@@ -80,7 +80,7 @@ class NodeBase:
         self.clock = HybridClock(world.clock)
         self.clock.tick()  # clients must never see the null time
         self.parameters = Parameters(settings_at_start(options))
-        self.optimizations = Optimizations(self.parameters.values)
+        self.optimizations = Optimizations(self.parameters.values, self.parameters.version)
         self.parameters.values |= _security_modes(world)
         verbosity.apply(self.parameters[COMPONENTS], world.log)
         self.operations = Operations(world.clock, self.optimizations)

@@ -12,6 +12,7 @@ from typing import Any, Final, Literal, TypeAlias
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query.switches import QUERY_OPTIMIZATIONS
 
 DISABLED: Final = "disabledOptimizations"
@@ -50,11 +51,16 @@ SWITCHES: Final[tuple[str, ...]] = (*OPTIMIZATIONS, *QUERY_OPTIMIZATIONS)
 
 
 class Optimizations:
-    """The optimizations of one node, given the current values of its parameters."""
+    """The optimizations of one node, given the current values of its parameters.
 
-    __slots__ = ("_parameters", "_uses")
+    Attributes:
+        version: The version of MongoDB whose answers they must give.
+    """
 
-    def __init__(self, parameters: Mapping[str, Any]) -> None:
+    __slots__ = ("_parameters", "_uses", "version")
+
+    def __init__(self, parameters: Mapping[str, Any], version: Version = LATEST) -> None:
+        self.version = version
         self._parameters = parameters
         self._uses = dict.fromkeys(SWITCHES, 0)
 

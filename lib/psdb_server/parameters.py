@@ -16,15 +16,13 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import truthy
 from psdb_server.arguments.numbers import coerced, is_number
 from psdb_server.diagnostics import verbosity
-from psdb_server.optimizations import DISABLED, SWITCHES
+from psdb_server.optimizations import SWITCHES
 from psdb_server.parameter_table import PARAMETERS, Parameter
 
 __all__ = ["PARAMETERS", "Parameter", "Parameters", "check_names"]
 
 LOG_LEVEL: Final = "logLevel"
 COMPONENTS: Final = "logComponentVerbosity"
-_ONLY_FOR_LATEST: Final = ("fastPath", "preparedStatements", "vectorized")
-"""These optimizations bypass the code that knows the older versions of MongoDB."""
 
 
 def _failed(name: str, error: ValueError) -> MongoError:
@@ -212,7 +210,6 @@ class Parameters:
         except ValueError as error:
             raise _failed(mongodb_versions.PARAMETER, error) from None
         self.values["featureCompatibilityVersion"] = {"version": str(self.version)}
-        self._set(DISABLED, self.values[DISABLED], "startup")
 
     def __getitem__(self, name: str) -> Any:
         return self.values[name]
@@ -240,8 +237,6 @@ class Parameters:
         checked = KINDS[row.kind](name, value, old)
         if row.kind in _BOUNDED:
             _check_bounds(name, row, checked)
-        if name == DISABLED and self.version < mongodb_versions.LATEST:
-            checked = sorted({*checked, *_ONLY_FOR_LATEST})
         self.values[name] = checked
         # `logLevel` and the root of `logComponentVerbosity` are the same setting.
         if name == LOG_LEVEL:

@@ -143,7 +143,7 @@ class Member(Node):
             world.scan_report,
         )
         self.catalog = LocalCatalog(self.storage, self.tasks)
-        self.validators = Validators(world.log, self.contexts.env)
+        self.validators = Validators(world.log, self.contexts.env, self.parameters.version)
         self.fsync_lock = self.storage.fsync_lock
         profiling: Document = options.get("operationProfiling", {})
         self.profiler = Profiler(PROFILING_MODES.index(profiling.get("mode", "off")))

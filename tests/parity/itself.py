@@ -32,6 +32,8 @@ ROTATION = (
     *("bulk", "queries", "writes", "pipelines", "bulk", "constraints", "expressions", "pipelines"),
     *("output-stages", "text-and-geo", "queries", "transactions", "change-streams"),
 )
+VERSIONS = ("8.3", "7.0", "8.3", "8.0")
+"""The selected version of MongoDB in consecutive rotations."""
 ALWAYS_SHARDED = (7, 10)
 """The positions in the rotation that always run through a router: pipelines and queries."""
 OF_ROUTER = ("plainMerges", "preparedStatements", "requestTemplates")
@@ -48,7 +50,8 @@ def compare(seed, uses):
     sharded = rng.random() < 0.2 or seed % len(ROTATION) in ALWAYS_SHARDED
     batch = generate(area, f"itself{seed}", sharded=sharded, areas=AREAS | OWN_AREAS)
     cases = [_watched(case) if area in WATCHED and not sharded else case for case in batch.cases]
-    parameters = {"disabledOptimizations": sorted(OPTIMIZATIONS)}
+    selected = {"mongodbVersion": VERSIONS[seed // len(ROTATION) % len(VERSIONS)]}
+    parameters = {"disabledOptimizations": sorted(OPTIMIZATIONS), **selected}
     with simulated(sharded=sharded, parameters=parameters) as reference:
         try:
             expected = [_run(*reference, batch, case) for case in cases]
@@ -57,6 +60,7 @@ def compare(seed, uses):
     parameters = {
         "disabledOptimizations": rng.sample(sorted(OPTIMIZATIONS), rng.choice([0, 0, 0, 2])),
         SORT_MEMORY: rng.choice([1000, 10**8]) if area == "queries" else 10**8,
+        **selected,
     }
     options = {"parameters": parameters, "store_options": draw_store_options(rng)}
     differences = []

@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import (
     DATE,
@@ -87,6 +88,8 @@ def sort_numbers(values: Column, bounds: Bounds) -> Floats:
     require(values.kinds <= (NUMBERS if bounds.unit is None else {DATE}))
     numbers = values.doubles()
     require((np.abs(numbers) < EXACT_MAX).all())
+    if bounds.unit is not None and Former.LOST_SECOND.applies(bounds.version):
+        require((numbers >= 0).all())
     return numbers
 
 

@@ -76,6 +76,7 @@ class Expr(Struct, frozen=True):
         function: Computes the result from the values of the operands, if that is possible.
         uncounted: The nodes of the tree whose evaluation counts no steps toward a pause.
         has_collation: Whether the operator was compiled with a collation.
+        version: The version of MongoDB whose answers the operator gives.
     """
 
     evaluate: Evaluate
@@ -90,6 +91,7 @@ class Expr(Struct, frozen=True):
     function: Callable[..., Any] | None = None
     uncounted: int = 1
     has_collation: bool = False
+    version: Version = LATEST
 
 
 class Operator(Struct, frozen=True):
@@ -125,7 +127,11 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
                 expr = operator.compile(argument, ctx)
                 if expr.operands and not expr.operator:  # otherwise it reduced to an operand
                     expr = replace(
-                        expr, operator=name, argument=argument, has_collation=bool(ctx.collation)
+                        expr,
+                        operator=name,
+                        argument=argument,
+                        has_collation=bool(ctx.collation),
+                        version=ctx.version,
                     )
                 if not operator.folds:
                     expr = replace(expr, variables=expr.variables | {VOLATILE})

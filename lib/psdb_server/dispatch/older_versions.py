@@ -7,8 +7,9 @@ of a write are the exception: each fails by itself, so they are checked where th
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from psdb_base.documents import order
@@ -21,14 +22,17 @@ from psdb_base.version_errors import is_unavailable, unavailable
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression, split_path
 from psdb_query.filters.parse import parse_filter
+from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projections.parse import parse_projection
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.dispatch.command import Handler, Request
+from psdb_server.prepared.compiler import has_only_fields
 from psdb_wire.channel import LocalChannel
 from psdb_wire.states import PeerKind
 
 V8_0, V8_3 = Version.V8_0, Version.V8_3
+_NULL: Final = b"\x0a"
 _UNKNOWN_FIELD: Final = 40415
 _NOT_AN_OBJECT: Final = 10065
 
@@ -45,6 +49,11 @@ class Addition(NamedTuple):
     code: int = Code.COMMAND_NOT_FOUND
     path: str = ""
     value: object = MISSING
+
+    @property
+    def encoded_name(self) -> bytes:
+        """The last name of the path in BSON, after its type if only null is new."""
+        return _NULL * (self.value is None) + self.path.rpartition(".")[2].encode() + b"\0"
 
     def describe(self, command: str) -> str:
         feature = f"{command} with {self.path}" if self.path else command
@@ -108,13 +117,20 @@ _WITH_QUERIES: Final = frozenset(
 )  # fmt: skip
 
 
+@cache
+def newer_names(command: str, version: Version) -> re.Pattern[bytes] | None:
+    """Return a pattern that occurs in every message with a field that `ADDITIONS` restricts."""
+    rows = [row for row in ADDITIONS.get(command, ()) if row.since > version]
+    return re.compile(b"|".join(row.encoded_name for row in rows)) if rows else None
+
+
 def check_fields(request: Request) -> None:
     """Reject a newer command or field. Like other syntax errors, this aborts no transaction."""
     if (body := _clients_command(request)) is None:
         return
     name, version = next(iter(body)), request.node.parameters.version
     for row in (*ADDITIONS.get(name, ()), *GENERIC):
-        if row.since > version:
+        if row.since > version and row.encoded_name.lstrip(_NULL) in request.message.raw:
             path = (row.path or name).split(".")
             found = _values_at(body, path)
             if sequence := dict(request.message.sequences).get(path[0]):
@@ -205,10 +221,10 @@ def _queries_of(body: Document, db: str, ctx: CompileContext) -> Iterator[Callab
         others = body.keys() - GENERIC_FIELDS - {"$all", "$ownOps", "$truncateOps"}
         yield partial(parse_filter, {name: body[name] for name in sorted(others)}, ctx)
     for field in ("filter", "query", "validator"):
-        if type(body.get(field)) is dict:
+        if type(body.get(field)) is dict and not parameterize_simple(body[field]):
             yield partial(parse_filter, body[field], ctx)
     for field in ("projection", "fields"):
-        if type(body.get(field)) is dict:
+        if type(body.get(field)) is dict and not has_only_fields(body[field]):
             yield partial(parse_projection, body[field], ctx, find=True, has_filter=True)
     if "pipeline" in body:
         target = next(iter(body.values()))

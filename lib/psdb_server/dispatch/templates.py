@@ -30,8 +30,10 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.mongodb_versions import LATEST
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
+from psdb_server import dispatch
 from psdb_server.arguments.generic import REQUEST_FIELDS, parse_request_fields, parse_statement_ids
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import AUDIT_FIELD, Grants
@@ -129,6 +131,7 @@ class RequestTemplate:
         page: Its limit and skip, as far as they have placeholders. They are also in `body`.
         after: Its `afterClusterTime`, as an integer.
         has_request_fields: Whether it has any of the `REQUEST_FIELDS`.
+        newer_names: Finds the fields that the general path must check for `--mongodb-version`.
         send: Sends its reply at once, so that the client need not wait for the accounting.
         fast_path: The cached handler, or None if it has not been opened or has been invalidated.
     """
@@ -170,6 +173,7 @@ class RequestTemplate:
         "head",
         "lsid",
         "name",
+        "newer_names",
         "node",
         "ns",
         "page",
@@ -235,6 +239,10 @@ class RequestTemplate:
         if self.has_request_fields and not self._is_from_server:
             raise ValueError
         self.fast_path: FastPath | None = None
+        version = node.parameters.version
+        self.newer_names = (
+            None if version is LATEST else dispatch.older_versions.newer_names(self.name, version)
+        )
 
     def _compile_tail(self, raw: bytes, at: int, fields: list[tuple[str, int, int, int]]) -> None:
         """Compile the bytes after the varying fields to alternating constants and placeholders."""
@@ -506,6 +514,7 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
             if (
                 node.optimizations.allows("fastPath")
                 and not node.fail_points.active
+                and not (template.newer_names and template.newer_names.search(raw))
                 and (not template.has_request_fields or template.take_request_fields())
             ):
                 fast_path = template.fast_path = template.fast_path or node.open_fast_path(

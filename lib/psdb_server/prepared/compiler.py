@@ -70,6 +70,7 @@ class Compiler:
             context.collation,
             frozenset(context.variables),
             context.api_strict,
+            context.syntax,
             context.table_scans,
             context.skip_scans,
             context.vectorized,

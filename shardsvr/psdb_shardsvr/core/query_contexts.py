@@ -100,8 +100,14 @@ class QueryContexts:
 
         It accepts only what every client may run. See also `runs_quickly`.
         """
-        scripts, disabled = self._scripts(), self.optimizations.disabled
-        return CompileContext(collation, javascript=scripts, api_strict=True, disabled=disabled)
+        return CompileContext(
+            collation,
+            javascript=self._scripts(),
+            api_strict=True,
+            disabled=self.optimizations.disabled,
+            version=self._parameters.version,
+            syntax=self._parameters.version,
+        )
 
     @pausable
     def env(self, let: Document | None = None, op: Operation | None = None) -> Env:

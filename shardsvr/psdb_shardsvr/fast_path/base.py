@@ -312,7 +312,8 @@ class CollectionCommand(FastPathCommand):
             concern = template.read_concern if starts else None
             current = transactions.enter(lsid, number, concern, is_routed=self.routed is not None)
             work = current.work
-            if collection.changed_at <= work.view.at and not work.made:
+            is_restricted = collection.is_capped and work.reads_at_time  # in older versions
+            if collection.changed_at <= work.view.at and not (work.made or is_restricted):
                 if work.reads_at_time or not (starts or collection in work.touched):
                     context.versions.check_snapshot_time(collection, work.view.at)
                 elements = self.execute(work.state(collection), template, work)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, without_traceback
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query.context import DEFAULT_CONTEXT, Collation, CompileContext
 from psdb_query.filters import Filter, compile_filter
 
@@ -16,17 +17,21 @@ _TOTAL_OPERATORS: Final = frozenset(
 """The operators of an `$expr` that accept any values."""
 
 
-def context_of(collation: Collation | None) -> CompileContext:
+def context_of(collation: Collation | None, version: Version = LATEST) -> CompileContext:
     """Return the context for the parts of a statement that need no variables or scripts."""
-    return DEFAULT_CONTEXT if collation is None else CompileContext(collation)
+    if collation is None and version is LATEST:
+        return DEFAULT_CONTEXT
+    return CompileContext(collation, version=version)
 
 
-def cheap_filter(spec: Document, collation: Collation | None) -> Filter | None:
+def cheap_filter(
+    spec: Document, collation: Collation | None, version: Version = LATEST
+) -> Filter | None:
     """Compile a filter, or return None unless it is valid and cheap."""
     if not _is_short(spec):
         return None
     try:
-        compiled = compile_filter(spec, context_of(collation))
+        compiled = compile_filter(spec, context_of(collation, version))
     except MongoError as error:
         without_traceback(error)
         return None

@@ -278,7 +278,7 @@ def _of_choice(
     choice: IndexChoice, query: Query, shape: FilterShape, spec: Document
 ) -> LookupPlan | None:
     """Return the plan for a choice of indexes, if it serves the query for which it was made."""
-    chosen = cheap_filter(spec, query.collation)
+    chosen = cheap_filter(spec, query.collation, query.filter.context.version)
     if chosen is None or choice.scans(query.state, chosen) is None:
         return None
     index, others = next(iter(choice.indexes.values())), tuple([name for name, _ in shape])

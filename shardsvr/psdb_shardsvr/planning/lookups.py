@@ -14,6 +14,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_BYTES
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_query.bounds.ranges import is_point
 from psdb_query.context import Collation
@@ -319,14 +320,14 @@ def bind_lookup(
         return None
     if plan.index is None and (shape or wanted != ()) and collection.count > KEYS_MAX:
         return None
-    return _bound(state, plan, spec)
+    return _bound(state, plan, spec, op.optimizations.version)
 
 
-def _bound(state: State, plan: LookupPlan, spec: Document) -> Lookup | None:
+def _bound(state: State, plan: LookupPlan, spec: Document, version: Version) -> Lookup | None:
     """Return the lookup of a plan for a filter in normal form, or None if it has none."""
     others = None
     if plan.others:
-        others = cheap_filter({name: spec[name] for name in plan.others}, plan.collation)
+        others = cheap_filter({name: spec[name] for name in plan.others}, plan.collation, version)
         if others is None:
             return None
     scans: list[Scan] = []

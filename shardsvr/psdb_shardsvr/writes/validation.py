@@ -7,6 +7,7 @@ from weakref import WeakKeyDictionary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter, compile_filter
@@ -29,7 +30,8 @@ def complies(validator: Filter, document: Document, env: Env) -> bool:
 class Validators:
     """A cache of compiled validators, each valid until its collection's options change."""
 
-    def __init__(self, log: Logger, new_env: Callable[[], Env]) -> None:
+    def __init__(self, log: Logger, new_env: Callable[[], Env], version: Version) -> None:
+        self._version = version
         self._new_env = new_env
         self.log = log.bind(component="STORAGE")
         self._compiled: WeakKeyDictionary[Collection, tuple[Document, Filter]] = WeakKeyDictionary()
@@ -41,7 +43,7 @@ class Validators:
             return None
         known = self._compiled.get(collection)
         if known is None or known[0] is not spec:
-            context = CompileContext(collation=collection.collation)
+            context = CompileContext(collation=collection.collation, version=self._version)
             known = (spec, compile_filter(upgraded(spec), context))
             self._compiled[collection] = known
         return known[1]

@@ -9,11 +9,13 @@ from datetime import datetime
 import bson
 import pymongo
 import pytest
-from bson import Binary, MinKey, Regex
+from bson import Binary, DatetimeMS, MinKey, Regex
 from bson.raw_bson import RawBSONDocument
 
 import psdb
 from psdb.testing import ShardedCluster, Standalone
+from psdb_base.documents.values import UNDEFINED
+from psdb_base.encoding import bson_codec
 from support.errors import code_of
 from support.forking import run_psdb
 from support.servers import Launched, Server
@@ -262,3 +264,61 @@ def test_a_launcher_takes_the_version_from_the_environment(tmp_path, monkeypatch
     with Launched(["mongod", f"--dbpath={tmp_path}/d"], tmp_path / "d") as server:
         assert pymongo.MongoClient(server.uri).server_info()["version"] == "8.0.0"
         assert outcome(pymongo.MongoClient(server.uri).admin, {"getDefaultRWConcern": 1}) == 51300
+
+
+def in_window(function, field):
+    return {"$setWindowFields": {"sortBy": {field: 1}, "output": {"x": function}}}
+
+
+@pytest.mark.workload
+def test_optimizations_are_used_and_keep_the_answers_of_a_version(versioned):
+    _, db = versioned
+    values = [{"v": None}, {}, {"v": UNDEFINED}, {"v": 1}]
+    rows = [
+        {"_id": n, "k": n // 4, "at": DatetimeMS(700 * n - 9000), **values[n % 4]}
+        for n in range(1200)
+    ]
+    db.many.insert_many(RawBSONDocument(bson_codec.encode(row)) for row in rows)
+    db.many.create_index("k")
+    stages = [
+        {"$match": {"v": None}},
+        {"$match": {"v": {"$ne": None}}},
+        {"$set": {"x": {"$type": {"$mod": ["$_id", 2.0]}}}},
+        {"$set": {"x": {"$dateAdd": {"startDate": "$at", "unit": "hour", "amount": 1}}}},
+        {"$set": {"x": {"$dateToString": {"date": "$at", "timezone": "+01:00"}}}},
+        {"$set": {"x": {"$toString": ["$k"]}}},
+        {"$set": {"x": {"$sigmoid": "$k"}}},
+        *(in_window({"$rank": {}}, field) for field in "vk"),
+        in_window({"$sum": 1, "window": {"range": [-2, 2], "unit": "second"}}, "at"),
+    ]
+    statement = {"q": {"k": 1}, "u": {"$set": {"k": 1}}}
+    small = [
+        {"find": "many", "filter": {"k": 1, "v": None}},
+        *({**aggregate({"$match": {"k": 1}}, stage), "aggregate": "many"} for stage in stages),
+        *({"update": "many", "updates": [statement | more]} for more in ({}, {"sort": {"_id": 1}})),
+    ]
+    large = [
+        {"aggregate": "many", "pipeline": [stage], "cursor": {"batchSize": 2000}}
+        for stage in stages
+    ]
+
+    def answers(disabled):
+        db.client.admin.command("setParameter", disabledOptimizations=disabled)
+        replies = [
+            db.command(one, check=False)
+            for one in [*(one for one in small for _ in range(16)), *large]
+        ]
+        return [(reply.get("code"), reply.get("cursor"), reply.get("n")) for reply in replies]
+
+    names = ["fastPath", "preparedStatements", "vectorized"]
+    assert answers(names) == answers([])
+    assert all(map(db.command("serverStatus")["load"]["optimizations"].get, names))
+
+
+def test_a_validator_gives_the_answers_of_its_version(versioned):
+    position, db = versioned
+    db.create_collection("texts", validator={"$expr": {"$toString": "$a"}})
+    assert outcome(db, {"insert": "texts", "documents": [{"a": [1]}]}) == (121, 121, OK)[position]
+    db.create_collection("present", validator={"v": {"$ne": None}})
+    undefined = RawBSONDocument(bson_codec.encode({"v": UNDEFINED}))
+    assert outcome(db, {"insert": "present", "documents": [undefined]}) == (121, OK, OK)[position]

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial, reduce
 from typing import Any, Final
 
+from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import (
     DATE,
@@ -22,10 +23,11 @@ from psdb_query.columnar.column import (
     Column,
     widened,
 )
-from psdb_query.columnar.expressions.core import Kernel, strict
+from psdb_query.columnar.expressions.core import Kernel, Scope, strict
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Array, Floats, Ints
+from psdb_query.expressions.core import Expr
 
 _SAFE_BITS: Final = 61
 """The sum or difference of two integers of this size fits in a long."""
@@ -117,6 +119,16 @@ def _modulo(left: Column, right: Column) -> Column:
     return _numbers(tags, integers, np.fmod(left.doubles(), right.doubles()))
 
 
+def _former_modulo(left: Column, right: Column) -> Column:
+    require(DOUBLE not in right.kinds)  # only such a divisor gives another type
+    return _modulo(left, right)
+
+
+def _remainder(expr: Expr, scope: Scope) -> Column:
+    is_former = Former.INTEGER_REMAINDER.applies(expr.version)
+    return _null_propagating(_former_modulo if is_former else _modulo)(expr, scope)
+
+
 def _absolute(operand: Column) -> Column:
     require(operand.integers_within(_SAFE_BITS))
     return _numbers(_widest(operand), np.abs(operand.data), np.abs(operand.doubles()))
@@ -161,7 +173,7 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$ceil": _null_propagating(partial(_to_integral, np.ceil)),
     "$divide": _null_propagating(_divide),
     "$floor": _null_propagating(partial(_to_integral, np.floor)),
-    "$mod": _null_propagating(_modulo),
+    "$mod": _remainder,
     "$multiply": _null_propagating(_multiply, is_sequential=True),
     "$round": _null_propagating(_round),
     "$sqrt": _null_propagating(_square_root),

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import DATE, INTEGERS, LONG, NULL, NULLISH, Column
 from psdb_query.columnar.expressions.core import Kernel, Scope, by_rows, evaluate, nullish
@@ -145,6 +146,7 @@ def _add(sign: int, expr: Expr, scope: Scope) -> Column:
     unit, operands = _unit(expr), dict(zip(expr.argument, expr.operands, strict=False))
     require(unit in _UNIT_MS)
     dates = _dates(operands["startDate"], scope)
+    require(not Former.LOST_SECOND.applies(expr.version) or (dates.data >= 0).all())
     amounts = _within(evaluate(operands["amount"], scope), INTEGERS, _AMOUNT_BITS)
     moved = Column.uniform(DATE, dates.data + sign * _UNIT_MS[unit] * amounts.data)
     return moved.blank(nullish(dates) | nullish(amounts), NULL)

@@ -9,12 +9,13 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base.documents.values import MISSING, Document
+from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
 from psdb_query.accumulators.core import Ranking, compile_named_accumulator
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.columnar.accumulators import ranking_keys
 from psdb_query.columnar.column import ARRAY, OBJECT, STRING, Column
-from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
+from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, nullish
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import with_path
 from psdb_query.columnar.ordering import collated, compare
@@ -125,6 +126,8 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
         super().__init__(stage, later)
         specs = stage.spec["output"].items()
         self._outputs = [_parse_output(path, spec, stage) for path, spec in specs]
+        has_ranks = any("$rank" in spec or "$denseRank" in spec for _, spec in specs)
+        self._ranks_by_value = has_ranks and Former.RANKS_BY_VALUE.applies(stage.context.version)
 
     @property
     def is_supported(self) -> bool:
@@ -176,6 +179,10 @@ class SetWindowFields(ColumnTransform[SetWindowFieldsStage]):
         if sorter is not None and any(f.wants_sort_keys for f in self.stage.output.values()):
             is_new_peer = is_first | self._changes(key_values(sorter.parts[0], batch, env))
         result, scope = batch, Scope(batch, env)
+        if self._ranks_by_value and self.stage.sort_path is not None:
+            values = evaluate(self.stage.sort_path, scope)
+            require(not nullish(values).any())
+            is_new_peer = is_first | self._changes(values)
         for output in filter(None, self._outputs):
             starts, ends = self._windows(output.bounds, first, end, scope)
             is_sliding = output.bounds.lower != UNBOUNDED
