@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from operator import itemgetter
-from typing import Any
+from typing import Any, TypeAlias
 
 from psdb_base.documents.values import Document
 from psdb_base.limits import YIELD_DOCUMENTS
@@ -15,6 +17,9 @@ from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_shardsvr.writes import units
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+
+_KeyAt: TypeAlias = Callable[[int], tuple[bytes, Document]]
+"""Decodes the document at a position in a batch, and returns its shard key and its bound."""
 
 
 async def records_in(
@@ -93,8 +98,15 @@ async def split_points(
     points: list[Any] = []
     size = count = size_before = count_before = 0  # of the chunk, and without its latest key
     last: bytes | None = None
-    async for rows in _keys_in(collection, pattern, low, high, pause):
-        for key, bound, length in rows:
+    async for sizes, key_at in _keys_in(collection, pattern, low, high, pause):
+        skipped = 0
+        if size + sum(sizes) < bytes_max and (
+            documents_max is None or count + len(sizes) < documents_max
+        ):
+            skipped = _start_of_last_key(key_at, len(sizes))  # no split point is in this batch
+            size, count = size + sum(sizes[:skipped]), count + skipped
+        for at, length in enumerate(sizes[skipped:], skipped):
+            key, bound = key_at(at)
             if key != last:
                 size_before, count_before, last = size, count, key
             is_overfilled = size >= bytes_max
@@ -110,6 +122,10 @@ async def split_points(
     return points
 
 
+def _start_of_last_key(key_at: _KeyAt, count: int) -> int:
+    return bisect_left(range(count), key_at(count - 1)[0], key=lambda at: key_at(at)[0])
+
+
 async def spaced_keys(
     collection: Collection,
     pattern: KeyPattern,
@@ -120,8 +136,8 @@ async def spaced_keys(
 ) -> AsyncIterator[Document]:
     """Yield distinct keys of a range, other than its first, with `gap` documents between them."""
     count, last = 0, b""
-    async for rows in _keys_in(collection, pattern, low, high, pause):
-        for key, bound, _ in rows:
+    async for sizes, key_at in _keys_in(collection, pattern, low, high, pause):
+        for key, bound in map(key_at, range(len(sizes))):
             count, last = count + 1, last or key
             if count > gap and key != last:
                 yield bound
@@ -134,22 +150,23 @@ async def _keys_in(
     low: bytes,
     high: bytes,
     pause: Callable[[int], Any],
-) -> AsyncIterator[list[tuple[bytes, Document, int]]]:
-    """Yield the key, the bound and the size of each document of a range, in key order."""
+) -> AsyncIterator[tuple[list[int], _KeyAt]]:
+    """Yield the sizes of a range's documents in key order, and a function that finds their keys."""
     unordered: list[tuple[bytes, Document, int]] = []
     is_ordered = shard_index(collection, pattern) is not None
     async for records in records_in(collection, pattern, low, high, pause):
-        documents = [record.document() for record in records]
-        rows = [
-            (pattern.key(document), pattern.bound(document), len(record.raw))
-            for record, document in zip(records, documents, strict=True)
-        ]
-        if is_ordered:
-            yield rows
+        sizes, key_at = [len(record.raw) for record in records], partial(_key_at, pattern, records)
+        if is_ordered and records:
+            yield sizes, key_at
         else:
-            unordered += rows
-    if unordered:
-        yield paced_sorted(unordered, key=itemgetter(0))
+            unordered += [(*key_at(at), size) for at, size in enumerate(sizes)]
+    if rows := paced_sorted(unordered, key=itemgetter(0)):
+        yield [row[2] for row in rows], lambda at: rows[at][:2]
+
+
+def _key_at(pattern: KeyPattern, records: list[Record], at: int) -> tuple[bytes, Document]:
+    document = records[at].peek()
+    return pattern.key(document), pattern.bound(document)
 
 
 async def size_of(

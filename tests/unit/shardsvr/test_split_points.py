@@ -1,0 +1,30 @@
+"""Split points do not depend on the batches that are skipped without decoding their documents."""
+
+import asyncio
+import random
+
+import pytest
+
+from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_shardsvr.migration.cloning import split_points
+from support.simdisk import SimDisk
+from support.store_kit import open_engine, put, run
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_the_size_of_batches_changes_no_split_point(seed, monkeypatch):
+    async def scenario(world):
+        rng, engine = random.Random(seed), await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await engine.create_index(c, {"key": {"k": 1}, "name": "k"})
+        keys = rng.choices(range(rng.choice([8, 30, 500])), k=90)
+        await put(engine, c, *({"_id": n, "k": k, "p": "x" * n} for n, k in enumerate(keys)))
+        limits = {"bytes_max": 1500, "documents_max": rng.choice([None, 17]), "points_max": None}
+        found, scan = [], (c, KeyPattern({"k": 1}), b"", b"\xff")
+        for size in (1000, 1, 3, 7):
+            monkeypatch.setattr("psdb_shardsvr.migration.cloning.YIELD_DOCUMENTS", size)
+            found.append(await split_points(*scan, **limits, pause=asyncio.sleep))
+        assert len(found[0]) > 2
+        assert found == found[:1] * 4
+
+    run(scenario, SimDisk())
