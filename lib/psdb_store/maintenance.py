@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from psdb_store.blocks.verification import compare_forms
+from psdb_store.blocks.verification import verify_with_blocks
 from psdb_store.engine import Engine
 from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.files.free_space import has_room
@@ -23,8 +23,7 @@ async def compact(engine: Engine, c: Collection) -> None:
 
 async def verify_lines(engine: Engine, c: Collection) -> None:
     """Verify a data file if its readers use blocks. Raises DataCorruptionDetected (301)."""
-    if c.data is not None and c.data.cached_file.blocks.spans:
-        await engine.checkpointer.verify(c)
+    await verify_with_blocks(engine.blocks, c, converts=False)
 
 
 async def verify_files(engine: Engine, c: Collection) -> None:
@@ -33,7 +32,7 @@ async def verify_files(engine: Engine, c: Collection) -> None:
     Raises DataCorruptionDetected (301) if one of them is corrupt.
     """
     await engine.checkpointer.verify(c)
-    await compare_forms(engine.blocks, c)
+    await verify_with_blocks(engine.blocks, c, converts=True)
     unpin = engine.log_reader.pin(engine.journal.first_index - 1)
     try:
         await engine.journal.verify_chain()

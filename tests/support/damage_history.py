@@ -13,7 +13,7 @@ from functools import partial
 from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import Code, MongoError
-from psdb_store.blocks.verification import compare_forms
+from psdb_store.blocks.verification import verify_with_blocks
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files.free_space import PROBE_SECONDS
 from psdb_store.files.inventory import data_paths
@@ -175,7 +175,9 @@ class History:
         for _ in range(3):
             await asyncio.gather(self.engine.blocks.step(), self.write())
         for name in NAMES:
-            await compare_forms(self.engine.blocks, self.engine.collection("db", name))
+            await verify_with_blocks(
+                self.engine.blocks, self.engine.collection("db", name), converts=True
+            )
 
     async def grow_garbage(self):
         """Save many versions of one long document. No file may become mostly garbage."""

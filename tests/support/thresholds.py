@@ -280,7 +280,7 @@ _BY_MODULE = {
         "_SPAN_BITS": (6, 8, 10),
         "_WRITE_BYTES": SIZES,
     },
-    "psdb_store.blocks.line_scan": {"_SLICE_BYTES": LARGE},
+    "psdb_store.blocks.line_scan": {"_READ_BYTES": LARGE},
     "psdb_store.blocks.upkeep": {"_STEP_BYTES": (8192,)},
     "psdb_store.columns.cache": {
         "SEGMENT_BYTES": SIZES,
@@ -318,7 +318,11 @@ _BY_MODULE = {
         "_EXCERPTED_BYTES_MIN": SIZES,
         "_INHERITED_BYTES_MIN": SIZES,
     },
-    "psdb_store.records.record_cache": {"_OPEN_FILES": FEW, "_STALE_BYTES_MIN": FEW},
+    "psdb_store.records.record_cache": {
+        "_OPEN_FILES": FEW,
+        "_STALE_BYTES_MIN": FEW,
+        "_UNCACHED_BYTES_MAX": LARGE,
+    },
     "psdb_store.files.line_reader": {"_GAP_BYTES": SIZES, "_PIECE_BYTES": SIZES},
     "psdb_store.pages.directory": {"PAGE_RECORDS": SEVERAL},
     "psdb_store.pages.page_files": {"_OPEN_FILES_MAX": FEW},

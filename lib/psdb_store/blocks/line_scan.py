@@ -20,7 +20,7 @@ from psdb_store.log.lines import valid_checksums
 from psdb_store.records.record_cache import raws_of_lines
 from psdb_world.ports import Disk
 
-_SLICE_BYTES: Final = 120 * 1024
+_READ_BYTES: Final = 120 * 1024
 
 
 class Lines(Struct, frozen=True):
@@ -62,7 +62,7 @@ def _read(disk: Disk, path: str, offset: int, end: int) -> list[bytes]:
     text = b""
     with closing(disk.open(path)) as file:
         while text.find(b"\n") == text.rfind(b"\n") and (left := end - offset - len(text)):
-            if not (more := file.read_at(end - left, min(max(_SLICE_BYTES, len(text)), left))):
+            if not (more := file.read_at(end - left, min(max(_READ_BYTES, len(text)), left))):
                 return []
             text += more
     lines = BytesIO(text).readlines()

@@ -143,6 +143,15 @@ class BlockUpkeep:
             offset = lines.end
         return offset
 
+    async def make_room(self, size_bytes: int) -> None:
+        """Remove the blocks if a data file of this size fits only without them. Hold `lock`."""
+        room = partial(has_room, self.space.disk, self.space.dbpath)
+        if not room(size_bytes):
+            used = sum(sum(data.cached_file.blocks.sizes) for _, data in self.files())
+            if room(size_bytes - used):
+                self.note_full_disk()
+                await self.remove_unused()
+
     async def remove_unused(self) -> None:
         """Remove the blocks of former data files, or all if space is short. Hold `lock`."""
         disk, directory = self.space.disk, f"{self.space.dbpath}/{DIRECTORY}"

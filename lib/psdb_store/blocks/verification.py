@@ -96,11 +96,13 @@ class Verifier:
                     await self._disk.submit(derived.THREAD, write)
 
 
-async def compare_forms(upkeep: BlockUpkeep, c: Collection) -> None:
-    """Check that each document in a block is what its line converts to.
+async def verify_with_blocks(upkeep: BlockUpkeep, c: Collection, *, converts: bool) -> None:
+    """Verify the lines that have blocks, now. Raises DataCorruptionDetected (301).
 
-    Raises DataCorruptionDetected (301) otherwise.
+    With `converts`, each document in a block must also be what its line converts to.
     """
+    if c.data is None or not c.data.cached_file.blocks.spans:
+        return
     path, offset, end = "", 0, 0
     while True:
         async with upkeep.lock:
@@ -111,7 +113,7 @@ async def compare_forms(upkeep: BlockUpkeep, c: Collection) -> None:
                 path, offset, end = data.path, 0, min(blocks.covered_bytes, blocks.saved_bytes)
             if offset >= end:
                 return
-            offset = await _check_slice(upkeep.space, data, offset, converts=True)
+            offset = await _check_slice(upkeep.space, data, offset, converts=converts)
 
 
 async def _check_slice(

@@ -421,6 +421,7 @@ class Checkpointer:
         )
         if not (misplaced or rewrite or is_due):
             return
+        await self._blocks.make_room(data.size - data.garbage_bytes)
         number, directory = self.next_file_number, None
         writer = FileWriter(self._space, None, captured.directory, number, is_optional=True)
         try:

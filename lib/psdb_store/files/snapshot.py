@@ -185,7 +185,12 @@ class IncomingSnapshot:
         if not 0 <= number < len(self._files) + self._derived.count:
             raise MongoError(Code.BAD_VALUE, f"the snapshot has no file {number}")
         self._check_engine_open()
-        await self._disk.submit(THREAD, lambda: self._write(number, offset, data))
+        try:
+            await self._disk.submit(THREAD, lambda: self._write(number, offset, data))
+        except OSError as error:
+            if is_disk_full(error):
+                self._engine.blocks.note_full_disk()  # the next attempt may fit without them
+            raise
 
     def _write(self, number: int, offset: int, data: bytes) -> None:
         if number >= len(self._files):

@@ -147,13 +147,11 @@ def _documents(
     which has no pause points.
     """
     if type(c.records) is PagedRecords:
-        rids = c.records.existing(rids)
         if c.records.has_blocks:
-            raws, unusual = c.records.raws(rids, {})
-            if not unusual and (docs := _short_documents(raws, fields)) is not None:
-                yield rids, docs, False
+            if (read := c.peek_plain(rids)) and (docs := _short_documents(read[1], fields)):
+                yield read[0], docs, False
                 return
-        elif (excerpts := c.records.excerpts(rids)) is not None:
+        elif (excerpts := c.records.excerpts(c.records.existing(rids))) is not None:
             yield *excerpts.documents(fields), False
             return
     records = c.get_all(rids)

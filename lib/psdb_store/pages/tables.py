@@ -84,8 +84,12 @@ class PagedRecords(MutableMapping[int, Record]):
         cached_file = self._cached_file
         if rids and self.loaded.keys().isdisjoint(rids) and self.gone.isdisjoint(rids):
             entries = cached_file.directory.get_all(rids := list(rids))
-            if all(entries) and cached_file.is_one_batch(entries):
-                records = cached_file.load(rids, self.timestamps.of(rids), entries)
+            if (
+                all(entries)
+                and cached_file.is_one_batch(entries)
+                and (raws := cached_file.raws(entries))
+            ):
+                records = cached_file.load(rids, self.timestamps.of(rids), raws)
                 self._add(rids, records, entries)
                 return records
         return self.get_all(rids)
@@ -112,10 +116,10 @@ class PagedRecords(MutableMapping[int, Record]):
 
     def raws(
         self, rids: Sequence[int], held: Mapping[int, Record]
-    ) -> tuple[list[bytes], list[int]]:
+    ) -> tuple[list[bytes], list[int]] | None:
         """Return the BSON of existing records for a scan, without creating or caching them.
 
-        Also return the positions of those that are not plain.
+        Also return the positions of those that are not plain. Return None if they are too large.
 
         Args:
             held: The versions to use instead of the latest ones.
@@ -124,7 +128,8 @@ class PagedRecords(MutableMapping[int, Record]):
         others = {record.rid: record for record in known if type(record) is Record} | dict(held)
         cold = [rid for rid in rids if rid not in others] if others else rids
         entries = self._cached_file.directory.get_all(cold)
-        raws = self._cached_file.raws(entries)
+        if (raws := self._cached_file.raws(entries)) is None:
+            return None
         exact = {rid for rid, record in others.items() if record.doc is NOT_PLAIN}
         if reduce(or_, entries, 0) & IS_EXACT:
             exact.update(compress(cold, map(IS_EXACT.__and__, entries)))
@@ -244,7 +249,7 @@ class PinnedRecords:
         return [self.superseded.get(rid) or self._records[rid] for rid in rids]
 
     def cold_raws(self, rids: Sequence[int]) -> tuple[list[bytes], list[int]] | None:
-        """Like `PagedRecords.raws`, but None if most records are in memory."""
+        """Like `PagedRecords.raws`, but also None if most records are in memory."""
         sample = list(map(type, map(self._records.loaded.get, rids[::_SAMPLE_STEP])))
         if 2 * sample.count(Record) > len(sample):
             return None

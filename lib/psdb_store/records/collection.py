@@ -299,17 +299,18 @@ class Collection:
             return data.cached_file.peek_all(records)
         return [record.raw for record in records]
 
-    def peek_existing(self, rids: Sequence[int]) -> tuple[list[int], list[bytes], bool]:
-        """Return the ids and the BSON of the records that exist, and whether all are plain.
+    def peek_plain(self, rids: Sequence[int]) -> tuple[list[int], list[bytes]] | None:
+        """Return the ids and the BSON of the records that exist, for a single pass over many.
 
-        This is for a single pass over many records, and creates no `Record`.
+        Return None if one is not plain, or if they do not fit in memory together.
         """
         if type(self.records) is PagedRecords:
-            raws, unusual = self.records.raws(found := self.records.existing(rids), {})
-            return found, raws, not unusual
-        records = self.get_all(rids)
-        are_plain = all(record.is_plain for record in records)
-        return [record.rid for record in records], self.peek_raws(records), are_plain
+            read = self.records.raws(found := self.records.existing(rids), {})
+            return None if read is None or read[1] else (found, read[0])
+        self.warm(records := self.get_all(rids))
+        if not all(type(record) is Record and record.is_plain for record in records):
+            return None
+        return [record.rid for record in records], [record.raw for record in records]
 
     def batches(self, size: int) -> Iterator[list[Record]]:
         """Yield all records in natural order, `size` at a time."""

@@ -17,7 +17,7 @@ import errno
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import chain, groupby, islice, repeat
+from itertools import groupby, islice, repeat
 from operator import contains
 from typing import Final
 
@@ -39,6 +39,7 @@ from psdb_world.ports import Disk, DiskFile
 RECORD_BYTES: Final = 250
 """Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
 _BATCH_BYTES: Final = 4 * 1024 * 1024
+_UNCACHED_BYTES_MAX: Final = 8 * 1024 * 1024
 _OPEN_FILES: Final = 32
 _STALE_BYTES_MIN: Final = 256 * 1024
 _SKIPS_MAX: Final = 64
@@ -308,9 +309,9 @@ class CachedFile:
         self._restore([record], raws)
         return raws[0]
 
-    def load(self, rids: list[int], stamps: list[int], entries: list[int]) -> list[Record]:
+    def load(self, rids: list[int], stamps: list[int], raws: list[bytes]) -> list[Record]:
         """Create resident records with these timestamps, for lines that have no `Record` yet."""
-        raws, none = self.raws(entries), repeat(None)
+        none = repeat(None)
         self._cache.make_room((size := sum(map(len, raws))) + len(raws) * RECORD_BYTES)
         records = list(map(Record, rids, raws, stamps, none, none, repeat(self)))
         self._note_resident(records, size)
@@ -353,9 +354,13 @@ class CachedFile:
                 return None
         return found
 
-    def raws(self, entries: list[int]) -> list[bytes]:
-        """Return the BSON for directory entries, without caching it."""
-        raws = list(chain.from_iterable(self._read(by_offset := sorted(entries))))
+    def raws(self, entries: list[int]) -> list[bytes] | None:
+        """Return the BSON for directory entries without caching it, or None if it is too large."""
+        raws, size = list[bytes](), 0
+        for piece in self._read(by_offset := sorted(entries)):
+            raws += piece
+            if (size := size + sum(map(len, piece))) > _UNCACHED_BYTES_MAX:
+                return None
         if by_offset == entries:
             return raws
         return list(map(dict(zip(by_offset, raws, strict=True)).__getitem__, entries))

@@ -15,6 +15,7 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from support.servers import Server
+from support.typed_documents import typed_fields
 from support.waiting import wait_until
 
 MEGABYTES = 12
@@ -67,7 +68,9 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path, tmp_path
         def fill() -> None:
             while len(acknowledged) < 100_000:
                 ids = list(range(len(acknowledged), len(acknowledged) + BATCH))
-                coll.insert_many({"_id": i, "n": i % 7, "filler": "x" * 2000} for i in ids)
+                coll.insert_many(
+                    {"_id": i, "n": i % 7, "filler": "x" * 2000} | typed_fields(i) for i in ids
+                )
                 acknowledged.extend(ids)
 
         full = (14031, "OutOfDiskSpace")

@@ -26,7 +26,7 @@ HOUR = 3600
 
 @pytest.fixture(autouse=True)
 def _small_blocks():
-    sizes = {"block_file._SPAN_BITS": 9, "line_scan._SLICE_BYTES": 700, "upkeep._STEP_BYTES": 2000}
+    sizes = {"block_file._SPAN_BITS": 9, "line_scan._READ_BYTES": 700, "upkeep._STEP_BYTES": 2000}
     with shrunk({f"psdb_store.blocks.{name}": size for name, size in sizes.items()}):
         yield
 
@@ -230,4 +230,18 @@ def test_a_full_disk_gets_the_space_of_the_blocks():
         await asyncio.sleep(HOUR + 100)
         check_reads_no_json(engine, state)
 
+    run(scenario, SimDisk())
+
+
+def test_a_compaction_gets_the_space_of_the_blocks(monkeypatch):
+    async def scenario(world):
+        state, disk = await stopped(world), world.disk
+        engine = await open_engine(world, eager_documents=20)
+        await engine.checkpoint()
+        c = engine.collection("db", "c")
+        path, disk.capacity_bytes = c.data.path, disk.used_bytes + c.data.size - 1
+        await compact(engine, c)
+        assert (c.data.path != path, block_files(disk), state_of(engine)) == (True, {}, state)
+
+    monkeypatch.setattr("psdb_store.files.free_space.RESERVE_BYTES_MAX", 0)
     run(scenario, SimDisk())

@@ -46,7 +46,11 @@ RARE = (
     "recovery.sync fdatasync journal",
     "recovery.sync fsync_dir /1",
 )
-DERIVED = ("roots.write_root fdatasync derived", "roots.write_root fsync_dir derived/3")
+DERIVED = (
+    "block_file._append fdatasync derived",
+    "roots.write_root fdatasync derived",
+    "roots.write_root fsync_dir derived/3",
+)
 """These only spare a rebuild, so leaving one out must do no harm."""
 
 

@@ -229,9 +229,10 @@ class Validation:
     @pausable
     def _check_records(self, rids: Sequence[int]) -> None:
         """Check records together, unless one of them is unusual, invalid or needs pause points."""
-        found, raws, are_plain = self.collection.peek_existing(rids)
-        if not are_plain or (documents := _decoded_together(raws)) is None:
-            for record in self.collection.get_all(found):
+        found, raws = self.collection.peek_plain(rids) or ([], [])
+        if (documents := _decoded_together(raws)) is None:
+            self.collection.warm(records := self.collection.get_all(rids))
+            for record in records:
                 self._check_record(record)
             return
         self.records += len(found)
