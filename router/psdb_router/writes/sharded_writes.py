@@ -117,11 +117,12 @@ class WriteBatch:
         self.statement_ids = statement_ids
         self.result = Result()
         self.size = 0
+        self._has_ids = False
 
     async def all(self, writes: list[Write]) -> Result:
         """Run all statements and return their combined result."""
         self.size = max(self.size, len(writes))
-        pending = deque(writes)
+        pending, self._has_ids = deque(writes), False
         while pending:
             try:
                 await retry_on_stale(self._routing, self.ns, partial(self._round, pending))
@@ -167,6 +168,8 @@ class WriteBatch:
         """Run the next statements; return their count, those to retry, and any stale error."""
         if pending[0].remaining is not None and isinstance(placement, Target) and placement.moved:
             placement = placement.moved  # the collection was unsharded during a multi-write
+        if not self._has_ids and pending[0].kind == "insert":
+            self._add_ids(placement, pending)
         planned = self._plan_inserts(placement, pending)
         for write in () if planned else _next_round(pending):
             try:
@@ -197,6 +200,18 @@ class WriteBatch:
             [write for write in islice(pending, taken) if write.index in retries] if retries else []
         )
         return taken, again, stale
+
+    @pausable
+    def _add_ids(self, placement: ChunkMap | Target, inserts: deque[Write]) -> None:
+        """Generate the missing `_id` values, if they decide which shard a document belongs on."""
+        if isinstance(placement, Target) or "_id" not in placement.pattern.names:
+            return
+        for write in inserts:
+            if "_id" not in write.document:
+                pace(5)
+                write.document = {"_id": self._writer.keyless.random.object_id(), **write.document}
+                write.raw = bson_codec.encode(write.document)
+        self._has_ids = True
 
     @pausable
     def _plan_inserts(

@@ -9,7 +9,7 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.scheduling.pausing import pace, paced, pausable
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough
@@ -85,12 +85,6 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     if writes is None or not writes or shard is not None:
         # Any shard can report a malformed command.
         return await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
-    if kind == "insert" and "_id" in chunk_map.pattern.names:
-        for statement in writes:
-            if "_id" not in statement.document:
-                pace(5)
-                statement.document = {"_id": router.world.random.object_id(), **statement.document}
-                statement.raw = bson_codec.encode(statement.document)
     batch = _batch_for(request)
     if len(writes) == 1 and not writes[0].multi:
         batch.passthrough.omit_name()
