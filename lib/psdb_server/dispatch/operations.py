@@ -22,6 +22,7 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
+from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
@@ -135,6 +136,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         moment: The values of `$$NOW` and `$$CLUSTER_TIME`, fixed on first use. A router passes them
             to the shards.
         write_time: The cluster time of its last write, if it has read nothing newer since.
+        is_write_blocked: A user write block applies to it.
+        writes_user_data: For a running write, returns whether a new block must wait for it.
     """
 
     # Class-level defaults make construction cheap, and every command constructs an operation.
@@ -174,6 +177,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     _keys = 0
     _docs = 0
     write_time: int | None = None
+    is_write_blocked = False
+    writes_user_data: Callable[[], bool] | None = None
     _was_cut_short = False
     _steps = 0
     _killed: MongoError | None = None
@@ -188,6 +193,11 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         self.db = self.ns = db
         self.command: Document = _NO_COMMAND
         self.started = clock.monotonic()
+
+    def check_write_block(self, db: str) -> None:
+        """Raise UserWritesBlocked (371) if the operation may not change a database."""
+        if self.is_write_blocked and db not in INTERNAL_DATABASES:
+            raise MongoError(Code.USER_WRITES_BLOCKED, "User writes blocked")
 
     def limit(self, max_time_ms: int) -> None:
         """Set the deadline to `max_time_ms` after the start. 0 means no limit."""
@@ -497,7 +507,7 @@ class Operations:
                 micros = int((self._clock.monotonic() - op.started) * 1_000_000)
             self.counters.finished(op.name, micros)
         op.command, op.execution, op.statements, op.report = _NO_COMMAND, None, (), None
-        op.lookup = None
+        op.lookup = op.writes_user_data = None
 
     def kill(self, opid: int) -> bool:
         """Kill an operation by id, and return whether it exists."""

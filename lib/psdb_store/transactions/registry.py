@@ -54,6 +54,9 @@ class OpenTransactions:
         self._open[transaction] = None
         return transaction
 
+    def with_writes(self) -> list[Transaction]:
+        return [one for one in self._open if one.steps or one.made]
+
     def forget(self, transaction: Transaction) -> None:
         """Unregister a transaction that has ended."""
         self._open.pop(transaction, None)

@@ -187,6 +187,7 @@ class CollectionAccess:
             collection = self._to_write(op, db, name)
             if collection is None:
                 self._catalog.check_new_name(db, name)
+                op.check_write_block(db)
                 if isinstance(op.snapshot, Transaction):  # not a snapshot read with `$merge`
                     return private_collection(op, db, name)
                 await self._catalog.create_if_missing(db, name, {})

@@ -7,20 +7,19 @@ from typing import TYPE_CHECKING, Any, Final
 
 from bson.timestamp import Timestamp
 
-from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
-from psdb_server.auth.grants import BYPASS_MAX_TIME, BYPASS_WRITE_BLOCK
+from psdb_server.auth.grants import BYPASS_MAX_TIME
 from psdb_server.auth.resources import Privilege
-from psdb_server.auth.targets import written_namespaces
 from psdb_server.diagnostics.counters import READS, WRITES
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
-from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, WRITE_BLOCK, Settings, default_concern
+from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, Settings, default_concern
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.profiler import Profiler
+from psdb_shardsvr.middleware import write_block
 from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -173,7 +172,7 @@ class Admissions:
             request.op.committed = concern.get("level") == "majority"
 
     def write_block(self, request: Request) -> None:
-        check_write_block(self._settings, request)
+        write_block.admit(self._settings, request)
 
     def has_no_settings(self, _template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
         """Return whether no default concern, cluster parameter or write block is set."""
@@ -192,10 +191,3 @@ def allows_lookups(node: Any) -> bool:
 
 def _has(request: Request, privilege: Privilege) -> bool:
     return request.op.grants is not None and request.op.grants.includes(privilege)
-
-
-def check_write_block(settings: Settings, request: Request) -> None:
-    """Raise UserWritesBlocked (371) for a user's write under `setUserWriteBlockMode`."""
-    if settings.any_set and settings.get(WRITE_BLOCK) and not _has(request, BYPASS_WRITE_BLOCK):
-        if any(db not in INTERNAL_DATABASES for db, _ in written_namespaces(request)):
-            raise MongoError(Code.USER_WRITES_BLOCKED, "User writes blocked")

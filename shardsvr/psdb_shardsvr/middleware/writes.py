@@ -16,7 +16,7 @@ from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.middleware.admissions import check_write_block
+from psdb_shardsvr.middleware import write_block
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.transactions.waiting import check_out_session
 from psdb_store.log.commands import LoggedCommand
@@ -124,7 +124,7 @@ class WriteLayers:
         It gets the same treatment as a write command: the user write block, the fsync lock, the
         wait for the commit and the write concern.
         """
-        check_write_block(self._settings, request)
+        write_block.admit(self._settings, request)
         reply: Reply = await self.settled(self.under_fsync_lock(lambda _request: run()))(request)
         return reply
 

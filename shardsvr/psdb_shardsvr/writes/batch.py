@@ -149,6 +149,13 @@ class Batch(Struct):
             raise error.copy() from None
         self.errors[at], self.raws[at] = error.copy(), b""
 
+    def reject_changes(self, error: MongoError) -> None:
+        """Record an error for each document that would change."""
+        if self.kind == "delete":
+            self.errors = dict.fromkeys(range(self.count), error.copy())
+        for at in compress(range(self.count), self.raws):
+            self.reject(at, error)
+
     def decode(self, fields: Iterable[str] | None = None) -> None:
         """Decode the fields that a codec has omitted: all, or some of a large document."""
         if self.fields is None:

@@ -35,6 +35,7 @@ _PER_DOCUMENT_ERRORS: Final = frozenset(
         int(Code.COLLECTION_UUID_MISMATCH),
         int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW),
         int(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION),
+        int(Code.USER_WRITES_BLOCKED),
     }
 )
 """Collection-level errors that MongoDB reports as a write error for each document."""
@@ -165,7 +166,7 @@ class InsertRun(Struct):
             return latest is collection
 
         validators = None if request.args.get("bypassDocumentValidation") else executor.validators
-        target = Target(collection, validators, ownership=scope.ownership)
+        target = Target(collection, validators, ownership=scope.ownership, op=request.op)
         fills = not request.args.get("bypassEmptyTsReplacement")
         batches = executor.batches(target, raws, decoded, self.done, end, fills=fills)
         ordered = self.ordered or self.writer.all_or_nothing

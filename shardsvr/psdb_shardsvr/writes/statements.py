@@ -196,10 +196,10 @@ class Statement(Struct):
     def target(self, c: Collection, *, is_new: bool) -> Target:
         """Return the rules for its matches or its upsert."""
         if self.update is None:
-            return Target(c, None)
+            return Target(c, None, op=self.command.op)
         owned, names = self.scope.ownership, None if is_new else self.update.used_fields
         env = self.env if self.needs_env or c.has_validator else None
-        target = Target(c, self.command.validators, env, owned)
+        target = Target(c, self.command.validators, env, owned, op=self.command.op)
         if owned is not None and (names is None or not names.isdisjoint(target.key_fields[1:])):
             command = self.command
             needs_key = Restriction.UNNAMED_KEY_CHANGE.applies(self.context.version)

@@ -21,6 +21,7 @@ from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.updates import check_id
 from psdb_query.updates.state import HAS_VALIDATOR
+from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.validation import Validators
@@ -38,6 +39,7 @@ class Target(Struct):
         env: The statement's variables, if it has any.
         ownership: The key ranges of a sharded collection that inserts must fall into.
         leaves_shard: For an update or upsert that may set the shard key; see `shard_key_change`.
+        op: The operation, if a user write block can stop it.
     """
 
     collection: Collection
@@ -45,6 +47,7 @@ class Target(Struct):
     env: Env | None = None
     ownership: Ownership | None = None
     leaves_shard: Callable[[Document | None, Document], bool] | None = None
+    op: Operation | None = None
 
     @pausable
     def check(self, batch: Batch) -> Batch:
@@ -87,6 +90,11 @@ class Target(Struct):
                     validators.check(collection, document, self.env, None if batch.leaves else old)
             except MongoError as error:
                 batch.reject(at, error)
+        if self.op is not None and self.op.is_write_blocked:
+            try:
+                self.op.check_write_block(collection.db)
+            except MongoError as error:
+                batch.reject_changes(error)
         return batch
 
     @property

@@ -111,7 +111,7 @@ def test_the_user_write_block(own: Any) -> None:
     own.admin.command("setUserWriteBlockMode", 1, **{"global": True})
     try:
         for command in (
-            {"insert": "blocked", "documents": [{}]},
+            {"findAndModify": "blocked", "remove": True},
             {"drop": "blocked"},
             {"create": "x"},
             {"aggregate": "blocked", "pipeline": [{"$out": "x"}], "cursor": {}},

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
+from bson import Binary, Int64
 
 from sim.operations.scripted import DB, NS, A, B, scripted
 
@@ -69,3 +72,60 @@ async def test_every_way_to_write(cluster, is_routed):
     await cluster.admin(moveChunk=NS, find={"_id": "c"}, to=A)
     for name in "ct":
         assert await client.find_all(DB, {"find": name}) == [{"_id": name}]
+
+
+BLOCK = {"setUserWriteBlockMode": 1, "global": True}
+
+
+def update(query, change, name="c", **options):
+    return {"update": name, "updates": [{"q": query, "u": {"$set": change}, **options}]}
+
+
+@pytest.mark.parametrize("is_routed", [False, True])
+@scripted
+async def test_each_statement_that_would_write_has_its_own_error(cluster, is_routed):
+    client = cluster.inner if is_routed else cluster.direct(await cluster.other_set("plain"))
+    await cluster.shard(splits=[20])
+    await cluster.move(20, B)
+    documents = [{"_id": k, "k": k, "a": 1, "text": "x" * 2**20 * (k == 7)} for k in range(40)]
+    await client.command(DB, {"insert": "c", "documents": documents})
+    await client.command("admin", BLOCK)
+    for command, failed in (
+        ({"insert": "c", "documents": [{}, {}]}, [0]),
+        ({"insert": "c", "documents": [{}, {}], "ordered": False}, [0, 1]),
+        ({"insert": "new", "documents": [{}]}, [0]),
+        (update({}, {"a": 2}, "new", upsert=True), [0]),
+        (update({"k": 99}, {"a": 2}, upsert=True), [0]),
+        (update({"_id": 7}, {"a": 2}), [0]),
+        (update({"a": 1}, {"a": 2}), [0]),
+        (update({}, {"a": 2}, multi=True), [0]),
+        (update({"k": 99}, {"a": 2}), []),
+        (update({}, {"a": 1}, multi=True), []),
+        ({"delete": "c", "deletes": [{"q": {}, "limit": 0}]}, [0]),
+        ({"delete": "c", "deletes": [{"q": {"_id": k}, "limit": 1} for k in (99, 1, 2)]}, [1]),
+        ({"delete": "c", "deletes": [{"q": {"_id": 7}, "limit": 1}]}, [0]),
+    ):
+        errors = (await client.command(DB, command)).get("writeErrors", [])
+        assert [(e["index"], e["code"]) for e in errors] == [(at, 371) for at in failed], command
+    assert await client.find_all(DB, {"find": "c", "sort": {"_id": 1}}) == documents
+    assert len((await client.command(DB, {"listCollections": 1}))["cursor"]["firstBatch"]) == 1
+
+
+@pytest.mark.parametrize("keys", [[1], [1, 21]], ids=["one shard", "two shards"])
+@scripted
+async def test_the_block_waits_for_a_transaction_and_stops_a_running_update(cluster, keys):
+    await cluster.shard([{"k": 1}, {"k": 21}], [20])
+    await cluster.move(20, B)
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    first = update({"k": {"$in": keys}}, {"a": 1}, multi=True)
+    await cluster.data(**first, **session, startTransaction=True)
+    writer, operator = (cluster.router_client().inner for _ in range(2))
+    waiting = asyncio.create_task(writer.command(DB, update({"k": 1}, {"a": 2})))
+    await asyncio.sleep(1)
+    blocking = asyncio.create_task(operator.command("admin", BLOCK))
+    await asyncio.sleep(3)
+    assert not blocking.done()
+    await cluster.admin(commitTransaction=1, **session)
+    await blocking
+    assert (await cluster.data(count="c", query={"a": 1}))["n"] == len(keys)
+    assert (await waiting)["writeErrors"][0]["code"] == 371

@@ -20,6 +20,7 @@ from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
 
 if TYPE_CHECKING:
     from psdb_shardsvr.member import Member
+from psdb_shardsvr.middleware import write_block
 
 _READ_LEVELS: Final = ("available", "local", "majority")
 _WRITE_FIELDS: Final = ("j", "w", "wtimeout")
@@ -182,6 +183,8 @@ async def set_user_write_block_mode(request: Request[Member]) -> Reply:
             "blockUserWritesReason": reason,
         }
         await member.settings.put(WRITE_BLOCK, document)
+    if block:
+        await write_block.drain(request.op, member.operations, member.engine)
     return {}
 
 
