@@ -244,7 +244,12 @@ class Member(Node):
             self.backups,
         )
         self.ttl = TtlMonitor(
-            world, self.parameters, self.storage, self.write_admission, self.sharding.is_orphan
+            world,
+            self.parameters,
+            self.storage,
+            self.write_admission,
+            self.sharding.is_orphan,
+            self.settings,
         )
         self._profile_writer = ProfileWriter(
             world,

@@ -4,7 +4,8 @@ It runs on the primary every `ttlMonitorSleepSecs` (60) while `ttlMonitorEnabled
 deletes are logged as ordinary effects, so secondaries never consult their own clocks. A pass
 deletes in small write units and yields to the event loop between them.
 
-Orphans never expire. Their owner decides that, and reports it to change streams.
+Orphans never expire. Their owner decides that, and reports it to change streams. Nor do the
+documents of users expire under a write block.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import yield_point
 from psdb_server.parameters import Parameters
+from psdb_shardsvr.catalog.settings import WRITE_BLOCK, Settings
 from psdb_shardsvr.catalog.timeseries import last_expired_ms
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.core.storage import Storage
@@ -52,8 +54,10 @@ class TtlMonitor:
         storage: Storage,
         admission: WriteAdmission,
         is_orphan: Callable[[Collection, Record], bool] = lambda _collection, _record: False,
+        settings: Settings | None = None,
     ) -> None:
         self._is_orphan = is_orphan
+        self._settings = settings
         self._world = world
         self._parameters = parameters
         self._storage = storage
@@ -98,6 +102,10 @@ class TtlMonitor:
                         await self._sweep_index(collection, index)
                 await self._sweep_collection(collection)
 
+    def _may_delete(self, collection: Collection) -> bool:
+        settings = None if collection.db in INTERNAL_DATABASES else self._settings
+        return self._admission.may_start() and not (settings and settings.get(WRITE_BLOCK))
+
     def _now_ms(self, collection: Collection) -> int:
         """Return the time of expiry. The server's own records ignore the clock of tests."""
         if collection.db in INTERNAL_DATABASES:
@@ -122,7 +130,7 @@ class TtlMonitor:
         while True:
             while collection.busy is not None:
                 await collection.busy.wait()
-            if not self._admission.may_start() or collection.dropped:
+            if not self._may_delete(collection) or collection.dropped:
                 return
             records = collection.scan(after, UNIT_DOCUMENTS)
             if not records:
@@ -148,7 +156,7 @@ class TtlMonitor:
         while True:
             while collection.busy is not None:
                 await collection.busy.wait()
-            if not self._admission.may_start():
+            if not self._may_delete(collection):
                 return
             if self._storage.engine.collection(collection.db, collection.name) is not collection:
                 return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from bson import Binary, Int64
+from bson import Binary, DatetimeMS, Int64
 
 from sim.operations.scripted import DB, NS, A, B, scripted
 
@@ -129,3 +129,16 @@ async def test_the_block_waits_for_a_transaction_and_stops_a_running_update(clus
     await blocking
     assert (await cluster.data(count="c", query={"a": 1}))["n"] == len(keys)
     assert (await waiting)["writeErrors"][0]["code"] == 371
+
+
+@scripted
+async def test_documents_expire_only_after_the_block(cluster):
+    index = {"key": {"at": 1}, "name": "at", "expireAfterSeconds": 5}
+    await cluster.data(createIndexes="c", indexes=[index])
+    now = DatetimeMS(cluster.primary(A).member.world.clock.now_ms())
+    await cluster.data(insert="c", documents=[{"at": now}])
+    await cluster.admin(**BLOCK)
+    await asyncio.sleep(10)
+    assert cluster.part(A).count == 1
+    await cluster.admin(**BLOCK | {"global": False})
+    await cluster.until(lambda: not cluster.part(A).count)
