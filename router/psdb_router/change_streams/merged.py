@@ -81,13 +81,13 @@ class MergedEvents:
                 taken = [event for event in taken if event[0] < self._move[0]]
                 if not taken:
                     break
-            raws = [raw for _, raw in taken]
             if taken[0][0] == self.resumed:
                 self.resumed = None
                 if self.must_pass:
                     await self._check_resumed(*taken[0])
-            if taken[0][0] <= self._last_token and not self._pipeline.splits:
-                del raws[0]
+            # Several shards can resend the resumed event, if each has logged a catalog change.
+            seen = "" if self._pipeline.splits else self._last_token
+            raws = [raw for token, raw in taken if token > seen]
             output = await self._apply_pipeline(raws)
             if self.resumed is not None and (output or self.exhausted):
                 raise resume_tokens.not_found(self.resumed)

@@ -16,9 +16,9 @@ OF_MONGODB = (
 """A token of MongoDB 8.3, without its time."""
 
 
-async def read(client, token=None, stages=()):
+async def read(client, token=None, stages=(), **options):
     """Return the events after a token, and the stream's last token."""
-    stage = {"$changeStream": {"startAfter": {"_data": token}} if token else {}}
+    stage = {"$changeStream": {"startAfter": {"_data": token}, **options} if token else options}
     command, events = {"aggregate": "c", "pipeline": [stage, *stages], "cursor": {}}, []
     for _ in range(4):
         cursor = (await client.command(DB, command))["cursor"]
@@ -73,3 +73,17 @@ async def test_the_last_event_of_a_removed_shard_can_be_resumed(cluster):
         assert (await cluster.admin(removeShard=shard))["state"] == "completed"
         (following,), _ = await read(cluster.inner, event["_id"]["_data"])
         assert following["fullDocument"]["k"] == 2
+
+
+@scripted
+async def test_a_token_that_several_shards_share_is_not_returned_again(cluster):
+    await cluster.admin(shardCollection=f"{DB}.c", key={"k": "hashed"})
+    _, start = await read(cluster.inner)
+    for name in "abcdef":
+        await cluster.data(createIndexes="c", indexes=[{"key": {name: 1}, "name": name}])
+    events, _ = await read(cluster.inner, start, showExpandedEvents=True)
+    tokens = [event["_id"]["_data"] for event in events]
+    assert len(set(tokens)) < len(tokens)
+    for token in set(tokens):
+        events, _ = await read(cluster.inner, token, showExpandedEvents=True)
+        assert all(event["_id"]["_data"] > token for event in events)
