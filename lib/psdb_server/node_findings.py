@@ -16,13 +16,14 @@ _LASTING_SECONDS: Final = 5
 
 
 def of_server(node: NodeBase, host: str) -> Iterator[Finding]:
-    if (tls := node.world.tls) is not None:
-        expires = tls.certificate.expires
+    tls = node.world.tls
+    for path, certificate in () if tls is None else tls.loaded.items():
+        expires = certificate.expires
         seconds = expires.timestamp() - node.world.clock.now_ms() / 1000
         if seconds < _EXPIRY_WARNING_SECONDS:
             kind = Kind.EXPIRING_CERTIFICATE if seconds > 0 else Kind.INVALID_CERTIFICATE
             cause = f"its certificate is valid only until {expires:%Y-%m-%d %H:%M:%S} UTC"
-            remedy = f"Put a new certificate in {tls.options.certificate_key_file}, and load it"
+            remedy = f"Put a new certificate in {path}, and load it"
             command = admin_command(rotateCertificates=1)
             finding = Finding(kind, host, cause, remedy, ERROR, command, host)
             yield finding.with_severity(stops_writes=seconds <= 0)

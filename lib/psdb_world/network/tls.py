@@ -70,12 +70,14 @@ class Tls:
 
     Attributes:
         certificate: The server's own certificate.
+        loaded: That and the certificate for outgoing connections, by the path of their files.
         incoming: The context for accepted connections.
     """
 
     def __init__(self, options: TlsOptions) -> None:
         self.options = options
         self.certificate: Certificate
+        self.loaded: dict[str, Certificate]
         self.incoming: ssl.SSLContext
         self._outgoing: ssl.SSLContext
         self._load()
@@ -112,6 +114,7 @@ class Tls:
         if options.cluster_file is not None:
             key_file, password = options.cluster_file, options.cluster_password
         outgoing = _context(options, ssl.PROTOCOL_TLS_CLIENT, key_file, password, options.ca_file)
+        self.loaded = {key_file: _certificate(key_file), options.certificate_key_file: certificate}
         self.certificate, self.incoming, self._outgoing = certificate, incoming, outgoing
 
     def change(self, **options: str) -> None:

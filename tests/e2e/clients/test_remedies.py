@@ -234,6 +234,19 @@ def test_a_certificate_expires(tmp_path, operator, start):
     operator.expect_recovery()
 
 
+@remedy("expiringCertificate")
+def test_the_certificate_for_outgoing_connections_expires(tmp_path, operator, start):
+    authority, tomorrow = Authority.new(tmp_path), datetime.now(UTC) + timedelta(days=1)
+    path = authority.issue("member", unit="servers", not_after=tomorrow)
+    own = "--tlsCertificateKeyFile", authority.issue("server", unit="servers")
+    start("--tlsMode", "preferTLS", *own, "--tlsCAFile", authority.file, "--tlsClusterFile", path)
+    operator.write()
+    authority.issue("member", unit="servers")
+    assert path in operator.finding("expiringCertificate", command=True)
+    operator.paste("expiringCertificate")
+    operator.expect_recovery()
+
+
 @remedy("connectionLimit", "refusedConnection")
 def test_too_many_connections(operator, start):
     server = start("--maxConns", "100")
