@@ -63,7 +63,13 @@ def _add_tool(
     return parser
 
 
-def _add_seeds(parser: argparse.ArgumentParser, target: str, *, or_dbpath: bool = False) -> None:
+def _add_seeds(
+    parser: argparse.ArgumentParser,
+    target: str,
+    *,
+    or_dbpath: bool = False,
+    use: str = "tried in order",
+) -> None:
     source = parser.add_mutually_exclusive_group() if or_dbpath else parser
     if or_dbpath:
         add_dbpath(source)
@@ -73,7 +79,7 @@ def _add_seeds(parser: argparse.ArgumentParser, target: str, *, or_dbpath: bool 
         default=_DefaultSeeds([_DEFAULT_ADDRESS]),
         type=types.seed_list,
         metavar="HOST:PORT[,…]|URI",
-        help=f"address of {target}; multiple addresses are tried in order (default: %(default)s)",
+        help=f"address of {target}; multiple addresses are {use} (default: %(default)s)",
     )
     add_tool_flags(parser)
 
@@ -209,7 +215,7 @@ def _add_status(commands: Any) -> None:
     parser = _add_tool(
         commands, "status", "show a cluster's problems, members, replication lag and chunks"
     )
-    _add_seeds(parser, "a router or replica set member")
+    _add_seeds(parser, "a router or replica set member", use="all asked at once")
     parser.add_argument("--json", action="store_true", help="print one line of JSON")
     parser.add_argument(
         "--check", action="store_true", help="exit with 0 only if every set can commit a write"
