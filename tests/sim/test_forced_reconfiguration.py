@@ -144,6 +144,30 @@ def test_the_most_recent_survivor_is_the_seed_even_if_it_cannot_be_primary():
     SimReplicas(5).run(script)
 
 
+@pytest.mark.slow
+def test_a_locked_member_moves_its_files_aside_only_after_the_unlock():
+    async def script(replicas):
+        locked = replicas.primary()
+        lost, behind = (node for node in replicas.nodes if node is not locked)
+        behind.cut_power()
+        await insert(replicas, locked, 1)
+        locked.cut_power()
+        lost.cut_power()
+        await behind.start()
+        await force(replicas, behind, [behind, locked])
+        behind.cut_power()
+        await locked.start()
+        await command(replicas, locked, {"fsync": 1, "lock": True})
+        await behind.start()
+        await asyncio.sleep(20)
+        assert not locked.machine.disk.exists("/data/rollback")
+        await command(replicas, locked, {"fsyncUnlock": 1})
+        await asyncio.sleep(20)
+        assert await ids_set_aside(locked) == {1}
+
+    SimReplicas(3).run(script)
+
+
 def test_all_members_move_to_new_addresses():
     async def script(replicas):
         await insert(replicas, replicas.primary(), 1)

@@ -48,10 +48,12 @@ async def _follow(replica_set: ReplicaSet, status: Document, *, is_request: bool
             return
         if replica_set.has_standalone_writes:
             return
+        lock = replica_set.storage.fsync_lock  # a heartbeat after the unlock tries again
         if fork.continues(replica_set.lineage, replica_set.log_position):
             await _join(replica_set, fork.incarnation)
-        elif status.get("state") == states.PRIMARY:
-            await _start_over(replica_set)
+        elif status.get("state") == states.PRIMARY and not lock.locks:
+            async with lock.background_write():
+                await _start_over(replica_set)
 
 
 async def supersede(replica_set: ReplicaSet, incarnation: int) -> None:
