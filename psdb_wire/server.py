@@ -39,6 +39,7 @@ from psdb_wire.frames import (
 )
 from psdb_wire.large_request import LargeRequest, RefusedError
 from psdb_wire.rate_limit import RateLimiter
+from psdb_wire.refusals import Refusals
 from psdb_wire.spool import Buffer
 from psdb_wire.states import (
     CLIENT_EOF,
@@ -189,7 +190,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         delay = 0.0 if limiter is None else limiter.reserve()
         if delay is None or not self._server.admit(self):
             self._phase = CLOSING
-            transport.close()
+            self._server.refusals.add(self._transport)
             return
         self._write = self._transport.write
         if delay:  # `pause_reading` would have no effect here with uvloop
@@ -199,6 +200,7 @@ class ServerConnection(Connection, asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Consume bytes from the socket and dispatch the complete messages."""
         if not self._phase.accepts_data:
+            self._server.refusals.feed(self._transport, data)
             return
         if self._large is not None and self._large.missing:
             if not (data := self._large.feed(bytes(data))):
@@ -622,6 +624,7 @@ class Server:
         self.connections_max = connections_max
         self.total_created = 0
         self.rejected = 0
+        self.refusals = Refusals()
         self.traffic = Traffic()
         self.enforces_auth = enforces_auth
         self.rate_limiter = rate_limiter
@@ -680,6 +683,7 @@ class Server:
         for listener in self._listeners:
             listener.close()
         self._listeners.clear()
+        self.refusals.close()
         if not self._connections:
             return
         for connection in self.connections:

@@ -24,6 +24,7 @@ from psdb_shardsvr.replication.config import NO_LINEAGE, ReplSetConfig
 from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_store.engine import Engine
 from psdb_store.log.segments import entry_term, is_membership, is_noop
+from psdb_wire import refusals
 from psdb_wire.identity import WrongServerError
 
 if TYPE_CHECKING:
@@ -61,7 +62,8 @@ async def affected_outsiders(replica_set: ReplicaSet, new: ReplSetConfig) -> lis
         except MongoError as error:
             # The proxy of a lost member closes connections too, and must not prevent every force.
             refused = of_refusal(host, error.message)
-            if overlaps(named_by) and not (refused and refused.kind == Kind.REFUSED_CONNECTION):
+            is_closed = refused is not None and refused.kind == Kind.REFUSED_CONNECTION
+            if overlaps(named_by) and (not is_closed or refusals.REASON in error.message):
                 check_comparable(replica_set, host, error)
             return
         if overlaps(config):

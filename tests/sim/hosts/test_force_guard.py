@@ -74,6 +74,7 @@ def test_a_member_without_a_vote_hands_its_writes_over(fields, on):
         async with as_standalone(nonvoter):
             await expect_refusal(three, naming=cluster.host(nonvoter))
         with mock.patch.object(nonvoter.node.server, "connections_max", 0):
+            await expect_refusal(three, 2, naming=cluster.host(nonvoter))
             await expect_refusal(three, naming=cluster.host(nonvoter))
         await force(cluster.nodes[on])
         assert await trial.within(20, lambda: three.member.is_primary)

@@ -553,10 +553,10 @@ def test_the_connection_cap(world, attach, ping, log):
         attach(server)
         assert (server.current, server.available, server.total_created) == (2, 0, 2)
         refused, refused_transport = attach(server)
-        assert refused_transport.closing
         await turns()
         assert (server.current, server.rejected, server.total_created) == (2, 1, 2)
         refused.data_received(ping(1))
+        assert refused_transport.closing
         assert refused_transport.written == b""
         transport.close()
         await turns()
@@ -622,5 +622,16 @@ def test_ids_and_log_lines_of_a_connection(world, attach, log):
         }
         assert ended[2:4] == (22944, "Connection ended")
         assert server.next_connection_id() == 2
+
+    asyncio.run(run())
+
+
+def test_few_refused_connections_stay_open(world, attach):
+    async def run():
+        server = Server(world, echo, connections_max=0)
+        transports = [attach(server)[1] for _ in range(20)]
+        assert [one.closing for one in transports] == [True] * 12 + [False] * 8
+        await server.close()
+        assert all(one.closing for one in transports)
 
     asyncio.run(run())

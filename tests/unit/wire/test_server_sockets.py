@@ -221,7 +221,7 @@ def test_the_connection_cap(play, ping):
     async def script(rig):
         rig.server.connections_max = 1
         first, late = await rig.connect(), await rig.connect()
-        assert late.calls[1:]
+        await until(lambda: late.calls[1:])
         first.transport.write(ping(0))
         await until(lambda: replies(first))
         assert (rig.server.current, rig.server.rejected) == (1, 1)
