@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice
+from textwrap import wrap
 from typing import Any, Final
 
 from bson import json_util
@@ -20,15 +21,12 @@ from pymongo.errors import CollectionInvalid, OperationFailure
 
 from psdb.cli.columns import columns
 from psdb.shell.lambdas import compile_filter
+from psdb.shell.methods import CURSOR_METHODS, METHODS, UsageError
 from psdb.tools import status
 from psdb.tools.notation import NotationError, parse
 from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
-
-
-class UsageError(ValueError):
-    """A shell command was used incorrectly."""
 
 
 @dataclass
@@ -39,6 +37,8 @@ class Session:
         addresses: The seed list, used by `workers`.
         collection: The current collection's name, or "" if none is selected.
         confirm: Asks a yes-or-no question. In a script, the answer is always yes.
+        pending: The results of the latest cursor that have not been shown.
+        bare_name: The argument of the latest `use`, if mongosh would have taken it for a database.
     """
 
     client: MongoClient[Document]
@@ -46,6 +46,11 @@ class Session:
     db: str = "test"
     collection: str = ""
     confirm: Callable[[str], bool] = field(default=lambda _question: True)
+    pending: Iterator[str] | None = None
+    bare_name: str = ""
+
+    def collection_names(self, db: str = "") -> list[str]:
+        return sorted(self.client[db or self.db].list_collection_names(authorizedCollections=True))
 
     @property
     def documents(self) -> Collection[Document]:
@@ -61,6 +66,7 @@ Command = Callable[[Session, str], Iterator[str]]
 def _select(session: Session, text: str) -> None:
     if not text or " " in text:
         raise UsageError("expected one name: COLLECTION, or DATABASE.COLLECTION")
+    session.bare_name = ""
     db, dot, collection = text.partition(".")
     session.db, session.collection = (db, collection) if dot else (session.db, text)
 
@@ -77,11 +83,13 @@ def create(session: Session, text: str) -> Iterator[str]:
 
 def use(session: Session, text: str) -> Iterator[str]:
     """Switch to a collection or an existing database. The first insert creates a collection."""
+    text = text.removesuffix(";")
     if _names_database(session, text):
         text += "."
     _select(session, text)
     if session.collection:
         yield f"using {session.db}.{session.collection}"
+        session.bare_name = "" if "." in text else text
     else:
         yield f"using the database {session.db}; choose a collection with: use NAME"
 
@@ -93,9 +101,7 @@ def _names_database(session: Session, name: str) -> bool:
     if name not in session.client.list_database_names():
         return False
     try:
-        return name not in session.client[session.db].list_collection_names(
-            authorizedCollections=True
-        )
+        return name not in session.collection_names()
     except OperationFailure:  # the user has no access to the current database
         return True
 
@@ -115,6 +121,28 @@ def list_(session: Session, _text: str) -> Iterator[str]:
     yield from columns(("collection", "documents"), rows) if rows else ("no collections",)
 
 
+def show(session: Session, text: str) -> Iterator[str]:
+    """List the databases (show dbs), or the current one's collections (show collections)."""
+    if (subject := text.removesuffix(";")) in ("databases", "dbs"):
+        rows = [(row["name"], int(row["sizeOnDisk"])) for row in session.client.list_databases()]
+        yield from columns(("database", "bytes"), rows)
+    elif subject in ("collections", "tables"):
+        yield from map(_printable, session.collection_names())
+    else:
+        raise UsageError("expected show dbs, or show collections")
+
+
+def it(session: Session, _text: str) -> Iterator[str]:
+    """Show more results of the latest find() or aggregate()."""
+    lines, session.pending = session.pending, None
+    if lines is None:
+        raise UsageError("there are no more results")
+    yield from islice(lines, RESULTS_MAX)
+    if (following := next(lines, None)) is not None:
+        session.pending = chain([following], lines)
+        yield "Type `it` for more, or add .toArray() for all"
+
+
 def insert(session: Session, text: str) -> Iterator[str]:
     """Insert a document or an array of documents."""
     value = _value(text)
@@ -122,13 +150,13 @@ def insert(session: Session, text: str) -> Iterator[str]:
     if not rows or not all(isinstance(row, dict) for row in rows):
         raise UsageError('expected a document: insert {name: "lamp", price: 12}')
     for key in session.documents.insert_many(rows).inserted_ids:
-        yield f"inserted {_format(key)}"
+        yield f"inserted {format_value(key)}"
 
 
 def read(session: Session, text: str) -> Iterator[str]:
     """Show the document with the given _id."""
     _key, document = _by_id(session, text)
-    yield _format(document)
+    yield format_value(document)
 
 
 def query(session: Session, text: str) -> Iterator[str]:
@@ -139,7 +167,7 @@ def query(session: Session, text: str) -> Iterator[str]:
     if not isinstance(query_filter, dict):
         raise UsageError('expected a lambda or a filter: query lambda d: d["price"] < 20')
     rows = session.documents.find(query_filter)
-    yield from map(_format, islice(rows, RESULTS_MAX))
+    yield from map(format_value, islice(rows, RESULTS_MAX))
     if next(rows, None) is not None:
         yield f"… {session.documents.count_documents(query_filter) - RESULTS_MAX} more"
 
@@ -153,14 +181,14 @@ def update(session: Session, text: str) -> Iterator[str]:
     document_id, _document = _by_id(session, key.strip())
     changed = changes if next(iter(changes)).startswith("$") else {"$set": changes}
     session.documents.update_one({"_id": document_id}, changed)
-    yield _format(session.documents.find_one({"_id": document_id}))
+    yield format_value(session.documents.find_one({"_id": document_id}))
 
 
 def delete_doc(session: Session, text: str) -> Iterator[str]:
     """Delete the document with the given _id."""
     key, _document = _by_id(session, text)
     session.documents.delete_one({"_id": key})
-    yield f"deleted {_format(key)}"
+    yield f"deleted {format_value(key)}"
 
 
 def clear(session: Session, _text: str) -> Iterator[str]:
@@ -181,6 +209,8 @@ def help_(_session: Session, _text: str) -> Iterator[str]:
     width = max(map(len, COMMANDS))
     for name, command in COMMANDS.items():
         yield f"{name:<{width}}  {(command.__doc__ or '').strip()}"
+    yield "As in mongosh, but without JavaScript: db.runCommand(…), and db.NAME.method(…) with"
+    yield from wrap(f"{', '.join(METHODS)}. A cursor has {', '.join(CURSOR_METHODS)}.", 80)
     yield 'A lambda is compiled to a filter, never executed: query lambda d: d["price"] < 20'
 
 
@@ -188,6 +218,8 @@ COMMANDS: Final[dict[str, Command]] = {
     "create": create,
     "use": use,
     "list": list_,
+    "show": show,
+    "it": it,
     "insert": insert,
     "read": read,
     "query": query,
@@ -223,6 +255,11 @@ def _by_id(session: Session, text: str) -> tuple[Any, Document]:
     raise UsageError(f"{session.documents.full_name} has no document with the _id {text}")
 
 
-def _format(value: Any) -> str:
-    text = json_util.dumps(value, json_options=json_util.RELAXED_JSON_OPTIONS, ensure_ascii=False)
+def format_value(value: Any, indent: int | None = None) -> str:
+    options = json_util.RELAXED_JSON_OPTIONS
+    text = json_util.dumps(value, json_options=options, ensure_ascii=False, indent=indent)
+    return "\n".join(map(_printable, text.split("\n")))
+
+
+def _printable(text: str) -> str:
     return "".join(char if char.isprintable() else f"\\u{ord(char):04x}" for char in text)

@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import sys
 from collections.abc import Iterator
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,10 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from psdb.cli.failures import describe
+from psdb.shell import calls, statements
 from psdb.shell.commands import COMMANDS, Session
+from psdb.shell.continuation import PendingInput, of_script
+from psdb.shell.methods import CURSOR_METHODS, DATABASE_METHODS, METHODS
 from psdb.tools.connecting import arguments
 from psdb_base import libraries
 
@@ -40,23 +44,35 @@ def run(options: argparse.Namespace) -> int:
             session.confirm = _confirm
             sys.stdout.write("PSDB shell. Type `help` for a list of commands, or Ctrl-D to exit.\n")
         with _history(session) if interactive else contextlib.nullcontext():
-            failed = [
-                not _execute(session, line) for line in _lines(session, interactive=interactive)
-            ]
+            texts = _typed(session) if interactive else of_script(sys.stdin)
+            failed = [not _execute(session, text) for text in takewhile(_continues, texts)]
     return 0 if interactive or not any(failed) else 1
 
 
-def _execute(session: Session, line: str) -> bool:
-    """Execute one line and return whether it succeeded."""
-    name, _, rest = line.strip().partition(" ")
-    if not name:
-        return True
-    command = COMMANDS.get(name)
+def _continues(text: str) -> bool:
+    return text.strip().rstrip("();") not in _EXIT_COMMANDS
+
+
+def _output(session: Session, text: str) -> Iterator[str]:
+    name, _, rest = text.partition(" ")
+    if name in COMMANDS:
+        yield from COMMANDS[name](session, rest.strip())
+    elif calls.STATEMENT.match(text):
+        for chain in calls.parse_statements(text):
+            yield from statements.execute(session, chain)
+    elif text.startswith("."):
+        raise ValueError("to continue a statement on the next line, end the first with the dot")
+    elif calls.JAVASCRIPT.match(text):
+        raise ValueError(calls.NO_JAVASCRIPT)
+    elif text:
+        raise ValueError(f"unknown command {name}; type `help` for a list")
+
+
+def _execute(session: Session, text: str) -> bool:
+    """Execute one statement and return whether it succeeded."""
     try:
-        if command is None:
-            raise ValueError(f"unknown command {name}; type `help` for a list")
-        for text in command(session, rest.strip()):
-            sys.stdout.write(f"{text}\n")
+        for line in _output(session, text.strip()):
+            sys.stdout.write(f"{line}\n")
     except (BSONError, OverflowError, PyMongoError, ValueError) as error:
         sys.stdout.flush()
         sys.stderr.write(f"{describe(error)}\n")
@@ -66,23 +82,21 @@ def _execute(session: Session, line: str) -> bool:
     return True
 
 
-def _lines(session: Session, *, interactive: bool) -> Iterator[str]:
-    if not interactive:
-        yield from sys.stdin
-        return
+def _typed(session: Session) -> Iterator[str]:
+    pending = PendingInput()
     while True:
         namespace = f"{session.db}.{session.collection}" if session.collection else session.db
         try:
-            line = input(f"{namespace}> ")
+            pending.add(input("... " if pending.is_open else f"{namespace}> "))
         except KeyboardInterrupt:
+            pending.take()
             sys.stdout.write("\n")
             continue
         except EOFError:
             sys.stdout.write("\n")
             return
-        if line.strip() in _EXIT_COMMANDS:
-            return
-        yield line
+        if not pending.is_open:
+            yield pending.take()
 
 
 def _confirm(question: str) -> bool:
@@ -91,13 +105,21 @@ def _confirm(question: str) -> bool:
 
 @contextlib.contextmanager
 def _history(session: Session) -> Iterator[None]:
-    """Load and save the history, and enable completion of commands and collection names."""
+    """Load and save the history, and enable completion of commands, collections and methods."""
     file = Path.home() / HISTORY
     with contextlib.suppress(OSError):
         libraries.readline.read_history_file(file)
+    matches: list[str] = []
+
+    def complete(word: str, state: int) -> str | None:
+        if not state:
+            before = libraries.readline.get_line_buffer()[: libraries.readline.get_begidx()]
+            matches[:] = completions(session, before, word)
+        return matches[state] if state < len(matches) else None
+
     libraries.readline.set_history_length(_HISTORY_LINES)
     libraries.readline.set_completer_delims(" ")
-    libraries.readline.set_completer(lambda text, state: _complete(session, text, state))
+    libraries.readline.set_completer(complete)
     libraries.readline.parse_and_bind("tab: complete")
     try:
         yield
@@ -106,10 +128,20 @@ def _history(session: Session) -> Iterator[None]:
             libraries.readline.write_history_file(file)
 
 
-def _complete(session: Session, text: str, state: int) -> str | None:
-    names = [*COMMANDS, *_EXIT_COMMANDS]
-    if libraries.readline.get_begidx() > 0:
-        with contextlib.suppress(PyMongoError):
-            names = session.client[session.db].list_collection_names()
-    matches = sorted(name for name in names if name.startswith(text))
-    return f"{matches[state]} " if state < len(matches) else None
+def completions(session: Session, before: str, word: str) -> list[str]:
+    """Return the completions of the last word of a line."""
+    collections: list[str] = []
+    with contextlib.suppress(PyMongoError):
+        collections = session.collection_names()
+    receiver = word.rpartition(".")[0]
+    if receiver == "db":
+        names = [f"db.{name}(" for name in (*DATABASE_METHODS, *statements.NAMING_METHODS)]
+        names += [f"db.{name}." for name in collections]
+    elif calls.STATEMENT.match(before + word) and receiver:
+        is_cursor = any(f".{name}(" in before + receiver for name in ("aggregate", "find"))
+        names = [f"{receiver}.{name}(" for name in (CURSOR_METHODS if is_cursor else METHODS)]
+    elif before.strip() == "show":
+        names = ["collections", "dbs"]
+    else:
+        names = [f"{name} " for name in (collections if before else (*COMMANDS, *_EXIT_COMMANDS))]
+    return sorted(name for name in names if name.startswith(word))

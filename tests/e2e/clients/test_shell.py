@@ -11,7 +11,9 @@ import pytest
 from bson.objectid import ObjectId
 from pymongo import MongoClient
 
+from psdb.shell.commands import Session
 from psdb.shell.lambdas import LambdaError, compile_filter
+from psdb.shell.repl import completions
 from support.servers import Server
 
 CARS: list[dict[str, Any]] = [
@@ -159,3 +161,67 @@ def test_use_switches_to_an_existing_database(server: Server) -> None:
         "using the database fresh; choose a collection with: use NAME",
         "using fresh.rolls",
     ]
+
+
+STATEMENTS = {
+    "db": "garage",
+    "// a comment (\ndb.cars.insertOne({_id: 1, n: '{'});": '{"insertedId": 1}',
+    "db.cars.insertMany([\n {_id: 2, n: /[(]/},\n {_id: 3},\n])": '{"insertedIds": [2, 3]}',
+    "db.cars.find({}, {_id: 1})\n  .sort({_id: -1}).\n  skip(1).limit(1)": '{"_id": 2}',
+    "db['cars'].findOne({_id: 9}); db.cars.countDocuments({}, {skip: 1})": "null\n2",
+    "db.getSiblingDB('garage').getCollection('cars').find({_id: {$gt: 1}}).count()": "2",
+    "db.cars.updateMany({}, {$set: {n: 0}})": '{"matchedCount": 3, "modifiedCount": 3}',
+    "db.cars.replaceOne({_id: 4}, {n: 1}, {upsert: true})": (
+        '{"matchedCount": 0, "modifiedCount": 0, "upsertedId": 4}'
+    ),
+    "db.cars.findOneAndUpdate({_id: 4}, {$inc: {n: 1}}, {returnDocument: 'after'})": (
+        '{"_id": 4, "n": 2}'
+    ),
+    "db.cars.distinct('n')": "[0, 2]",
+    "db.cars.deleteOne({n: 0})": '{"deletedCount": 1}',
+    "db.cars.aggregate([{$sortByCount: '$n'}]).limit(1)": '{"_id": 0, "count": 2}',
+    "db.cars.createIndex({n: -1}, {sparse: true})": '"n_-1"',
+    "db.runCommand({ping: 1})": '{"ok": 1.0}',
+    "show collections": "cars",
+}
+MISTAKES = {
+    "db.c.find().forEach(d => print(d))": "runs no JavaScript",
+    "const x = 1": "runs no JavaScript",
+    "db.c.fnd()": "try find",
+    "db.c.deleteMany()": "missing a required argument",
+    "db.c.deleteMany({}).limit(1)": "nothing was run",
+    "db.c.deleteMany({}, {justOne: true})": "unknown field",
+    "db.c.updateOne({}, {a: 1})": "needs operators",
+    "db.c.insertOne({_id: 1})": "E11000",
+    "use unknown\ndb.c.drop()": "type `use unknown.`",
+}
+
+
+@pytest.mark.workload
+def test_statements_as_in_mongosh(server: Server) -> None:
+    done = typed(server, *STATEMENTS, path="garage")
+    assert (done.stderr, done.stdout.strip()) == ("", "\n".join(STATEMENTS.values()))
+    plans = "db.cars.find({n: 2}).explain()", "db.cars.explain(true).deleteMany({n: 2})"
+    shown = typed(server, *plans, "show dbs", "db.cars.getIndexes()", path="garage").stdout
+    assert all(part in shown for part in ("IXSCAN", "nWouldDelete", "\ngarage ", '"sparse": true'))
+
+
+@pytest.mark.workload
+def test_mistaken_statements_change_nothing(server: Server) -> None:
+    with MongoClient(server.uri) as client:
+        client.paged.c.insert_many({"_id": n} for n in range(25))
+    errors = typed(server, *MISTAKES, path="paged").stderr.splitlines()
+    assert all(part in line for part, line in zip(MISTAKES.values(), errors, strict=True)), errors
+    lines = typed(server, "db.c.find()", "it", "db.c.find().toArray()", path="paged").stdout
+    rows = [f'{{"_id": {n}}}' for n in range(25)]
+    assert [line for line in lines.splitlines() if "`it`" not in line] == 2 * rows
+
+
+def test_completion(server: Server) -> None:
+    with MongoClient(server.uri) as client:
+        client.completed.orders.insert_one({})
+        session = Session(client, [], "completed")
+        assert completions(session, "", "db.o") == ["db.orders."]
+        assert completions(session, "", "db.orders.ag") == ["db.orders.aggregate("]
+        assert completions(session, "db.orders.find({a: ", "1}).so") == ["1}).sort("]
+        assert completions(session, "use ", "o") == ["orders "]

@@ -1,0 +1,108 @@
+"""Execution of the statements on `db`. A chain is checked whole before anything is sent."""
+
+from __future__ import annotations
+
+import difflib
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from psdb.shell.calls import Step
+from psdb.shell.commands import Session, format_value, it
+from psdb.shell.methods import (
+    CURSOR_METHODS,
+    DATABASE_METHODS,
+    METHODS,
+    Call,
+    UsageError,
+    explained,
+)
+from psdb_base.documents.values import Document
+
+NAMING_METHODS = ("getCollection", "getCollectionNames", "getName", "getSiblingDB")
+
+
+def execute(session: Session, chain: list[Step]) -> Iterator[str]:
+    """Run one statement, and yield its output."""
+    db, name, steps = _target(session.db, chain)
+    if not steps or steps == [Step("getName", [])]:
+        yield (name or db) if steps else ".".join(filter(None, (db, name)))
+        return
+    if not name and steps == [Step("getCollectionNames", [])]:
+        yield format_value(session.collection_names(db))
+        return
+    if (
+        (meant := session.bare_name)
+        and db == session.db
+        and meant not in session.collection_names()
+    ):
+        raise UsageError(
+            f"`use {meant}` has selected a collection of {db}. To switch to the new database "
+            f"{meant}, type `use {meant}.` with the dot; to stay, type `use {db}.`"
+        )
+    call, used = _call(name, steps), [step.name for step in steps]
+    database = session.client["admin" if used[0] == "adminCommand" else db]
+    if call.result is not None:
+        result = call.result(_checked(database.command(call.command)))
+        yield format_value(result, indent=2 if "explain" in used else None)
+        return
+    indent = 2 if "pretty" in used else None
+    lines = (format_value(row, indent) for row in database.cursor_command(call.command))
+    session.pending = None if "toArray" in used else lines
+    yield from lines if session.pending is None else it(session, "")
+
+
+def _target(db: str, chain: list[Step]) -> tuple[str, str, list[Step]]:
+    """Return the database and the collection that a chain begins with, and its remaining steps."""
+    parts: list[str] = []
+    for at, step in enumerate(chain):
+        match step:
+            case Step(name, None):
+                parts.append(name)
+            case Step("getSiblingDB", [str(name)]) if not parts:
+                db = name
+            case Step("getCollection", [str(name)]) if name and not parts:
+                parts.append(name)
+            case _:
+                return db, ".".join(parts), chain[at:]
+    return db, ".".join(parts), []
+
+
+def _call(name: str, steps: list[Step]) -> Call:
+    first, *rest = steps
+    if first.name == "explain" and rest:
+        return _invoke({"explain": explained}, first, _call(name, rest))
+    call = _invoke(METHODS, first, name) if name else _invoke(DATABASE_METHODS, first)
+    for step in rest:
+        if call.result is not None:
+            raise UsageError(
+                f"{step.name} must follow a cursor, such as that of find(); nothing was run"
+            )
+        call = _invoke(CURSOR_METHODS, step, call)
+    return call
+
+
+def _invoke(methods: Mapping[str, Callable[..., Call]], step: Step, *receiver: Any) -> Call:
+    if (method := methods.get(step.name)) is None:
+        others = difflib.get_close_matches(step.name, methods) or sorted(methods)
+        raise UsageError(f"unknown method {step.name}; try {', '.join(others)}")
+    if step.arguments is None:
+        raise UsageError(f"expected ( after {step.name}")
+    try:
+        inspect.signature(method).bind(*receiver, *step.arguments)
+    except TypeError as error:
+        raise UsageError(f"{step.name}: {error}") from None
+    return method(*receiver, *step.arguments)
+
+
+def _checked(reply: Document) -> Document:
+    """Return a reply without its cluster times. Raises if it reports a failed write."""
+    if errors := [*reply.get("writeErrors", ()), *filter(None, [reply.get("writeConcernError")])]:
+        more = f" (and {len(errors) - 1} more errors)" if errors[1:] else ""
+        done = f"; documents written or matched: {reply['n']}" if reply.get("n") else ""
+        raise UsageError(f"{errors[0]['errmsg']}{more}{done}")
+    return {
+        name: value
+        for name, value in reply.items()
+        if name not in ("$clusterTime", "operationTime")
+    }
