@@ -41,9 +41,7 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
             raise
         except asyncio.CancelledError as canceled:
             cause = request.op.cause_of(canceled)
-            if not transaction.ended:
-                transaction.abort_cause, transaction.ended = cause, True
-                transactions.abort_soon(transaction)  # the client must not wait for a slow shard
+            transactions.interrupt(transaction, cause)
             raise cause from None
         # A shard aborts its own part after an error, but the other participants do not know that.
         if len(transaction.participants) > 1 and (failure := _failure_in(reply)) is not None:

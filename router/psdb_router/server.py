@@ -156,6 +156,10 @@ class Router(Node):
         self.owners.expire(self.sessions.last_use)
         await self._refresher.refresh_if_due()
 
+    def fail_statement(self, lsid: SessionId, cause: MongoError, /) -> None:
+        if (transaction := self.transactions.latest.get(lsid)) is not None:
+            self.transactions.interrupt(transaction, cause)
+
     async def end_session(self, lsid: SessionId) -> None:
         self.transactions.forget(lsid)
         await super().end_session(lsid)

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.large_requests import as_large_request, retain
 from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
@@ -65,7 +66,9 @@ class CommandNode(NodeBase):
         self._fail_command = FailCommand(
             self.fail_points, self.role, self.answer, self.error_message
         )
-        self.queued_requests = QueuedRequests(table, self.operations, self.error_message)
+        self.queued_requests = QueuedRequests(
+            table, self.operations, self.sessions, self.error_message, self.fail_statement
+        )
         self.compose(MiddlewareStack())
 
     def compose(
@@ -89,6 +92,10 @@ class CommandNode(NodeBase):
     def admission_control(self) -> AdmissionControl:
         """Create the budget for the requests and replies of this server's process."""
         return AdmissionControl(self.world.disk, policy=self.queued_requests)
+
+    def fail_statement(self, lsid: SessionId, _cause: MongoError, /) -> None:
+        """Abort the transaction of a statement that was interrupted while it was queued."""
+        self.end_transaction(lsid)
 
     def ends_on_disconnect(self, connection: Connection, message: Message) -> bool:
         """Return whether a message ends when its client leaves. Raises if it is invalid."""

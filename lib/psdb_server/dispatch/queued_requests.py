@@ -15,10 +15,15 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.session_id import SessionId
+from psdb_server.arguments.generic import parse_lsid
+from psdb_server.auth.grants import Grants
+from psdb_server.auth.session_ownership import bind_sessions
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.error_labels import labeled
-from psdb_server.dispatch.operations import Operations
+from psdb_server.dispatch.operations import Operation, Operations
 from psdb_server.dispatch.replies import close_body
+from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.admission import READS, TRANSACTIONS, WRITES, RequestPolicy, Summary
 from psdb_wire.budget import Ticket
 from psdb_wire.connection import Connection
@@ -35,11 +40,15 @@ class QueuedRequests(RequestPolicy):
         self,
         table: CommandTable,
         operations: Operations,
+        sessions: LogicalSessions,
         error_message: Callable[[Exception, Message], bytes | None],
+        fail_statement: Callable[[SessionId, MongoError], None],
     ) -> None:
         self._table = table
         self._operations = operations
+        self._sessions = sessions
         self._error_message = error_message
+        self._fail_statement = fail_statement
 
     def summarize(self, connection: Connection, data: bytes) -> Summary | None:
         fields: Document = {}
@@ -60,13 +69,14 @@ class QueuedRequests(RequestPolicy):
         )
 
     async def wait(self, connection: Connection, summary: Summary, ticket: Ticket) -> bytes | None:
-        """Wait as an operation, so that `currentOp`, `killOp` and `maxTimeMS` apply."""
+        """Wait as an operation, so that `currentOp`, the kill commands and `maxTimeMS` apply."""
         operations, fields, woken = self._operations, summary.command, asyncio.Event()
         op = operations.show(connection, next(iter(fields), ""), str(fields.get("$db", "")))
         op.ns, op.command, op.queued_with = _namespace(fields), fields, ticket
         op.on_kill = woken.set
+        self._identify(op, connection)
         ticket.granted.add_done_callback(lambda _: woken.set())
-        # A statement that fails here would leave its transaction open.
+        # A wait that is no fault of a transaction should not abort it.
         limit = None if summary.kind == TRANSACTIONS else fields.get("maxTimeMS")
         if isinstance(limit, int | float) and 0 < limit < 2**31:
             op.limit_seconds(limit / 1000 - connection.queued_seconds)
@@ -78,11 +88,26 @@ class QueuedRequests(RequestPolicy):
                         await woken.wait()
                 op.check()
         except MongoError as error:
+            if summary.kind == TRANSACTIONS and op.lsid is not None:
+                self._fail_statement(op.lsid, error)
             return self._error_message(labeled(error, fields), _ANY_REQUEST)
         finally:
             op.connection = None  # it has not run, and so has no latency to count
             operations.end(op)
         return None
+
+    def _identify(self, op: Operation, connection: Connection) -> None:
+        """Record the user and the session, by which the kill commands find an operation."""
+        fields, account, command = op.command, connection.account, self._table.get(op.name)
+        if command is None:
+            return
+        with suppress(MongoError):  # the dispatcher reports it
+            if account is not None and connection.kind is not PeerKind.SERVER:
+                op.grants = Grants(account.name, account.effective.roles, [])
+                fields, _ = bind_sessions(command, fields, account.digest)
+            if "lsid" in fields:
+                op.lsid = parse_lsid(fields["lsid"])
+                self._sessions.touch(op.lsid)
 
 
 def _namespace(fields: Document) -> str:

@@ -349,6 +349,12 @@ class RoutedTransactions:
         transaction.ended = True
         await abort_participants(transaction)
 
+    def interrupt(self, transaction: RoutedTransaction, cause: MongoError) -> None:
+        """Abort the transaction of an interrupted statement, without waiting for a slow shard."""
+        if not transaction.ended:
+            transaction.abort_cause, transaction.ended = cause, True
+            self.abort_soon(transaction)
+
     def abort_soon(self, transaction: RoutedTransaction) -> None:
         """Abort an abandoned transaction in the background, since it may block other writes."""
         self._tasks.keep(abort_participants(transaction))
