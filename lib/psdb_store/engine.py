@@ -469,19 +469,20 @@ class Engine:
         """
         return WriteUnit(self.writer, by, unsharded)
 
-    def is_backlogged(self) -> bool:
+    def is_backlogged(self, ns: str | None = None) -> bool:
         """Return whether writes must `throttle`, because too much is unsaved or uncommitted."""
-        return self.versions.tail_bytes > self._backlog_bytes or self.schedule.is_behind
+        return self.versions.tail_bytes > self._backlog_bytes or self.schedule.delays(ns)
 
-    async def throttle(self) -> None:
+    async def throttle(self, ns: str | None = None) -> None:
         """Wait while the uncommitted or the unsaved data exceeds its bound.
 
         The wait precedes each write unit, because the size of a request does not bound its entries:
-        one `updateMany` or migration can rewrite a collection.
+        one `updateMany` or migration can rewrite a collection. A client's write names its
+        collection; see `CheckpointSchedule.delays`.
         """
         self.record_cache.budget.update()  # unsaved records displace cached ones
-        while self.is_backlogged():
-            if self.schedule.is_behind:
+        while self.is_backlogged(ns):
+            if self.schedule.delays(ns):
                 await self.schedule.caught_up()
             else:
                 await self.committed(self.versions.tail[0].index)

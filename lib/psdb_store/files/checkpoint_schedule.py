@@ -34,6 +34,7 @@ class CheckpointSchedule:
         )
         self._superseded_bytes = self._retry_bytes = self.saving_bytes = 0
         self._backlog_bytes_max = max(options.cache_bytes // 4, 4 * self._log_bytes_max)
+        self._written: dict[str, int] = {}  # the part of `unsaved_bytes` of each collection
         self._seconds = options.checkpoint_seconds
         self._checkpoint: Callable[[], Coroutine[Any, Any, None]] | None = None
         self._running: asyncio.Task[None] | None = None
@@ -53,6 +54,22 @@ class CheckpointSchedule:
         is_saving = self._running is not None and not self._is_waiting
         return is_saving and self.unsaved_bytes > self._backlog_bytes_max
 
+    def delays(self, ns: str | None) -> bool:
+        """Return whether a write to a collection must wait. None stands for bulk work.
+
+        A collection that is not the cause of the backlog may use a reserve of the same size, for as
+        long as its own changes are smaller than what is left of that.
+        """
+        if not self.is_behind:
+            return False
+        left = 2 * self._backlog_bytes_max - self.unsaved_bytes
+        return ns is None or self._written.get(ns, 0) >= left
+
+    def note_write(self, ns: str, log_bytes: int, superseded_bytes: int) -> None:
+        """Attribute an entry of this member's own to a collection."""
+        size = _BYTES_PER_LOG_BYTE * log_bytes + superseded_bytes
+        self._written[ns] = self._written.get(ns, 0) + size
+
     def note_entry(self, size_bytes: int) -> None:
         """Account for a log entry whose changes are now in memory."""
         self.log_bytes += size_bytes
@@ -68,6 +85,7 @@ class CheckpointSchedule:
     def note_capture(self) -> None:
         self.saving_bytes, self.log_bytes, self._superseded_bytes = self.unsaved_bytes, 0, 0
         self._retry_bytes = 0
+        self._written.clear()
         self._progress.set()
 
     def note_failure(self) -> None:

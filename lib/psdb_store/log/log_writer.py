@@ -103,6 +103,8 @@ class LogWriter:
         for _, _, old in applied:
             if old is not None:
                 held += len(old.raw)
+        if applied:  # the effects of a line that is not yet sealed count as held
+            self._schedule.note_write(applied[0][0].ns, len(entry.line) + entry.held_bytes, held)
         entry.held_bytes += held
         self._state.versions.tail_bytes += held
         if session is not None:

@@ -67,9 +67,9 @@ class CollectionAccess:
     def is_backlogged(self) -> bool:
         return self._storage.engine.is_backlogged()
 
-    async def throttle(self) -> None:
+    async def throttle(self, ns: str) -> None:
         """Apply backpressure before a write unit; see `Engine.throttle`."""
-        await self._storage.engine.throttle()
+        await self._storage.engine.throttle(ns)
 
     def check_granted(self, op: Operation, db: str, name: str, access: Access) -> None:
         """Raise Unauthorized (13) unless the grants of the operation cover a collection.

@@ -128,7 +128,9 @@ class StatementRun:
         kind = "update" if "u" in sources[0] else "delete"
         while True:
             if self._collections.is_backlogged():
-                await self._collections.throttle()
+                await self._collections.throttle(
+                    f"{self._request.db}.{self._compiler.command.name}"
+                )
             at, has_stopped = len(results), False
             note = None if profile is None else profile(op, sources[at])
             try:

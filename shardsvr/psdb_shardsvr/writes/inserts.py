@@ -131,7 +131,7 @@ class InsertRun(Struct):
         collections, op, db = self.executor.collections, self.request.op, self.request.db
         uuid = self.request.args.get("collectionUUID")
         while True:
-            await self.executor.storage.engine.throttle()
+            await self.executor.storage.engine.throttle(f"{db}.{self.name}")
             try:
                 collections.check_uuid(op, db, self.name, uuid)
                 collection = await collections.for_write(op, db, self.name)

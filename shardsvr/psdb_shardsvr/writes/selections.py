@@ -131,7 +131,7 @@ class DocumentSelector:
                     done = await change(records[:count])
                     records = records[done:]
                 if records or not execution.done:
-                    await self._collections.throttle()
+                    await self._collections.throttle(collection.ns)
                     await op.yield_point()
 
         statement.scope.check()

@@ -57,3 +57,28 @@ async def test_a_transaction_that_exceeds_the_limit_is_aborted(cluster, write):
     assert list(dict.fromkeys(codes)) == [None, 388, 251]
     assert codes.index(388) > 10
     assert (await cluster.data(find="c", sort={"k": 1}))["cursor"] == before["cursor"]
+
+
+@scripted
+async def test_a_hanging_checkpoint_stops_the_collection_that_outran_it_first(cluster):
+    async def served(**command):
+        reply = await cluster.reply(DB, **command, maxTimeMS=1000)
+        return bool(reply["ok"]) and "writeErrors" not in reply
+
+    async def accepted(name):
+        count = 0
+        while count < 100 and await served(insert=name, documents=[{"k": 1, "t": "x" * 10_000}]):
+            count += 1
+        return count
+
+    await fill(cluster)
+    await cluster.data(insert="other", documents=[{}])
+    schedule, disk_answers = cluster.primary(A).member.engine.schedule, asyncio.Event()
+    schedule._checkpoint, schedule._backlog_bytes_max = disk_answers.wait, 600_000
+    schedule.start()
+    assert 15 <= await accepted("c") <= 21
+    assert await served(**INCREMENT | {"update": "other"})
+    assert await served(findAndModify="other", remove=True)
+    assert 8 <= await accepted("other") <= 11
+    disk_answers.set()
+    assert await served(**INCREMENT)

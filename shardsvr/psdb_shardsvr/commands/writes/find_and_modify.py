@@ -20,7 +20,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     """Update or remove one document, and return its old version or, with `new`, its new one."""
     args, name, executor = request.args, name_of(request), request.node.statements
     if executor.collections.is_backlogged():
-        await executor.collections.throttle()
+        await executor.collections.throttle(f"{request.db}.{name}")
     compiler = executor.compiler(request, name)
     statement = compiler.find_and_modify(*executor.open(request, name), args)
     if parameterize_simple(statement.spec) is None:  # its errors are not those of the execution
