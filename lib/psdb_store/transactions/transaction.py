@@ -13,7 +13,6 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from itertools import repeat
-from math import inf
 from typing import Any, Final, Self
 
 from msgspec import Struct
@@ -41,6 +40,7 @@ from psdb_store.transactions.prepared import (
     Writes,
     writes_of,
 )
+from psdb_store.transactions.quota import StagingQuota
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.write_unit import WriteUnit, check_writable
 from psdb_world.collector import release_later
@@ -83,7 +83,7 @@ class Transaction(RowWriter):
         is_committed: Whether it ended by committing.
         prepared: The prepared transaction that replaced it, if any.
         on_end: Called when it ends for any reason.
-        bytes_max: It accepts no further write once its staged documents exceed this size.
+        quota: Limits its staged documents, if it is a client's transaction.
         steps: The staged writes, in order.
         has_large_steps: Whether it has staged a large document.
         made: The collections that it created, by namespace.
@@ -106,7 +106,7 @@ class Transaction(RowWriter):
         self._check_use, self._on_end = check_use, on_end
         self.view = view
         self.reads_at_time = False
-        self.bytes_max = inf
+        self.quota: StagingQuota | None = None
         self.ended = asyncio.Event()
         self.is_open = True
         self.is_committed = False
@@ -119,7 +119,7 @@ class Transaction(RowWriter):
         self._states: dict[Collection, StagedCollection] = {}
         self._next_rid = FIRST_TEMPORARY_RID
         self.has_large_steps = False
-        self._decoded_bytes = self._staged_bytes = 0
+        self._decoded_bytes = 0
         # The cost of the commit, as that of so many single writes with so many bytes.
         self._commit_writes, self._commit_bytes = 0.0, 0
         self._computed: Writes | None = None
@@ -202,11 +202,8 @@ class Transaction(RowWriter):
     def _begin(self, rows: Rows) -> tuple[StagedCollection, list[Record]]:
         """Return the state to which rows are written, and their new records."""
         state = self.writable(rows.collection)
-        if self._staged_bytes > self.bytes_max:
-            raise MongoError(
-                Code.TRANSACTION_TOO_LARGE_FOR_CACHE,
-                "transaction is too large and will not fit in the storage engine cache",
-            )
+        if self.quota is not None:
+            self.quota.check(self)
         if not rows.olds:
             rows.rids = list(range(self._next_rid, self._next_rid + len(rows.raws)))
         if rows.raws and rows.fields is not None:
@@ -219,7 +216,8 @@ class Transaction(RowWriter):
         self._writer.clock.advance(at := self._writer.clock.next())
         count = len(rows.rids)
         size = sum(map(len, rows.raws or [old.raw for old in rows.olds]))
-        self._staged_bytes += size if rows.raws else 0
+        if self.quota is not None and rows.raws:
+            self.quota.add(self, size)
         speedup = _BATCH_SPEEDUP if count > 1 or rows.fields is not None else 1
         self._commit_writes += count / speedup
         self._commit_bytes += size if size >= LARGE_BYTES else size // speedup
@@ -240,7 +238,8 @@ class Transaction(RowWriter):
         """Undo the writes that were staged since a savepoint."""
         while len(self.steps) > mark:
             rows = self.steps.pop()
-            self._staged_bytes -= sum(map(len, rows.raws))
+            if self.quota is not None:
+                self.quota.add(self, -sum(map(len, rows.raws)))
             del self._times[-len(rows.rids) :]
             self._undo(rows, len(rows.rids))
 
@@ -454,6 +453,9 @@ class Transaction(RowWriter):
             release_later([self._states, self.steps, self._computed])
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
         self._times, self._computed = [], None
+        if self.quota is not None:
+            self.quota.release(self)
+            self.quota = None
         self.view.close()
         self._on_end(self)
         self.ended.set()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from bson.binary import Binary
 from bson.int64 import Int64
 
 from sim.operations.scripted import DB, A, B, scripted
@@ -82,3 +83,28 @@ async def test_a_hanging_checkpoint_stops_the_collection_that_outran_it_first(cl
     assert 8 <= await accepted("other") <= 11
     disk_answers.set()
     assert await served(**INCREMENT)
+
+
+@scripted
+async def test_open_transactions_share_the_limit(cluster):
+    def session(number):
+        lsid = {"id": Binary(bytes([number]) * 16, 4)}
+        return {"lsid": lsid, "txnNumber": Int64(1), "autocommit": False}
+
+    async def write(number, size, **fields):
+        documents = [{"k": 1, "t": "x" * size}]
+        reply = await cluster.reply(
+            DB, insert="c", documents=documents, **session(number), **fields
+        )
+        return reply.get("n") or (reply["code"], reply["errorLabels"])
+
+    await fill(cluster)
+    limit = {"setParameter": 1, "transactionTooLargeForCacheThreshold": 20_000 / 2**28}
+    await cluster.direct(cluster.primary(A)).command("admin", limit)
+    refused = 112, ["TransientTransactionError"]
+    for number, size in enumerate((12_000, 5_000, 4_000, 10)):
+        assert await write(number, size, startTransaction=True) == 1
+    assert [await write(3, 10), await write(0, 5_000)] == [1, 1]  # the smallest and the largest
+    assert await write(4, 10, startTransaction=True) == await write(1, 10) == refused
+    assert (await cluster.reply("admin", commitTransaction=1, **session(0)))["ok"]
+    assert await write(2, 10) == 1

@@ -1,0 +1,47 @@
+"""The limit on the documents that the open transactions of a member stage in memory.
+
+A transaction that exceeds it alone can never succeed. Those that exceed it together fail with a
+transient error, except the largest, so that one of them finishes. Small transactions have a
+reserve, because an idle large one would otherwise keep them out for its whole lifetime.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+from psdb_base.errors import Code, MongoError
+
+_SMALL_SHARE: Final = 1 / 128
+_RESERVE_SHARE: Final = 1 / 4
+
+
+class StagingQuota:
+    def __init__(self) -> None:
+        self.bytes_max = inf
+        self._total = 0
+        self._staged: dict[object, int] = {}
+
+    def check(self, transaction: object) -> None:
+        """Raise TransactionTooLargeForCache (388) or WriteConflict (112) if it may not grow."""
+        if (excess := self._total - self.bytes_max) <= 0:
+            return
+        if (own := self._staged.get(transaction, 0)) > self.bytes_max:
+            raise MongoError(
+                Code.TRANSACTION_TOO_LARGE_FOR_CACHE,
+                "transaction is too large and will not fit in the storage engine cache",
+            )
+        if own <= self.bytes_max * _SMALL_SHARE and excess <= self.bytes_max * _RESERVE_SHARE:
+            return
+        if own < max(self._staged.values()):
+            raise MongoError(
+                Code.WRITE_CONFLICT,
+                "the open transactions together are too large for the cache; retry this one",
+            )
+
+    def add(self, transaction: object, size: int) -> None:
+        self._staged[transaction] = self._staged.get(transaction, 0) + size
+        self._total += size
+
+    def release(self, transaction: object) -> None:
+        self._total -= self._staged.pop(transaction, 0)
