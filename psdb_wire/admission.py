@@ -43,7 +43,7 @@ class Summary(NamedTuple):
     """What is known about a request that has not been decoded.
 
     Attributes:
-        kind, target: Those of its flow.
+        kind, target, domains: Those of its flow.
         command: The short fields of its command.
         is_complete: The rest of the message cannot change this summary.
     """
@@ -52,6 +52,10 @@ class Summary(NamedTuple):
     target: str
     command: Document
     is_complete: bool = True
+    domains: tuple[str, ...] = ()
+
+    def flow(self, size: int) -> Flow:
+        return Flow.of(self.kind, size, self.target, next(iter(self.command), ""), self.domains)
 
 
 class RequestPolicy:

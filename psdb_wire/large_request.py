@@ -103,7 +103,7 @@ class LargeRequest:
         self._space.release()
 
     def _flow(self) -> Flow:
-        return Flow.of(self._summary.kind, self._expanded_size, self._summary.target)
+        return self._summary.flow(self._expanded_size)
 
     async def _load(self, parse: Callable[[bytes], Message]) -> Message:
         await self._admission.pacer.turn(self._flow(), self._expanded_size)

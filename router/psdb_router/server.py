@@ -18,7 +18,8 @@ from psdb_router import pipelines
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog import reachability
 from psdb_router.catalog.cluster_time import ClusterTimeFetcher
-from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.targeting import exact_key
 from psdb_router.cursors import CursorDirectory, CursorOwners
 from psdb_router.fast_path.selection import FastPathSelector
 from psdb_router.fast_path.transactions import TransactionFastPath
@@ -155,6 +156,15 @@ class Router(Node):
         await super().reap()
         self.owners.expire(self.sessions.last_use)
         await self._refresher.refresh_if_due()
+
+    def expected_shard(self, namespace: str, selector: Callable[[], Document], /) -> str:
+        db, _, name = namespace.partition(".")
+        if (placement := self.routing.known(db, name)) is None:
+            return ""
+        if isinstance(placement, Target):
+            return placement.shard
+        key = exact_key(placement.pattern, selector(), None)
+        return "" if key is None else placement.shard_of(key)
 
     def fail_statement(self, lsid: SessionId, cause: MongoError, /) -> None:
         if (transaction := self.transactions.latest.get(lsid)) is not None:

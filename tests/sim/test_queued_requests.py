@@ -83,3 +83,72 @@ def test_killing_a_queued_statement_aborts_its_transaction(sharded):
         assert await incident.send("admin", {"commitTransaction": 1, **fields}) == [251]
 
     play(script, sharded=sharded)
+
+
+async def is_served(incident, db):
+    async with asyncio.timeout(1):
+        return (await incident.cluster.client("bystander").command(db, insert(SIZE)))["n"] == 1
+
+
+@pytest.mark.parametrize("sharded", [False, True])
+def test_another_database_passes_a_transaction_that_blocks_many_collections(sharded):
+    async def script(incident):
+        await create(incident, "other")
+        await lock(incident, [f"c{number}" for number in range(12)])
+        assert await is_served(incident, "other")
+
+    play(script, sharded=sharded)
+
+
+def test_inserts_pass_the_blocked_updates_of_their_collection():
+    async def script(incident):
+        await lock(incident, ["c"] * 12)
+        assert await is_served(incident, "lock")
+
+    play(script, sharded=False)
+
+
+@pytest.mark.parametrize("cause", ["concern", "silence"])
+def test_a_router_serves_others_while_one_cause_blocks_many_databases(cause):
+    async def script(incident):
+        names, command = [f"d{number}" for number in range(12)], insert(SIZE)
+        await create(incident, "other")
+        for db in names:
+            await create(incident, db, "shard1" if cause == "silence" else "shard0")
+        if cause == "concern":
+            command = await incident.concern(SIZE)
+        else:
+            incident.cluster.fabric.bytes_per_second["shard1-0"] = 1
+        await block(incident, [(db, command) for db in names])
+        assert await is_served(incident, "other")
+
+    play(script, sharded=True)
+
+
+@pytest.mark.parametrize("form", ["embedded", "sequence", "update", "findAndModify"])
+def test_a_sharded_collection_is_served_on_the_shard_that_answers(form):
+    def request(key):
+        new = {"text": "x" * SIZE, "_id": key}
+        return {
+            "embedded": ({"insert": "s", "documents": [new]},),
+            "sequence": ({"insert": "s"}, {"documents": [new]}),
+            "update": ({"update": "s"}, {"updates": [{"q": {"_id": key}, "u": new}]}),
+            "findAndModify": ({"findAndModify": "s", "query": {"_id": key}, "update": new},),
+        }[form]
+
+    async def script(incident):
+        cluster, command = incident.cluster, incident.admin.command
+        await create(incident, "d")
+        await command("admin", {"shardCollection": "d.s", "key": {"_id": 1}})
+        await command("admin", {"split": "d.s", "middle": {"_id": 0}})
+        await command("admin", {"moveChunk": "d.s", "find": {"_id": 0}, "to": "shard1"})
+        await command("d", *request(99))
+        cluster.fabric.bytes_per_second["shard1-0"] = 1
+        held = asyncio.gather(*(cluster.client("a").command("d", *request(n)) for n in range(12)))
+        await asyncio.sleep(1)
+        async with asyncio.timeout(1):
+            assert "writeErrors" not in await command("d", *request(-1))
+        assert cluster.entry.node.server.admission.running.queues
+        assert not held.done()
+
+    play(script, sharded=True)

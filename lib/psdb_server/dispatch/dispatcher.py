@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
@@ -67,7 +67,12 @@ class CommandNode(NodeBase):
             self.fail_points, self.role, self.answer, self.error_message
         )
         self.queued_requests = QueuedRequests(
-            table, self.operations, self.sessions, self.error_message, self.fail_statement
+            table,
+            self.operations,
+            self.sessions,
+            self.error_message,
+            self.fail_statement,
+            self.expected_shard,
         )
         self.compose(MiddlewareStack())
 
@@ -92,6 +97,10 @@ class CommandNode(NodeBase):
     def admission_control(self) -> AdmissionControl:
         """Create the budget for the requests and replies of this server's process."""
         return AdmissionControl(self.world.disk, policy=self.queued_requests)
+
+    def expected_shard(self, _namespace: str, _selector: Callable[[], Document], /) -> str:
+        """Guess a queued request's shard from its first document or filter, or return ""."""
+        return ""
 
     def fail_statement(self, lsid: SessionId, _cause: MongoError, /) -> None:
         """Abort the transaction of a statement that was interrupted while it was queued."""

@@ -14,7 +14,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_server.arguments.generic import parse_lsid
 from psdb_server.auth.grants import Grants
@@ -32,6 +32,9 @@ from psdb_wire.states import PeerKind
 
 _FIELDS_MAX: Final = 100
 _SHORT_BYTES_MAX: Final = 1024
+_STATEMENTS: Final = ("documents", "updates", "deletes")
+_FIRST_ELEMENT_AT: Final = 7
+"""The offset of an array's first value: after the size, a type and the name "0"."""
 _ANY_REQUEST: Final = Message(b"", 0, 0, OP_MSG, 0, b"")
 
 
@@ -43,12 +46,14 @@ class QueuedRequests(RequestPolicy):
         sessions: LogicalSessions,
         error_message: Callable[[Exception, Message], bytes | None],
         fail_statement: Callable[[SessionId, MongoError], None],
+        expected_shard: Callable[[str, Callable[[], Document]], str],
     ) -> None:
         self._table = table
         self._operations = operations
         self._sessions = sessions
         self._error_message = error_message
         self._fail_statement = fail_statement
+        self._expected_shard = expected_shard
 
     def summarize(self, connection: Connection, data: bytes) -> Summary | None:
         fields: Document = {}
@@ -60,13 +65,17 @@ class QueuedRequests(RequestPolicy):
             return None
         command = self._table.get(name) if name else None
         kind = READS if command is not None and command.ends_on_disconnect else WRITES
-        target = _namespace(fields)
+        if "autocommit" in fields:
+            kind = TRANSACTIONS
+        db, namespace, w = str(fields.get("$db", "")), _namespace(fields), ""
         # A router holds a write until it is acknowledged, and cannot see why a shard delays it.
         if type(concern := fields.get("writeConcern")) is dict and "w" in concern:
-            target += f" with w: {concern['w']}"
-        return Summary(
-            TRANSACTIONS if "autocommit" in fields else kind, target, fields, is_complete
-        )
+            w = f" with w: {concern['w']}"
+        shard = None
+        with suppress(MongoError):
+            shard = self._expected_shard(namespace, lambda: _first_selector(data, fields))
+        is_complete &= shard is not None
+        return Summary(kind, namespace + w, fields, is_complete, (shard or "", w, db))
 
     async def wait(self, connection: Connection, summary: Summary, ticket: Ticket) -> bytes | None:
         """Wait as an operation, so that `currentOp`, the kill commands and `maxTimeMS` apply."""
@@ -125,6 +134,31 @@ def _visible_fields(data: bytes) -> tuple[Document, bool]:
     if end <= len(data):
         return short_fields(data[BODY_AT:end]), True
     return short_fields(close_body(data[BODY_AT + 4 : _SHORT_BYTES_MAX]), 1), False
+
+
+def _first_selector(data: bytes, fields: Document) -> Document:
+    """Return the short fields of a request's first document, or its first filter if that is short.
+
+    Raises MongoError if the statement is malformed, or has not wholly arrived.
+    """
+    selector = fields.get("query")
+    if selector is None and data.startswith(b"\0", BODY_AT - 1):
+        body = _document_at(data, BODY_AT)
+        if len(data) > (end := BODY_AT + len(body)):  # a sequence: its kind, size and name
+            selector = short_fields(_document_at(data, data.find(b"\0", end + 5) + 1))
+        for name, _, value, _ in islice(bson_codec.iterate(body), _FIELDS_MAX):
+            if name in _STATEMENTS:
+                selector = short_fields(_document_at(body, value + _FIRST_ELEMENT_AT))
+        if selector is not None and "insert" not in fields:
+            selector = selector.get("q")
+    return selector if type(selector) is dict else {}
+
+
+def _document_at(data: bytes, start: int) -> bytes:
+    end = start + int.from_bytes(data[start : start + 4], "little")
+    if not start + 4 < end <= len(data):
+        raise MongoError(Code.INVALID_BSON, "the document is incomplete")
+    return data[start:end]
 
 
 def short_fields(body: bytes, count: int = _FIELDS_MAX) -> Document:

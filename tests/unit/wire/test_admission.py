@@ -13,6 +13,7 @@ from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_wire.admission import AdmissionControl
 from psdb_wire.budget import Budget, Flow
 from psdb_wire.compression import compress, decompress
+from psdb_wire.connection import Connection
 from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse
 from psdb_wire.server import Server
 from psdb_wire.states import PeerKind
@@ -107,7 +108,6 @@ def test_blocked_writes_hold_up_only_their_own_flow(play):
         for number in range(3):
             await rig.connect(message(number))
         await rig.connect(compress(message(3), "zlib"))
-        await rig.connect(message(4, "_replSetRaft"))
         await rig.connect(message(10, "_replSetRaft"), PeerKind.SERVER)
         await rig.connect(message(11, autocommit=False))
         await rig.connect(message(12, "find"))
@@ -116,6 +116,7 @@ def test_blocked_writes_hold_up_only_their_own_flow(play):
         await rig.connect(message(15, size=2 * BUDGET))
         for number, name in enumerate(("hello", "killOp", "commitTransaction"), 16):
             await rig.connect(message(number, name, 0))
+        await rig.connect(message(4, "_replSetRaft"))
         await asyncio.sleep(2)
         assert sorted(handler.started) == [0, 1, *range(10, 19)]
 
@@ -138,6 +139,32 @@ def test_a_budget_is_bounded_and_grants_every_ticket(seed):
         assert budget.held == budget.queues == {}
 
     asyncio.run(main())
+
+
+def test_each_domain_adds_one_overdraft():
+    async def main():
+        def is_granted(*domains, size=200):
+            return budget.request(Flow.of("writes", 200, domains=domains), size).granted.done()
+
+        budget = Budget(1000)
+        assert sum(is_granted("silent", f"db{number}") for number in range(20)) == 4 + 2
+        assert not is_granted("healthy", "large", size=251)
+        assert [is_granted(shard, "db") for shard in ("healthy", "third")] == [True, False]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_any_damaged_start_of_a_message_has_a_summary(play, seed):
+    async def script(rig):
+        rng, policy = random.Random(seed), rig.node.queued_requests
+        policy._expected_shard = lambda _, selector: str(selector())
+        for _ in range(400):
+            data = bytearray(rng.choice([message, embedded])(1, size=10))
+            data[rng.randrange(20, len(data))] = rng.choice([0, 1, 5, rng.randrange(256)])
+            assert policy.summarize(Connection(1), bytes(data[: rng.randrange(30, 200)]))
+
+    play(script, Gated())
 
 
 def test_a_stream_of_small_tickets_does_not_starve_a_large_one():
