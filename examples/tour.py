@@ -47,14 +47,14 @@ class Cluster:
         with self.output.open("w") as output:
             self.process = subprocess.Popen(command, stdout=output, stderr=output)  # noqa: S603
         self.uri = wait_for("starting", lambda: self.printed("mongodb://"))
-        self.dashboard = wait_for("starting the dashboard", lambda: self.printed("http://"))
+        self.dashboard = wait_for("starting the dashboard", lambda: self.printed("#token="))
         say(f"Router: {self.uri}   Dashboard: {self.dashboard}")
 
-    def printed(self, scheme: str) -> str | None:
+    def printed(self, part: str) -> str | None:
         text = self.output.read_text()
         if self.process.poll() is not None:
             sys.exit(f"psdb up failed:\n{text}")
-        return next((word for word in text.split() if word.startswith(scheme)), None)
+        return next((word for word in text.split() if part in word), None)
 
     def stop(self) -> None:
         self.process.terminate()

@@ -34,8 +34,8 @@ def open(  # noqa: A001
     process ends. The client's `psdb_uri` attribute is a connection string for other drivers.
 
     Args:
-        path: The data directory, which is created if necessary. Without it, the database is
-            temporary and is removed when the client is closed.
+        path: The data directory, which is created if necessary; `~` is expanded. Without it, or
+            with ":memory:", the database is temporary and is removed when the client is closed.
         mongodb_version: The version of MongoDB to behave as: "7.0", "8.0" or "8.3". The default is
             that of the directory's running server, or else 8.3.
         options: Keyword arguments for `MongoClient`, such as `tz_aware=True`.

@@ -44,6 +44,7 @@ def register(parser: pytest.Parser) -> None:
     )
     group.addoption(
         "--psdb-mongodb-version",
+        type=mongodb_versions.series,
         choices=list(mongodb_versions.CHOICES),
         help=f"version of MongoDB that the servers behave as (default: {mongodb_versions.LATEST})",
     )

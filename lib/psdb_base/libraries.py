@@ -9,13 +9,14 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Final
 
 __all__ = [
-    "bson", "cramjam", "google_crc32c", "metadata", "olefile", "psutil", "pymongo",
+    "bson", "cramjam", "difflib", "google_crc32c", "metadata", "olefile", "psutil", "pymongo",
     "python_calamine", "readline", "regex", "saslprep", "setproctitle", "tqdm", "x509",
     "xlsxwriter", "yaml", "zstandard",
 ]  # fmt: skip
 _PACKAGES: Final = {"metadata": "importlib.", "saslprep": "pymongo.", "x509": "cryptography."}
 
 if TYPE_CHECKING:
+    import difflib
     import readline
     from importlib import metadata
 

@@ -36,8 +36,14 @@ LATEST: Final = Version.V8_3
 CHOICES: Final = {str(version): version for version in (OLDEST, Version.V8_0, LATEST)}
 
 
+def series(text: str) -> str:
+    """Return a version without its patch number, which does not change behavior."""
+    start, _, patch = text.rpartition(".")
+    return start if start in CHOICES and patch.isdecimal() else text
+
+
 def parse(text: object) -> Version:
     """Return the version that a user has chosen. Raises ValueError."""
-    if str(text) not in CHOICES:
+    if (chosen := series(str(text))) not in CHOICES:
         raise ValueError(f"the MongoDB version must be one of {', '.join(CHOICES)}, not '{text}'")
-    return CHOICES[str(text)]
+    return CHOICES[chosen]

@@ -260,6 +260,14 @@ SILENT_VALUES: Final = ("wiredTiger", "iso8601-utc", "false")
 """Values of options without effect that need no notice, because they request nothing unusual."""
 
 
+class UnrecognizedError(ValueError):
+    """A command line has arguments that its command does not accept."""
+
+    def __init__(self, arguments: list[str]) -> None:
+        super().__init__(f"unrecognized arguments: {' '.join(arguments)}")
+        self.flag = arguments[0].partition("=")[0]
+
+
 def notices_for(arguments: list[str]) -> list[str]:
     """Return the notices for the arguments that a server's parser has left over.
 
@@ -273,7 +281,7 @@ def notices_for(arguments: list[str]) -> list[str]:
         if option in REFUSED:
             raise ValueError(f"the option '{flag}' is not supported: {option.reason}")
         if option not in WITHOUT_EFFECT or (equals and not option.takes_value):
-            raise ValueError(f"unrecognized arguments: {' '.join((argument, *remaining))}")
+            raise UnrecognizedError([argument, *remaining])
         if option.takes_value and not equals and (value := next(remaining, "--"))[:2] == "--":
             raise ValueError(f"argument {flag}: expected one argument")
         if value not in _CHOICES.get(flag, (value,)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from functools import cache
 from typing import NoReturn
 
@@ -17,7 +18,7 @@ from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
 from psdb.cli.tool_options import add_tools
 from psdb.launch import first_user
 from psdb.launch.shape import Shape
-from psdb_base import mongodb_versions
+from psdb_base import libraries, mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.version import PSDB_VERSION
@@ -81,12 +82,24 @@ def parse(
             _check_process(options)
             _check_testing(options)
         elif rest:
-            raise ValueError(f"unrecognized arguments: {' '.join(rest)}")
+            raise mongodb_options.UnrecognizedError(rest)
+    except mongodb_options.UnrecognizedError as error:
+        parser.error(f"{error}{_suggestion(error.flag, options.command)}")
     except (ConfigError, ValueError) as error:
         parser.error(str(error))
     for notice in notices if notify else ():
         print_error(notice)
     return options
+
+
+def _suggestion(flag: str, command: str) -> str:
+    """Return the end of an error message that names the command's most similar flag, if any."""
+    commands = Parser().add_subparsers()
+    add_servers(commands)
+    add_tools(commands)
+    known = re.findall(r"--\w[\w-]*", commands.choices[command].format_help())
+    nearest = libraries.difflib.get_close_matches(flag, known, n=1, cutoff=0.75)
+    return f"; did you mean {nearest[0]}?" if nearest and nearest != [flag] else ""
 
 
 def _resolve_addresses(options: argparse.Namespace, given: str | None) -> None:

@@ -63,6 +63,7 @@ def add_set_parameter(parser: Any) -> None:
     )
     parser.add_argument(
         mongodb_versions.FLAG,
+        type=mongodb_versions.series,
         choices=list(mongodb_versions.CHOICES),
         help=f"behave as this version of MongoDB (default: {mongodb_versions.LATEST})",
     )

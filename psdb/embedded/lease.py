@@ -114,8 +114,7 @@ def acquire(
         flags: Those of a new server; see `psdb.embedded.directory`.
     """
     wanted = str(mongodb_versions.parse(mongodb_versions.LATEST if version is None else version))
-    if path is not None and not os.fspath(path):
-        raise OpenError("the path is empty; omit it to open a temporary database")
+    path = None if path is None else _meaning_of(os.fspath(path))
     if not sys.executable or getattr(sys, "frozen", False):
         raise OpenError("the server needs a Python interpreter, and sys.executable is not one")
     try:
@@ -132,6 +131,15 @@ def acquire(
             f"other clients are using it as MongoDB {lease.mongodb_version}"
         )
     return lease
+
+
+def _meaning_of(path: str) -> str | None:
+    """Expand `~`, and return None for SQLite's `:memory:`, unless a directory has that name."""
+    if not path:
+        raise OpenError("the path is empty; omit it to open a temporary database")
+    if os.path.lexists(path):
+        return path
+    return None if path == ":memory:" else os.path.expanduser(path)  # noqa: PTH111 -- never raises
 
 
 def _acquire(directory: Path, meanwhile: Callable[[], object], words: list[str]) -> Lease:

@@ -91,6 +91,9 @@ class Child:
         """Request a clean shutdown."""
         self._send(signal.SIGTERM)
 
+    def rotate_log(self) -> None:
+        self._send(signal.SIGUSR1)
+
     def pause(self) -> None:
         self._send(signal.SIGSTOP)
 
@@ -199,7 +202,8 @@ class ForkLoop:
     def run(self, roles: list[str]) -> NoReturn:
         """Serve requests until the supervisor closes the socket."""
         os.setsid()  # Ctrl-C must reach only the supervisor
-        for number in (signal.SIGINT, signal.SIGTERM):
+        # A server inherits the disposition of SIGUSR1, until it has a log to rotate.
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGUSR1):
             signal.signal(number, signal.SIG_IGN)
         _preload(roles)
         signal.signal(signal.SIGCHLD, lambda *_: None)

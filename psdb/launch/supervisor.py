@@ -164,6 +164,7 @@ class _Supervisor:
         """Start and bootstrap the servers, then run until a stop is requested."""
         loop = asyncio.get_running_loop()
         system.on_stop_signal(self._on_signal)
+        system.on_rotate_signal(self._rotate_logs)
         await self._fork_server.connect()
         listening = loop.create_task(self._listen())
         self._start("configsvr", "shardsvr")
@@ -293,6 +294,10 @@ class _Supervisor:
         if self._signals > 1:
             for child in self._running.values():
                 child.kill()
+
+    def _rotate_logs(self) -> None:
+        for child in self._running.values():
+            child.rotate_log()
 
     # -- one process ----------------------------------------------------------------------------
 

@@ -16,6 +16,8 @@ from psdb.tools.transfer.sources import uncompressed_name
 
 _NOT_DATA: Final = (".", "~$", "readme.", "thumbs.db", "desktop.ini")
 """Hidden files, Excel's lock files, descriptions, and the files of Windows Explorer."""
+_BACKUPS: Final = ("~", "#", ".bak", ".orig", ".rej", ".swp", ".tmp")
+"""The endings of the copies that editors and merge tools leave beside a file."""
 
 
 class SeedError(Exception):
@@ -28,12 +30,13 @@ def seed(database: Database[Any], directory: Path) -> list[str]:
         raise SeedError(f"{directory} is not a directory")
     warnings = []
     for path in sorted(directory.iterdir()):
-        if path.is_dir() or f"{path.name.lower()}.".startswith(_NOT_DATA):
+        lowered = path.name.lower()
+        if path.is_dir() or f"{lowered}.".startswith(_NOT_DATA) or lowered.endswith(_BACKUPS):
             continue
         name = uncompressed_name(path.name).stem  # it can have dots, as `fs.files` does
         result = LoadResult()
         try:
-            with read_input(path, ReadOptions()) as checked:
+            with read_input(path, ReadOptions(columns_may_have_types=True)) as checked:
                 load(database[name], checked, WriteOptions(ordered=True), result)
         except (OSError, PyMongoError, TransferError) as error:
             raise SeedError(_message(path, error)) from None

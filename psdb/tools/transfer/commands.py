@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import argparse
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
+
+from pymongo.collection import Collection
+from pymongo.errors import OperationFailure
 
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_FAILED
 from psdb.cli.messages import print_error
@@ -189,12 +192,9 @@ def _export(flags: argparse.Namespace) -> int:
     options = _export_options(flags)
     with open_collection(flags, flags.collection) as collection:
         documents = find_documents(collection, options)
-        if flags.assertExists and not collection.database.list_collection_names(
-            filter={"name": collection.name}
-        ):
-            raise TransferError(
-                f"collection '{collection.full_name}' does not exist; check --db and --collection"
-            )
+        missing = f"collection '{collection.full_name}' does not exist; check --db and --collection"
+        if flags.assertExists and not _exists(collection):
+            raise TransferError(missing)
         quiet = flags.quiet or not flags.out
         is_partial = options.query or options.skip or options.limit
         total = 0 if quiet or is_partial else collection.estimated_document_count()
@@ -203,11 +203,18 @@ def _export(flags: argparse.Namespace) -> int:
             Progress("psdb export", total, "documents", quiet=quiet) as progress,
         ):
             result = export_documents(progress.over(documents), out, options)
+        with suppress(OperationFailure):  # the user may be allowed only to read the collection
+            if not (result.count or flags.quiet or _exists(collection)):
+                _report(flags, f"warning: {missing}")
     if not flags.quiet:
         for warning in result.warnings:
             _report(flags, f"warning: {warning}")
         sys.stderr.write(f"exported {result.count} record{'' if result.count == 1 else 's'}\n")
     return 0
+
+
+def _exists(collection: Collection[Any]) -> bool:
+    return bool(collection.database.list_collection_names(filter={"name": collection.name}))
 
 
 def _export_options(flags: argparse.Namespace) -> ExportOptions:

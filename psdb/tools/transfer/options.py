@@ -29,6 +29,7 @@ class ReadOptions:
     """Require a header. A table has one anyway unless `fields` is given."""
     fields: Sequence[str] = ()
     columns_have_types: bool = False
+    columns_may_have_types: bool = False
     column_types: Mapping[str, str] = field(default_factory=dict)
     """Types such as `string` or `date(2006-01-02)` by column name; `*` stands for all others."""
     parse_grace: Literal["autoCast", "skipField", "skipRow", "stop"] = "stop"

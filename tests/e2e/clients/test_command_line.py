@@ -228,3 +228,29 @@ def test_routers_auto_follows_the_core_count(monkeypatch, cores, routers):
 
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(cores), raising=False)
     assert options.parse(["up", "--routers", "auto"]).routers == routers
+
+
+@pytest.mark.workload
+def test_sigusr1_rotates_the_logs_of_all_processes(tmp_path: Path) -> None:
+    with Server.up(tmp_path / "d", "--replset") as server:
+        server.process.send_signal(signal.SIGUSR1)
+        wait_until(lambda: len(list(tmp_path.rglob("*.log.*"))) == 3, seconds=20, strict=True)
+        assert server.process.poll() is None
+
+
+@pytest.mark.parametrize(
+    ("arguments", "ending"),
+    [
+        ("up --dashbord", "did you mean --dashboard?"),
+        ("export -c a --jsonarray=1", "did you mean --jsonArray?"),
+        ("up --xylophone", "arguments: --xylophone"),
+    ],
+)
+def test_a_misspelled_flag_gets_a_suggestion(arguments, ending, capsys) -> None:
+    with pytest.raises(SystemExit):
+        parse(arguments.split())
+    assert capsys.readouterr().err.strip().endswith(ending)
+
+
+def test_a_mongodb_version_can_have_a_patch_number() -> None:
+    assert parse(["up", "--mongodb-version", "7.0.14"]).parameters == {"mongodbVersion": "7.0"}

@@ -283,6 +283,12 @@ def test_a_failed_export_leaves_the_file_intact(
     assert (list(tmp_path.iterdir()), out.stat().st_mode & 0o777) == ([out], 0o600)
 
 
+def test_an_export_warns_of_a_missing_collection(server: Server, things: Any) -> None:
+    done = psdb(server, "export", "-c", "thigns")
+    assert (done.returncode, "thigns' does not exist" in done.stderr) == (0, True)
+    assert "warning" not in psdb(server, "export", "-c", "things", "-q", '{"a": -1}').stderr
+
+
 def test_array_elements_as_columns(server: Server, things: Any, tmp_path: Path) -> None:
     things.database.points.insert_one({"_id": 1, "at": [3, 4]})
     (tmp_path / "fields").write_text("_id\nat.0\nat.1\n")

@@ -135,6 +135,17 @@ def test_a_path_that_is_not_a_directory_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+def test_special_names_have_their_usual_meaning_unless_they_exist(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    (tmp_path / "~/old").mkdir(parents=True)
+    for path in ("~/new", "~/old", ":memory:"):
+        psdb.open(path).close()
+    used = {str(file.parent.relative_to(tmp_path)) for file in tmp_path.glob("*/*/*")}
+    assert used == {"home/new", "~/old"}
+
+
+@pytest.mark.long
 def test_the_directory_of_another_kind_of_server_is_refused(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").touch()
     with pytest.raises(psdb.OpenError, match="contains a multi-process cluster"):

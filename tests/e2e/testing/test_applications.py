@@ -206,7 +206,7 @@ def test_port_users_options_and_seed(tmp_path, flags, monkeypatch):
         "users=app:secret:readWrite,read@shop",
         "client_options=uuidRepresentation=standard\ntz_aware=True",
         "seed=data",
-        "mongodb_version=7.0",
+        "mongodb_version=7.0.14",
     )
     output = run(tmp_path, *flags.split(), *(f"-opsdb_{each}" for each in settings), tests=SETTINGS)
     assert "2 passed, 1 error in" in output, output
@@ -256,6 +256,17 @@ def test_a_seeded_collection_can_have_dots(tmp_path, standalone):
     (tmp_path / "readme.md").write_text("GridFS files")
     seed(database := standalone.client().seeded, tmp_path)
     assert sorted(database.list_collection_names()) == ["fs.chunks", "fs.files"]
+    standalone.reset()
+
+
+def test_seeds_declare_types_and_exclude_backups(tmp_path, standalone):
+    table = "_id,lit.boolean(),zip.string(),avg.weight(kg)\n1,false,501,2\n"
+    for name in ("lamps.csv", "lamps.csv~", "#lamps.csv#", "lamps.csv.orig", "lamps.BAK"):
+        (tmp_path / name).write_text(table)
+    seed(database := standalone.client().seeded, tmp_path)
+    assert database.list_collection_names() == ["lamps"]
+    expected = {"_id": 1, "lit": False, "zip": "501", "avg": {"weight(kg)": 2}}
+    assert list(database.lamps.find()) == [expected]
     standalone.reset()
 
 

@@ -122,6 +122,12 @@ _PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
 }
 
 
+def has_type(heading: str) -> bool:
+    """Return whether a heading ends with a known type, unlike `avg.weight(kg)`."""
+    match = _TYPED_HEADING.fullmatch(heading)
+    return match is not None and (match[2] in _PARSERS or match[2].partition("(")[0] in _LAYOUTS)
+
+
 def split_heading(heading: str) -> tuple[str, str]:
     """Split `price.double()` into the name and the type."""
     match = _TYPED_HEADING.fullmatch(heading)

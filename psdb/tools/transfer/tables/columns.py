@@ -6,7 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from psdb.tools.transfer.cells.column_profile import ColumnProfile
-from psdb.tools.transfer.cells.declared_types import DeclaredType, declared_type, split_heading
+from psdb.tools.transfer.cells.declared_types import (
+    DeclaredType,
+    declared_type,
+    has_type,
+    split_heading,
+)
 from psdb.tools.transfer.cells.forms import unescape_formula
 from psdb.tools.transfer.cells.inference import ColumnType
 from psdb.tools.transfer.cells.kinds import NUMBERS, classify, normalize_number
@@ -74,8 +79,10 @@ def make_columns(
     if options.unescape_formulas:
         headings = list(map(unescape_formula, headings))
     typed = [
-        split_heading(heading.strip()) if have_types and heading.strip() else (heading, None)
-        for heading in headings
+        split_heading(text)
+        if text and (have_types or (options.columns_may_have_types and has_type(text)))
+        else (heading, None)
+        for heading, text in zip(headings, map(str.strip, headings), strict=True)
     ]
     names = [name if options.literal_names else " ".join(name.split()) for name, _ in typed]
     elements = set() if options.literal_names else element_columns(names)
