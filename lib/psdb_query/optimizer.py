@@ -27,6 +27,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import cannot_fail
+from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.logic.boolean import conjuncts_of, only_compares
 from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_query.filters import tree
 from psdb_query.filters.filter import compile_filter, walk
@@ -116,14 +118,36 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
     inputs = _InputPaths(first.modified())
     for conjunct in paced(conjuncts(match.spec), 50):
         earlier = _rewrite_for_input(first, inputs, conjunct, context)
-        if earlier is None:
-            remaining.append(conjunct)
-        else:
+        if earlier is not None:
             moved.append(earlier)
+        elif "$expr" in conjunct:
+            before, after = _split_expression(first, inputs, conjunct["$expr"], context)
+            moved += before
+            remaining.append(after if before else conjunct)
+        else:
+            remaining.append(conjunct)
     if not moved:
         return None
     remainder = [make_match(_conjunction(remaining), context)] if remaining else []
     return [make_match(_conjunction(moved), context), first, *remainder]
+
+
+def _split_expression(
+    stage: Stage, inputs: _InputPaths, spec: Any, context: StageContext
+) -> tuple[list[Document], Document]:
+    """Return the conjuncts of an `$expr` that can precede a stage, and a filter of the others.
+
+    A conjunct that can fail stays, because an earlier one may be its guard.
+    """
+    moved: list[Document] = []
+    remaining = []
+    for part in paced(conjuncts_of(spec), 50):
+        is_safe = only_compares(compile_expression(part, context.expressions))
+        if is_safe and (earlier := _rewrite_for_input(stage, inputs, {"$expr": part}, context)):
+            moved.append(earlier)
+        else:
+            remaining.append(part)
+    return moved, {"$expr": {"$and": remaining}}
 
 
 def _allows_pushdown(stage: Stage) -> bool:
@@ -321,7 +345,7 @@ def _limit_in_sort(
 
 
 def _push_top_k_down(first: Stage, sort: SortStage, _context: StageContext) -> list[Stage] | None:
-    """MongoDB lacks this rule, so the sort passes no expression that could fail."""
+    """MongoDB has this rule only for joins, so the sort passes no `$set` that could fail."""
     if sort.limit is None or sort.sorter.needs_meta or not _only_adds_fields(first):
         return None
     changed = {path.partition(".")[0] for path in paced(first.modified().paths)}
@@ -331,7 +355,7 @@ def _push_top_k_down(first: Stage, sort: SortStage, _context: StageContext) -> l
 
 def _only_adds_fields(stage: Stage) -> bool:
     if isinstance(stage, LookupStage):
-        return stage.one_to_one and stage.pipeline is None
+        return stage.one_to_one
     if not isinstance(stage, ProjectionStage) or stage.projection.kind != "addition":
         return False
     return all(

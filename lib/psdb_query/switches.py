@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 QUERY_OPTIMIZATIONS: Final = {
+    # Expressions
+    "mergeEqualities": "Evaluates an `$or` of many equalities of one field as an `$in`",
     # Rewrites, in `optimizer`
     "mergeMatches": "Merges adjacent `$match` stages",
     "matchIntoUnion": "Applies a `$match` to both inputs of a `$unionWith`",

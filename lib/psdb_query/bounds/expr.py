@@ -7,63 +7,92 @@ compare arrays as whole values, so only fields that are not multikey can be boun
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from msgspec import Struct
 
 from psdb_base.documents import order
-from psdb_base.documents.values import SCALAR_TYPES
+from psdb_base.documents.values import MISSING, SCALAR_TYPES
+from psdb_base.errors import MongoError
+from psdb_base.mongodb_versions import Version
+from psdb_base.scheduling.pausing import paced
 from psdb_query.bounds.intervals import ALL, UNBOUNDED, FieldBounds, Interval, Scope, point, union
 from psdb_query.context import Env
+from psdb_query.expressions.core import Expr
 
 
 class ExprComparison(Struct, frozen=True):
-    """`path op value`, with the comparison semantics of expressions."""
+    """A disjunction of comparisons of one field, with the comparison semantics of expressions.
+
+    Attributes:
+        terms: The operator and the constant of each comparison.
+        is_whole: Whether the expression requires nothing else.
+    """
 
     path: str
-    op: str
-    value: Any
+    terms: tuple[tuple[str, Any], ...]
+    is_whole: bool = True
+
+    @property
+    def types(self) -> set[type]:
+        """The types of the constants."""
+        return {type(value) for _, value in paced(self.terms)}
+
+    @property
+    def has_range(self) -> bool:
+        return any(op != "$eq" for op, _ in paced(self.terms))
 
 
 _MIRRORED: Final = {"$eq": "$eq", "$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$lte": "$gte"}
 
 
-def comparisons(spec: Any, env: Env) -> Iterator[ExprComparison]:
+def comparisons(expr: Expr, env: Env) -> Iterator[ExprComparison]:
     """Yield the comparisons that every document has to satisfy for `$expr` to hold."""
-    if type(spec) is not dict or len(spec) != 1:
-        return
-    ((name, operands),) = spec.items()
-    if type(operands) is not list:
-        return
-    if name == "$and":
-        for operand in operands:
-            yield from comparisons(operand, env)
-    elif name in _MIRRORED and len(operands) == 2:
+    name, operands = expr.operator, expr.operands
+    if name in ("$and", "$or") and len(operands) == 1:
+        yield from comparisons(operands[0], env)
+    elif name == "$and":
+        for operand in paced(operands, 4):
+            for found in comparisons(operand, env):
+                yield ExprComparison(found.path, found.terms, is_whole=False)
+    elif name == "$or":
+        yield from _of_all_branches(operands, env)
+    elif name == "$in" and expr.version >= Version.V8_3:
+        path, values = operands[0].path, _value(operands[1], env)
+        if path and type(values) is list and None not in paced(values):  # as in MongoDB
+            yield ExprComparison(path, tuple(("$eq", value) for value in paced(values)))
+    elif name in _MIRRORED:
         left, right = operands
-        for path, value, op in ((left, right, name), (right, left, _MIRRORED[name])):
-            known, constant = _constant(value, env)
-            if known and _is_path(path):
-                yield ExprComparison(path[1:], op, constant)
-                return
+        for field, other, op in ((left, right, name), (right, left, _MIRRORED[name])):
+            if field.path and (value := _value(other, env)) is not MISSING:
+                yield ExprComparison(field.path, ((op, value),))
 
 
-def _is_path(spec: Any) -> bool:
-    return type(spec) is str and spec.startswith("$") and not spec.startswith("$$")
+def _of_all_branches(branches: Sequence[Expr], env: Env) -> Iterator[ExprComparison]:
+    """Yield a comparison for each field that every branch of an `$or` compares."""
+    by_path: dict[str, list[ExprComparison]] = {}
+    for branch in paced(branches, 4):
+        equalities_last = sorted(comparisons(branch, env), key=lambda each: not each.has_range)
+        for path, chosen in {each.path: each for each in equalities_last}.items():
+            by_path.setdefault(path, []).append(chosen)
+    for path, found in by_path.items():
+        if len(found) == len(branches):
+            terms = tuple(term for each in paced(found) for term in each.terms)
+            yield ExprComparison(path, terms, all(each.is_whole for each in found))
 
 
-def _constant(spec: Any, env: Env) -> tuple[bool, Any]:
-    """Return whether an operand is a constant, and its value."""
-    kind = type(spec)
-    if kind is str and spec.startswith("$"):
-        name = spec[2:]
-        known = spec.startswith("$$") and "." not in name and name in env
-        return (True, env[name]) if known else (False, None)
-    if kind is dict:
-        if len(spec) == 1 and "$literal" in spec:
-            return True, spec["$literal"]
-        return False, None
-    return kind is not list, spec
+def _value(expr: Expr, env: Env) -> Any:
+    """Return the value that an operand has for all documents, or MISSING if there is none.
+
+    Random and slow expressions have pseudo-variables, which no environment binds.
+    """
+    if expr.paths or not expr.variables <= env.keys():
+        return MISSING
+    try:
+        return expr.evaluate({}, env)
+    except MongoError:
+        return MISSING  # the filter raises it if a document gets that far
 
 
 _NO_BOUNDS: Final = frozenset((order.RANK_ARRAY, order.RANK_UNDEFINED))
@@ -71,17 +100,18 @@ _NO_BOUNDS: Final = frozenset((order.RANK_ARRAY, order.RANK_UNDEFINED))
 
 
 def comparison_bounds(node: ExprComparison, scope: Scope) -> FieldBounds:
-    """Return the bounds of a comparison. Only those of an equality with a scalar are exact."""
-    if scope.multikey or order.type_rank(node.value) in _NO_BOUNDS:
+    """Return the bounds of a comparison. Only those of equalities with scalars are exact."""
+    ranks = {order.type_rank(value) for _, value in paced(node.terms)}
+    if scope.multikey or ranks & _NO_BOUNDS:
         return UNBOUNDED
-    key = order.key(node.value, scope.collation)
-    if node.op == "$eq":
-        is_exact = type(node.value) in SCALAR_TYPES
-        return FieldBounds((point(node.value, scope.collation),), exact=is_exact)
-    whole = ALL[0]
-    if node.op in ("$lt", "$lte"):
-        side = int(node.op == "$lte")
-        part = Interval(whole.low, (key, side), whole.low_value, node.value)
-        return FieldBounds(union((part, point(None))))
-    side = int(node.op == "$gt")
-    return FieldBounds(union((Interval((key, side), whole.high, node.value, whole.high_value),)))
+    parts = (part for op, value in paced(node.terms, 4) for part in _intervals(op, value, scope))
+    return FieldBounds(union(parts), exact=node.types <= SCALAR_TYPES and not node.has_range)
+
+
+def _intervals(op: str, value: Any, scope: Scope) -> tuple[Interval, ...]:
+    if op == "$eq":
+        return (point(value, scope.collation),)
+    key, whole = order.key(value, scope.collation), ALL[0]
+    if op in ("$lt", "$lte"):
+        return Interval(whole.low, (key, int(op == "$lte")), whole.low_value, value), point(None)
+    return (Interval((key, int(op == "$gt")), whole.high, value, whole.high_value),)

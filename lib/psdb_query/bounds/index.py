@@ -92,9 +92,8 @@ class Predicates:
             if only is not None and conjunct is not only:
                 continue
             if isinstance(conjunct, tree.ExprNode):
-                for found in comparisons(conjunct.spec, env):
-                    is_whole = "$and" not in conjunct.spec
-                    self._add(found.path, _Predicate(found, number, (), is_whole))
+                for found in comparisons(conjunct.expression, env):
+                    self._add(found.path, _Predicate(found, number, (), found.is_whole))
             else:
                 self._collect(conjunct, number, "", (), whole=True)
 

@@ -87,8 +87,7 @@ def with_scores(batch: list[Document]) -> list[Document]:
 
 def asks_for_score(spec: Any) -> bool:
     """Return whether a specification may read the text score, as `textScore` or `score`."""
-    text = paced_repr(spec)
-    return "textScore" in text or "'$meta': 'score'" in text
+    return asks_for(spec, "textScore") or asks_for(spec, "score")
 
 
 def asks_for(spec: Any, keyword: str) -> bool:

@@ -8,13 +8,10 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query.context import DEFAULT_CONTEXT, Collation, CompileContext
+from psdb_query.expressions.logic.boolean import TOTAL_OPERATORS
 from psdb_query.filters import Filter, compile_filter
 
 _VALUES_MAX: Final = 256
-_TOTAL_OPERATORS: Final = frozenset(
-    ("$and", "$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$not", "$or")
-)
-"""The operators of an `$expr` that accept any values."""
 
 
 def context_of(collation: Collation | None, version: Version = LATEST) -> CompileContext:
@@ -58,7 +55,7 @@ def _is_short(spec: Document) -> bool:
 
 def _only_compares(expression: Any) -> bool:
     if type(expression) is dict:
-        return _TOTAL_OPERATORS.issuperset(expression) and _only_compares([*expression.values()])
+        return TOTAL_OPERATORS.issuperset(expression) and _only_compares([*expression.values()])
     if type(expression) is list:
         return all(map(_only_compares, expression))
     return not (type(expression) is str and expression.startswith("$$"))

@@ -114,7 +114,9 @@ def _has_null(values: tuple[Any, ...]) -> bool:
 
 def _compares_strings(node: tree.Node | ExprComparison) -> bool:
     match node:
-        case tree.Compare(value=value) | ExprComparison(value=value):
+        case ExprComparison():
+            return not node.types.isdisjoint(_COLLATABLE)
+        case tree.Compare(value=value):
             return type(value) in _COLLATABLE
         case tree.In(values=values):
             return any(type(value) in _COLLATABLE for value in paced(values))

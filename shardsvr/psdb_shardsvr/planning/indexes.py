@@ -176,7 +176,7 @@ def bounds_on(
 @pausable
 def _depends_on_collation(predicate: tree.Node | ExprComparison) -> bool:
     if isinstance(predicate, ExprComparison):
-        return type(predicate.value) in COLLATABLE_TYPES
+        return not predicate.types.isdisjoint(COLLATABLE_TYPES)
     return any(
         (isinstance(node, tree.Compare) and type(node.value) in COLLATABLE_TYPES)
         or (isinstance(node, tree.In) and not COLLATABLE_TYPES.isdisjoint(map(type, node.values)))

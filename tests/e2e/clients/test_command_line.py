@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from pymongo import MongoClient
 
+from e2e.cluster.up import Cluster
 from psdb.cli.options import as_document, parse
 from psdb.launch.child_arguments import command_line
 from psdb.launch.layout import Layout
@@ -232,7 +233,7 @@ def test_routers_auto_follows_the_core_count(monkeypatch, cores, routers):
 
 @pytest.mark.workload
 def test_sigusr1_rotates_the_logs_of_all_processes(tmp_path: Path) -> None:
-    with Server.up(tmp_path / "d", "--replset") as server:
+    with Cluster(tmp_path / "d", "--replset", "rs0", "--replicas", "3") as server:
         server.process.send_signal(signal.SIGUSR1)
         wait_until(lambda: len(list(tmp_path.rglob("*.log.*"))) == 3, seconds=20, strict=True)
         assert server.process.poll() is None

@@ -321,3 +321,45 @@ def test_a_query_does_the_same_work_in_every_form(blog):
         forms += [aggregate | {"aggregate": "absent", "pipeline": union}]
         works = [work_of(form) for form in (*forms, {"explain": find}, {"explain": aggregate})]
         assert works == works[:1] * 6, query
+
+
+def any_of(field, values):
+    return {"$or": [{"$eq": [field, {"$literal": value}]} for value in values]}
+
+
+@pytest.mark.parametrize(
+    ("expression", "ids"),
+    [
+        (any_of("$at", [4]), [4]),
+        (any_of("$_id", range(0, 400, 2)), range(0, 400, 2)),
+        ({"$and": [any_of("$at", [4, 9]), {"$ne": ["$at", "$$REMOVE"]}]}, [4, 9]),
+        ({"$or": [{"$lt": ["$at", 2]}, {"$and": [{"$eq": [7, "$at"]}, "$cat"]}]}, [0, 1, 7]),
+        ({"$in": ["$at", [5, 9.0, "x"]]}, [5, 9]),
+        ({"$lt": ["$at", {"$toInt": "3"}]}, range(3)),
+        ({"$lte": ["$at", {"$subtract": ["$$page.end", 1]}]}, range(4)),
+    ],
+)
+def test_an_expression_reaches_the_index_in_any_spelling(blog, expression, ids):
+    found, _, docs = run(blog.posts, [{"$match": {"$expr": expression}}], let={"page": {"end": 4}})
+    assert (sorted(post["_id"] for post in found), docs) == (list(ids), len(ids))
+
+
+@pytest.mark.parametrize(
+    "stages",
+    [
+        [{"$match": {"$expr": {"$and": [{"$size": "$c"}, {"$eq": ["$_id", 0]}]}}}],
+        [{"$sort": {"_id": 1}}, {"$limit": 1}],
+    ],
+)
+def test_a_join_runs_only_for_the_documents_that_later_stages_select(blog, stages):
+    inner = [{"$match": {"$expr": {"$eq": ["$_id", "$$cat"]}}}]
+    lookup = {"$lookup": {"from": "cats", "let": {"cat": "$cat"}, "pipeline": inner, "as": "c"}}
+    (post,), _, docs = run(blog.posts, [lookup, *stages])
+    assert (post["_id"], post["c"]) == (0, [{"_id": 0, "since": POSTS - 3}])
+    assert docs <= 1 + CATEGORIES
+
+
+def test_a_conjunct_stays_behind_its_guard(blog):
+    guarded = {"$and": [{"$gt": ["$n", 1]}, {"$eq": [{"$divide": [4, "$_id"]}, 2]}]}
+    stages = [{"$set": {"n": {"$add": ["$_id", 1]}}}, {"$match": {"$expr": guarded}}]
+    assert [cat["_id"] for cat in blog.cats.aggregate(stages)] == [2]

@@ -54,3 +54,9 @@ def test_output_to_another_shard_has_the_default_collation(db, names):
     names.aggregate([{"$sort": {"s": 1}}, group, {"$out": {"db": other.name, "coll": "t"}}])
     assert other.t.find_one()["all"] == NAMES
     client.drop_database(other)
+
+
+def test_a_field_name_requests_no_metadata(db):
+    shard(db.c)
+    db.c.insert_many({"g": n, "contextScore": -n} for n in range(4))
+    assert [row["g"] for row in db.c.find({}, {"g": 1}).sort("contextScore")] == [3, 2, 1, 0]

@@ -76,13 +76,25 @@ class Pipeline:
             (*(f"${path}" for path in self.query.scalars), *(f"$${v}" for v in self.variables))
         )
 
+    def comparison(self):
+        """Return an expression that compares fields with constants, as ORMs spell that."""
+        field, value = f"${self.path()}", (SMALL, {"$literal": SMALL}, {"$add": [SMALL, 1]})
+        single = {("$eq", RANGES): [field, value]}
+        return (
+            single,
+            {"$or": [Repeat({"$eq": [field, value]}, 8, 9)]},
+            {"$or": [single, {"$and": [single, {"$ne": [field, "$$REMOVE"]}]}]},
+            {("$and", "$or"): [single, {RANGES: [value, self.operand()]}]},
+            {"$in": [field, [Repeat((SMALL, SMALL, None), 0, 3)]]},
+        )
+
     def condition(self):
         if self.variables and self.chance(0.6):
             field, variable = f"${self.path()}", "$$" + self.expand(self.variables)
             compared = {("$eq", "$eq", RANGES): [field, variable]}
             return {"$expr": Weighted((5, compared), (1, {"$in": [field, [variable, 1]]}))}
-        if self.chance(0.1):
-            return {"$expr": {("$eq", RANGES): [f"${self.path()}", SMALL]}}
+        if self.chance(0.15):
+            return {"$expr": self.comparison()}
         path = self.path(scalar=False)
         value = STRINGS if path == "s" else SMALL
         return {

@@ -2,18 +2,67 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
+from psdb_base.documents.values import SCALAR_TYPES
+from psdb_base.mongodb_versions import LATEST
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import (
     Expr,
     Operator,
     compile_args,
+    compile_expression,
     constant,
     derive,
     truthy,
     unary,
 )
+
+_LOOKUP_VALUES_MIN: Final = 8
+"""Fewer comparisons are faster than a lookup, because they are vectorized."""
+TOTAL_OPERATORS: Final = frozenset(
+    ("$and", "$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$not", "$or")
+)
+"""The operators that accept any values."""
+
+
+def conjuncts_of(spec: Any) -> list[Any]:
+    """Split the specification of an expression into its conjuncts, flattening nested `$and`s."""
+    if type(spec) is dict and len(spec) == 1 and type(spec.get("$and")) is list:
+        return [conjunct for part in paced(spec["$and"]) for conjunct in conjuncts_of(part)]
+    return [spec]
+
+
+def only_compares(expr: Expr) -> bool:
+    """Return whether an expression only compares fields and constants, and so cannot fail."""
+    if expr.operator in TOTAL_OPERATORS or (
+        expr.operator == "$in" and type(expr.operands[1].value) is list
+    ):
+        return all(map(only_compares, paced(expr.operands)))
+    return expr.is_constant or expr.path is not None
+
+
+def _as_lookup(branches: Sequence[Expr], ctx: CompileContext) -> Expr | None:
+    """Return the `$in` for many equalities of one field with scalars, as ORMs write a list."""
+    if len(branches) < _LOOKUP_VALUES_MIN or ctx.current_rebound:
+        return None
+    paths, values = set(), []
+    for branch in paced(branches):
+        if branch.operator != "$eq":
+            return None
+        field, other = sorted(branch.operands, key=lambda operand: operand.is_constant)
+        if not field.path or not other.is_constant or type(other.value) not in SCALAR_TYPES:
+            return None
+        paths.add(field.path)
+        values.append(other.value)
+    if len(paths) > 1 or not ctx.uses("mergeEqualities"):
+        return None
+    lookup = compile_expression({"$in": [f"${paths.pop()}", {"$literal": values}]}, ctx)
+    return replace(lookup, version=LATEST)  # every version derives index bounds from an `$or`
 
 
 def _short_circuit(name: str, *, decisive: bool) -> Operator:
@@ -26,6 +75,8 @@ def _short_circuit(name: str, *, decisive: bool) -> Operator:
         operands = compile_args(spec, ctx, name)
         if any(operand.is_constant and truthy(operand.value) is decisive for operand in operands):
             return constant(decisive)
+        if decisive and (lookup := _as_lookup(operands, ctx)) is not None:
+            operands = [lookup]
         evaluates = [operand.evaluate for operand in operands]
 
         def evaluate(doc: Any, env: Env) -> bool:

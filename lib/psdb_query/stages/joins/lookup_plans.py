@@ -35,6 +35,7 @@ from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
 from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.expressions.logic.boolean import conjuncts_of
 from psdb_query.expressions.volatility import is_nondeterministic, is_random
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.joins.hash_join import (
@@ -400,12 +401,13 @@ class CorrelatedJoin(Join):
 
     async def _has_indexed_range(self, env: Env) -> bool:
         """Return whether an index bounds a comparison with a variable in the leading `$match`."""
+        ctx = self._stage.context.expressions.binding(*self._stage.let)
         ranges = [
             each.path
             for conjunct in _expr_conjuncts(self._match)
             if references_variable(conjunct, self._stage.let)
-            for each in comparisons(conjunct, env)
-            if each.op != "$eq"
+            for each in comparisons(compile_expression(conjunct, ctx), env)
+            if each.has_range
         ]
         for path in ranges:
             if await self._foreign.index_entries(path, [], self._collation) is not None:
@@ -515,11 +517,5 @@ def _expr_conjuncts(match: Any) -> list[Any]:
             for part in value:
                 found += _expr_conjuncts(part)
         elif name == "$expr":
-            found += _conjuncts(value)
+            found += conjuncts_of(value)
     return found
-
-
-def _conjuncts(expression: Any) -> list[Any]:
-    if type(expression) is dict and len(expression) == 1 and type(expression.get("$and")) is list:
-        return [conjunct for part in expression["$and"] for conjunct in _conjuncts(part)]
-    return [expression]
