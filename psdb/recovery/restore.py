@@ -130,8 +130,7 @@ class Restore:
         inspect = partial(backup_files.inspect_member, self._disk, self._directory, index)
         self.choose({name: await inspect(name) for name in index.members})
         if sources:
-            rolled = await self._roll_forward(self.members, sources, until)
-            self.members = {name: rolled[name] for name in self.members}
+            self.members = await self._roll_forward(self.members, sources, until)
 
     def choose(self, stored: dict[str, Inventory]) -> None:
         """Select the members to restore, given all by the names of their directories."""
