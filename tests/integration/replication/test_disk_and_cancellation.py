@@ -16,6 +16,7 @@ import pytest
 from psdb_base.errors import Code, MongoError
 from psdb_raft.messages import InstallSnapshot, to_fields
 from psdb_raft.values import HardState, Install, Truncate
+from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.replication import snapshots
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_store.engine import Engine
@@ -71,7 +72,11 @@ def test_a_snapshot_that_fills_the_disk_frees_its_space(operation: str) -> None:
             stub.engine = await stepped[-1].payload.install()
 
         stub: Any = SimpleNamespace(
-            core=driver.core, engine=engine, step=stepped.append, settled=settled
+            core=driver.core,
+            engine=engine,
+            step=stepped.append,
+            settled=settled,
+            fsync_lock=FsyncLock(),
         )
         replica_set: Any = SimpleNamespace(driver=stub, storage=stub, log=world.log, world=world)
         receiver = snapshots.Snapshots(replica_set, transport=None)  # only the sender needs one

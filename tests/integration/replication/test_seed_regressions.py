@@ -96,9 +96,10 @@ def test_seed_182_a_snapshot_does_not_outlive_its_term(
         core = SimpleNamespace(is_leader=True, term=4)
         commands_sent: list[str] = []
 
-        async def request(_host: str, command: dict[str, Any], _seconds: float, **_) -> None:
+        async def request(_host: str, command: dict[str, Any], _seconds: float, **_) -> dict:
             commands_sent.append(next(iter(command)))
             core.term, core.is_leader = 5, again
+            return {}
 
         pinned = SimpleNamespace(
             line=b"{}",

@@ -253,12 +253,12 @@ def test_a_newer_format_is_refused(name: str, kind: bytes) -> None:
     disk, _ = _checkpointed()
     path = f"{DBPATH}/{name}"
     first, _, rest = disk.files()[path].partition(b"\n")
-    newer = seal(re.sub(kind + rb',"format":[1-4]\b', kind + b',"format":5', first[16:]))
+    newer = seal(re.sub(kind + rb',"format":\d\b', kind + b',"format":9', first[16:]))
     assert newer != first + b"\n"
     disk.put(path, newer + rest)
     if kind in {b'"psdb":"data"', b'"psdb":"sessions"'}:
         _rewrite_digest(disk, name)
-    with pytest.raises(MongoError, match="format 5 is not supported") as caught:
+    with pytest.raises(MongoError, match="format 9 is not supported") as caught:
         _open(disk)
     assert caught.value.code == 12
 
