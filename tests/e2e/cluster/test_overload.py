@@ -7,10 +7,11 @@ from urllib.request import urlopen
 
 import pytest
 from pymongo import MongoClient, WriteConcern
-from pymongo.errors import BulkWriteError, ExecutionTimeout
+from pymongo.errors import BulkWriteError, ExecutionTimeout, OperationFailure
 
 from e2e.cluster.up import Cluster
 from psdb_world.network.keepalive import SILENT_SECONDS_MAX
+from support.certificates import Authority
 from support.replication_kit import free_ports
 from support.servers import Server
 from support.waiting import wait_until
@@ -44,12 +45,56 @@ def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path, options):
             assert "writes on shop.c" in reasons[0]
             with urlopen(f"http://127.0.0.1:{port}/metrics") as page:
                 assert b"mongodb_ss_admission_queueLength" in page.read()
+            updates = [{"q": {"_id": 2}, "u": {"v": TEXT * 60}}]
             with pytest.raises(ExecutionTimeout):
-                client.shop.command("insert", "c", documents=batch(60), maxTimeMS=100)
+                client.shop.command("update", "c", updates=updates, maxTimeMS=100)
             c.find_one_and_update({"_id": 1}, {"$set": {"v": TEXT * 9}}, session=session)
             c.insert_many(batch(5), session=session)
         assert [write.result().matched_count for write in writes] == [1] * 4
         assert c.count_documents({}) == 6
+
+
+def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
+    def queued():
+        rows = client.admin.command("currentOp", **{"$ownOps": True})["inprog"]
+        return [row["opid"] for row in rows if "currentQueue" in row]
+
+    authority, large = Authority.new(tmp_path), {"_id": 1, "v": TEXT * 60}
+    pem = authority.issue("server", unit="servers")
+    words = ["shardsvr", "--dbpath", str(tmp_path / "data"), "--cacheSizeMB", "64", "--auth"]
+    words += [
+        "--tlsMode",
+        "allowTLS",
+        "--tlsCertificateKeyFile",
+        pem,
+        "--tlsCAFile",
+        authority.file,
+    ]
+    options = {"tlsCAFile": authority.file, "tlsCertificateKeyFile": pem, "compressors": "zlib"}
+    with ThreadPoolExecutor(2) as pool, Server(words, tmp_path / "server") as server:
+        with MongoClient(server.uri, directConnection=True) as first:
+            roles = ["readWriteAnyDatabase"]
+            first.admin.command("createUser", "ada", pwd="secret", roles=roles)
+        options |= {"username": "ada", "password": "secret", "directConnection": True}
+        with MongoClient(server.uri, **options) as client, client.start_session() as holder:
+            c = client.shop.c
+            c.insert_one(large)
+            holder.start_transaction()
+            c.delete_one({}, session=holder)
+            pool.submit(c.replace_one, {}, {"v": TEXT * 61})
+            running = {"$ownOps": True, "op": "update"}
+            wait_until(lambda: client.admin.command("currentOp", **running)["inprog"])
+            for kills_session in (False, True):
+                lsid = (session := client.start_session()).session_id
+                write = pool.submit(c.replace_one, {}, large, session=session)
+                wait_until(queued)
+                kill = (
+                    {"killSessions": [lsid]} if kills_session else {"killOp": 1, "op": queued()[0]}
+                )
+                client.admin.command(kill)
+                with pytest.raises(OperationFailure, match="11601"):
+                    write.result(30)
+            assert c.find_one() == large
 
 
 def test_a_stalled_shard_makes_the_clients_of_a_router_wait(tmp_path):
