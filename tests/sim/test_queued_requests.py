@@ -152,3 +152,27 @@ def test_a_sharded_collection_is_served_on_the_shard_that_answers(form):
         assert not held.done()
 
     play(script, sharded=True)
+
+
+@pytest.mark.parametrize("field", ["_id", "k"])
+def test_a_lookup_passes_those_of_a_huge_document(field):
+    async def script(incident):
+        async def find(client, key):
+            reply = await client.command("d", {"find": "c", "filter": {field: key}, "limit": 1})
+            assert reply["cursor"]["firstBatch"] == [documents[key]]
+
+        documents = [{"_id": 0, "k": 0}, {"_id": 1, "k": 1, "text": "x" * 2_100_000}]
+        index = {"createIndexes": "c", "indexes": [{"key": {"k": 1}, "name": "k"}]}
+        await incident.admin.command("d", index)
+        await incident.admin.command("d", {"insert": "c", "documents": documents})
+        clients = [incident.cluster.client("reader") for _ in range(16)]
+        for client in clients * 3:  # so that they have templates
+            await find(client, 0)
+        traffic = incident.cluster.entry.node.server.traffic
+        before, huge = traffic.bytes_out, asyncio.gather(*(find(one, 1) for one in clients))
+        await asyncio.sleep(0.001)
+        await find(incident.admin, 0)
+        assert traffic.bytes_out - before < 15 * 2_100_000
+        await huge
+
+    play(script, sharded=False)

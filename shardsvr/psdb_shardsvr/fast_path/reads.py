@@ -11,6 +11,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
+from psdb_base.limits import YIELD_BYTES
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.dispatch.replies import close_body, document_elements
 from psdb_server.dispatch.templates import RequestTemplate
@@ -110,9 +111,9 @@ class Find(_Read):
                 record = state.by_id(order.OBJECT_ID_LEAD + value[:12])
             elif kind == _BY_INT and value[4:] == b"\0":
                 record = state.by_id(order.key(*_int32_at(value)))
-            if record is not None:
+            if record is not None and len(raw := record.raw) <= YIELD_BYTES:
                 self.op.looked_up(found=True)
-                return self.reply_with(record.raw)
+                return self.reply_with(raw)
         if not elements:
             return self.run(self._read, state, {})
         if not elements.startswith(_FILTER):

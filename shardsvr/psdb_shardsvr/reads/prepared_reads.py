@@ -158,6 +158,8 @@ class PreparedRead(Struct):
                 return None
             if not is_stored and max(sizes, default=0) >= LARGE_BYTES:
                 return None
+        elif raws and len(raws[0]) > YIELD_BYTES:  # a cursor paces such a reply
+            return None
         if self.projector is not None:
             return _projected(self.projector, state, records)
         return raws if self.stages is None else self.stages.output(records)
