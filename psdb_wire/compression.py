@@ -83,19 +83,27 @@ def _deflate_zstd(data: bytes) -> bytes:
     return libraries.zstandard.ZstdCompressor(level=_ZSTD_LEVEL).compress(data)
 
 
+def _stream_zstd(size: int) -> Any:
+    return libraries.zstandard.ZstdCompressor(level=_ZSTD_LEVEL).compressobj(size)
+
+
 class Compressor(Struct, frozen=True):
-    """A compressor: its wire id, `inflate(data, size)` and `deflate(data)`."""
+    """A compressor: its wire id, `inflate(data, size)` and `deflate(data)`.
+
+    A slow one also has `stream(size)`, which returns an object like that of `zlib.compressobj`.
+    """
 
     number: int
     inflate: Callable[[bytes, int], bytes]
     deflate: Callable[[bytes], bytes]
+    stream: Callable[[int], Any] | None = None
 
 
 COMPRESSORS: Final = {
     "noop": Compressor(0, _inflate_noop, _deflate_noop),
     "snappy": Compressor(1, _inflate_snappy, _deflate_snappy),
-    "zlib": Compressor(2, _inflate_zlib, _deflate_zlib),
-    "zstd": Compressor(3, _inflate_zstd, _deflate_zstd),
+    "zlib": Compressor(2, _inflate_zlib, _deflate_zlib, lambda _: zlib.compressobj(_ZLIB_LEVEL)),
+    "zstd": Compressor(3, _inflate_zstd, _deflate_zstd, _stream_zstd),
 }
 _NAMES: Final = {compressor.number: name for name, compressor in COMPRESSORS.items()}
 
@@ -147,12 +155,14 @@ def decompress(
 
 def compress(raw: bytes, name: str) -> bytes:
     """Wrap a whole message in an OP_COMPRESSED message, using the named compressor."""
-    compressor = COMPRESSORS[name]
-    _, request_id, response_to, opcode = _HEADER.unpack_from(raw)
-    inner = raw[HEADER_BYTES:]
-    packed = compressor.deflate(inner)
-    length = _HEAD.size + len(packed)
-    head = _HEAD.pack(
-        length, request_id, response_to, OP_COMPRESSED, opcode, len(inner), compressor.number
+    packed = COMPRESSORS[name].deflate(raw[HEADER_BYTES:])
+    return header_for(raw, name, len(packed)) + packed
+
+
+def header_for(original: bytes, name: str, packed_bytes: int) -> bytes:
+    """Return what precedes the compressed data, given the header of the original message."""
+    size, request_id, response_to, opcode = _HEADER.unpack_from(original)
+    length, number = _HEAD.size + packed_bytes, COMPRESSORS[name].number
+    return _HEAD.pack(
+        length, request_id, response_to, OP_COMPRESSED, opcode, size - HEADER_BYTES, number
     )
-    return head + packed

@@ -40,6 +40,7 @@ from psdb_wire.frames import (
 from psdb_wire.large_request import LargeRequest, RefusedError
 from psdb_wire.rate_limit import RateLimiter
 from psdb_wire.refusals import Refusals
+from psdb_wire.reply_compression import ReplyCompressor, is_slow
 from psdb_wire.spool import Buffer
 from psdb_wire.states import (
     CLIENT_EOF,
@@ -396,8 +397,8 @@ class ServerConnection(Connection, asyncio.Protocol):
             self._handle_exception(error)
             return
         if type(result) is bytes:
-            self._reply(message, result)
-        elif result is not None:
+            result = self._reply(message, result)
+        if result is not None:
             self._await(message, result)
 
     def _await(self, message: Message, result: Result | Awaitable[Result]) -> None:
@@ -436,7 +437,9 @@ class ServerConnection(Connection, asyncio.Protocol):
         message = self._answering
         if error is None and message is not None and result is not None:
             if type(result) is bytes:
-                self._reply(message, result)
+                if (rest := self._reply(message, result)) is not None:
+                    self._run(rest)
+                    return
             else:
                 self._phase = self._phase.after[STREAM]
                 if self._phase is not CLOSING and self._phase is not CLOSED:
@@ -453,14 +456,24 @@ class ServerConnection(Connection, asyncio.Protocol):
         if self._phase is CLOSING:
             self.close()
 
-    def _reply(self, message: Message, reply: bytes) -> None:
+    def _reply(self, message: Message, reply: bytes) -> Awaitable[None] | None:
+        """Send a reply, or return the work that does so if its compression takes long."""
         if message.flags & MORE_TO_COME and message.opcode == OP_MSG:
-            return  # the client expects no reply
-        if message.compressor is not None:
-            uncompressed_bytes = len(reply)
-            reply = compression.compress(reply, message.compressor)
-            self._traffic.deflate(message.compressor, uncompressed_bytes, len(reply))
+            return None  # the client expects no reply
+        if (name := message.compressor) is not None and self._write is not _discard:
+            if is_slow(name, uncompressed_bytes := len(reply)):
+                return self._send_compressed(reply, name)
+            reply = compression.compress(reply, name)
+            self._traffic.deflate(name, uncompressed_bytes, len(reply))
         self._send(reply)
+        return None
+
+    async def _send_compressed(self, reply: bytes, name: str) -> None:
+        size, work = len(reply), self._server.compressor.compress(reply, name, self._abandon_reply)
+        del reply
+        if packed := await work:
+            self._traffic.deflate(name, size, len(packed))
+            self._send(packed)
 
     def _send(self, reply: bytes) -> None:
         if (size := len(reply)) <= _PIECE_BYTES:
@@ -489,9 +502,11 @@ class ServerConnection(Connection, asyncio.Protocol):
         try:
             async for reply in stream:
                 request_id = self._server.next_request_id()
-                self._reply(message, replace_ids(reply, request_id, response_to))
+                rest = self._reply(message, replace_ids(reply, request_id, response_to))
                 response_to = request_id
                 del reply  # only the spool may hold it during the wait
+                if rest is not None:
+                    await rest
                 if self._write_paused:
                     self._drained = asyncio.get_running_loop().create_future()
                     await self._drained
@@ -629,6 +644,7 @@ class Server:
         self.enforces_auth = enforces_auth
         self.rate_limiter = rate_limiter
         self.admission = admission or AdmissionControl(world.disk)
+        self.compressor = ReplyCompressor(self.admission)
         self.is_encrypted = world.tls is not None
         self._network = world.network
         self._connections: dict[int, ServerConnection] = {}

@@ -14,7 +14,7 @@ from psdb_wire.admission import AdmissionControl
 from psdb_wire.budget import Budget, Flow
 from psdb_wire.compression import compress, decompress
 from psdb_wire.connection import Connection
-from psdb_wire.frames import MORE_TO_COME, build_op_msg, parse
+from psdb_wire.frames import MORE_TO_COME, FrameReader, build_op_msg, parse
 from psdb_wire.server import Server
 from psdb_wire.states import PeerKind
 from sim.loop import SimLoop, run
@@ -292,4 +292,44 @@ def test_unacknowledged_writes_all_run_in_order(play, seed):
         assert sorted(done, key=lambda n: n // 10) == [n for n in range(60) if n % 10 < 8]
         assert rig.status()["requestBytes"] == rig.server.current == 0
 
+    play(script, handler)
+
+
+@pytest.mark.parametrize("name", ["zlib", "zstd"])
+@pytest.mark.parametrize("form", ["immediate", "awaited", "stream", "no disk"])
+def test_the_compression_of_large_replies_delays_no_query(play, attach, name, form):
+    async def stream():
+        yield large
+
+    def handler(_, request):
+        if request.request_id != 1:
+            return answer(request)
+        return (
+            stream()
+            if form == "stream"
+            else asyncio.sleep(0, large)
+            if form == "awaited"
+            else large
+        )
+
+    async def script(rig):
+        rig.disk.capacity_bytes, clients = 0 if form == "no disk" else None, []
+        for _ in range(16 if form == "no disk" else 4):
+            connection, transport = attach(rig.server, 10**6)
+            connection.compressors = [name]
+            connection.data_received(compress(message(1, "find", 0), name) + message(2, "find", 0))
+            clients.append(transport)
+        for _ in range(3):
+            await asyncio.sleep(0)
+        assert not clients[-1].written  # the event loop has run meanwhile
+        clients.pop().abort()
+        await asyncio.sleep(1)
+        served = [transport for transport in clients if not transport.closing]
+        assert len(served) == (10 if form == "no disk" else 3)
+        for transport in served:
+            first, second = FrameReader().feed(bytes(transport.written))
+            assert (decompress(first, [name])[0][8:], parse(second).response_to) == (large[8:], 2)
+        assert holds_nothing(rig)
+
+    large = build_op_msg(0, 1, bson.encode({"data": bytes(range(250)) * 3600}))
     play(script, handler)
