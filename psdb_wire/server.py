@@ -488,7 +488,12 @@ class ServerConnection(Connection, asyncio.Protocol):
     def _write_pieces(self, unsent: Buffer) -> None:
         """Continue a large reply, for as long as the transport takes it."""
         while unsent.size and not (self._write_paused or self._transport.is_closing()):
-            piece = unsent.take(_PIECE_BYTES)
+            try:
+                piece = unsent.take(_PIECE_BYTES)
+            except OSError as error:  # the client would otherwise wait for the rest
+                self._log_exception("a read of a temporary file", error)
+                self.abort()
+                return
             self._admission.reply_bytes -= len(piece)
             self._write(piece)
         if not unsent.size or self._transport.is_closing():

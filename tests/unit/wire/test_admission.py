@@ -333,3 +333,17 @@ def test_the_compression_of_large_replies_delays_no_query(play, attach, name, fo
 
     large = build_op_msg(0, 1, bson.encode({"data": bytes(range(250)) * 3600}))
     play(script, handler)
+
+
+def test_an_unreadable_reply_ends_its_connection(play):
+    def fail(*_):
+        raise OSError
+
+    async def script(rig):
+        transport = await rig.connect(message(1, "find", 0))
+        transport.protocol._unsent._file.read_at = fail
+        transport.take()
+        assert transport.closing
+        assert holds_nothing(rig)
+
+    play(script, lambda *_: message(1, size=2 * SPOOL))
