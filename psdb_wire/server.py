@@ -491,7 +491,7 @@ class ServerConnection(Connection, asyncio.Protocol):
             try:
                 piece = unsent.take(_PIECE_BYTES)
             except OSError as error:  # the client would otherwise wait for the rest
-                self._log_exception("a read of a temporary file", error)
+                self.log.warning(22989, "Cannot read a spooled reply", error=str(error))
                 self.abort()
                 return
             self._admission.reply_bytes -= len(piece)

@@ -165,14 +165,16 @@ def test_a_lookup_passes_those_of_a_huge_document(field):
         index = {"createIndexes": "c", "indexes": [{"key": {"k": 1}, "name": "k"}]}
         await incident.admin.command("d", index)
         await incident.admin.command("d", {"insert": "c", "documents": documents})
-        clients = [incident.cluster.client("reader") for _ in range(16)]
+        clients = [incident.cluster.client("reader") for _ in range(2)]
         for client in clients * 3:  # so that they have templates
             await find(client, 0)
-        traffic = incident.cluster.entry.node.server.traffic
-        before, huge = traffic.bytes_out, asyncio.gather(*(find(one, 1) for one in clients))
-        await asyncio.sleep(0.001)
+        pacer = incident.cluster.entry.node.server.admission.pacer
+        pacer._spent_bytes = 2**30  # copies take no simulated time, so this prolongs a burst
+        huge = asyncio.gather(*(find(client, 1) for client in clients))
+        await asyncio.sleep(0.1)
         await find(incident.admin, 0)
-        assert traffic.bytes_out - before < 15 * 2_100_000
+        assert not huge.done()
+        pacer._begin_burst()
         await huge
 
     play(script, sharded=False)

@@ -55,13 +55,16 @@ def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path, options):
 
 
 def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
+    def updates():
+        rows = client.admin.aggregate([{"$currentOp": {"localOps": True}}])
+        return [row for row in rows if row.get("op") == "update"]
+
     def queued():
-        rows = client.admin.command("currentOp", **{"$ownOps": True})["inprog"]
-        return [row["opid"] for row in rows if "currentQueue" in row]
+        return [row["opid"] for row in updates() if "currentQueue" in row]
 
     authority, large = Authority.new(tmp_path), {"_id": 1, "v": TEXT * 60}
     pem = authority.issue("server", unit="servers")
-    words = ["shardsvr", "--dbpath", str(tmp_path / "data"), "--cacheSizeMB", "64", "--auth"]
+    words = ["--cacheSizeMB", "64", "--auth"]
     words += [
         "--tlsMode",
         "allowTLS",
@@ -71,7 +74,7 @@ def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
         authority.file,
     ]
     options = {"tlsCAFile": authority.file, "tlsCertificateKeyFile": pem, "compressors": "zlib"}
-    with ThreadPoolExecutor(2) as pool, Server(words, tmp_path / "server") as server:
+    with ThreadPoolExecutor(2) as pool, Server.up(tmp_path / "data", *words) as server:
         with MongoClient(server.uri, directConnection=True) as first:
             roles = ["readWriteAnyDatabase"]
             first.admin.command("createUser", "ada", pwd="secret", roles=roles)
@@ -82,8 +85,7 @@ def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
             holder.start_transaction()
             c.delete_one({}, session=holder)
             pool.submit(c.replace_one, {}, {"v": TEXT * 61})
-            running = {"$ownOps": True, "op": "update"}
-            wait_until(lambda: client.admin.command("currentOp", **running)["inprog"])
+            wait_until(updates)
             for kills_session in (False, True):
                 lsid = (session := client.start_session()).session_id
                 write = pool.submit(c.replace_one, {}, large, session=session)
