@@ -12,20 +12,21 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
+from psdb_base.limits import YIELD_BYTES
 from psdb_wire.admission import REPLIES, AdmissionControl
 from psdb_wire.budget import Flow
 from psdb_wire.compression import COMPRESSORS, header_for
 from psdb_wire.frames import HEADER_BYTES
 from psdb_wire.spool import Buffer
 
-_SLICE_BYTES: Final = 128 * 1024
+_PIECE_BYTES: Final = YIELD_BYTES // 8
 _COST: Final = 16
 """Compression counts as this many copies."""
 
 
 def is_slow(name: str, size: int) -> bool:
     """Return whether a reply needs the `ReplyCompressor`."""
-    return size > 2 * _SLICE_BYTES and COMPRESSORS[name].stream is not None
+    return size > 2 * _PIECE_BYTES and COMPRESSORS[name].stream is not None
 
 
 class ReplyCompressor:
@@ -49,8 +50,8 @@ class ReplyCompressor:
             async with self._turns[flow]:
                 stream = begin(plain.size)
                 while plain.size:
-                    pieces.append(stream.compress(plain.take(_SLICE_BYTES)))
-                    await self._admission.pacer.turn(flow, _COST * _SLICE_BYTES)
+                    pieces.append(stream.compress(plain.take(_PIECE_BYTES)))
+                    await self._admission.pacer.turn(flow, _COST * _PIECE_BYTES)
             if plain.abandon is None:
                 return b""
         pieces.append(stream.flush())

@@ -56,7 +56,7 @@ def test_a_transaction_passes_the_writes_that_wait_for_it(tmp_path, options):
 
 def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
     def updates():
-        rows = client.admin.aggregate([{"$currentOp": {"localOps": True}}])
+        rows = client.admin.aggregate([{"$currentOp": {}}])
         return [row for row in rows if row.get("op") == "update"]
 
     def queued():
@@ -64,7 +64,10 @@ def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
 
     authority, large = Authority.new(tmp_path), {"_id": 1, "v": TEXT * 60}
     pem = authority.issue("server", unit="servers")
-    words = ["--cacheSizeMB", "64", "--auth"]
+    (key := tmp_path / "key").write_text("secret" * 10)
+    key.chmod(0o600)
+    words = ["shardsvr", "--replSet", "rs", "--dbpath", str(tmp_path / "data")]
+    words += ["--cacheSizeMB", "64", "--keyFile", str(key)]
     words += [
         "--tlsMode",
         "allowTLS",
@@ -74,8 +77,10 @@ def test_a_user_kills_their_own_queued_requests_over_tls(tmp_path):
         authority.file,
     ]
     options = {"tlsCAFile": authority.file, "tlsCertificateKeyFile": pem, "compressors": "zlib"}
-    with ThreadPoolExecutor(2) as pool, Server.up(tmp_path / "data", *words) as server:
+    with ThreadPoolExecutor(2) as pool, Server(words, tmp_path / "server") as server:
         with MongoClient(server.uri, directConnection=True) as first:
+            first.admin.command("replSetInitiate")
+            wait_until(lambda: first.admin.command("hello")["isWritablePrimary"])
             roles = ["readWriteAnyDatabase"]
             first.admin.command("createUser", "ada", pwd="secret", roles=roles)
         options |= {"username": "ada", "password": "secret", "directConnection": True}
