@@ -10,7 +10,8 @@ from psdb.tools.notation import Parser
 NO_JAVASCRIPT: Final = "psdb shell runs no JavaScript; use mongosh for that, or type `help`"
 STATEMENT: Final = re.compile(r"\s*db(?![\w$])")
 JAVASCRIPT: Final = re.compile(
-    r"\s*(?:(?:async|await|const|for|function|if|let|var|while)\b|[\w$.]+\s*[(=]|\(?[\w$,\s]*\)\s*=>)"
+    r"\s*(?:(?:async|await|const|for|function|if|let|var|while)\b"
+    r"|[\w$.]+\s*[(=]|\(?[\w$,\s]*\)\s*=>)"
 )
 _PROPERTY: Final = re.compile(r"\.\s*([\w$]+)")
 _FUNCTION: Final = re.compile(r"\s*(?:function\b|(?:[\w$]+|\([\w$,\s]*\))\s*=>)")

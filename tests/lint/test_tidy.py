@@ -54,6 +54,7 @@ PROCESS = {
     "psdb/container/health_settings.py",
     "psdb/launch/system_log.py",
     "psdb/tools/ping.py",
+    "psdb/tools/directories.py",
     "psdb/launch/orphans.py",
     "psdb/launch/serve.py",
     "psdb/launch/spawner.py",
@@ -157,7 +158,7 @@ BANNED_IMPORTS = {
     | {"lib/psdb_world/javascript.py", "lib/psdb_world/supervision/standby.py"},
     "tempfile": TESTS
     | EMBEDDED
-    | {"psdb/dashboard/web.py", "lib/psdb_world/platforms/windows.py"}
+    | {"psdb/dashboard/web.py", "lib/psdb_world/platforms/windows.py", "psdb/tools/directories.py"}
     | {
         f"psdb/tools/transfer/{name}.py"
         for name in ("exporting/output_file", "spool", "workbooks/writer")

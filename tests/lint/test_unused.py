@@ -38,6 +38,9 @@ KEPT = {
     "argtypes",
     "errcheck",
     "restype",
+    # PyMongo's type registry does.
+    "bson_type",
+    "transform_bson",
     # http.server does.
     "close_connection",
     "daemon_threads",

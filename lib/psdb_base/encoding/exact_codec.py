@@ -561,7 +561,8 @@ def _write(out: bytearray, name: str, value: Any) -> _EncodeFrame | None:
 
 RESERVED_NAME: Final = re.compile(
     rb"\$(?<=[\x01-\x13\x7f\xff]\$)(?:binary|code|date|dbPointer|m(?:ax|in)Key|oid|psdbExact|regex"
-    rb"|number(?:Decimal|Double|Int|Long)|regularExpression|scope|symbol|timestamp|undefined|uuid)\0"
+    rb"|number(?:Decimal|Double|Int|Long)|regularExpression|scope|symbol|timestamp|undefined"
+    rb"|uuid)\0"
 )
 """A field name, after its type byte, that a reader of Extended JSON could mistake for a type."""
 NAMED_DOUBLES: Final = {
