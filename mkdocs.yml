@@ -25,7 +25,7 @@ validation:
 nav:
   - Overview: index.md
   - getting-started.md
-  - Search: guides/search.md
+  - Vector, full-text and hybrid search: guides/search.md
   - Testing:
       - guides/pytest.md
       - guides/other-runners.md

@@ -40,7 +40,7 @@ def page() -> str:
     parts = [HEAD]
     for function in (psdb.open, psdb.open_async):
         name = f"psdb.{function.__name__}"
-        syntax = f"```python\n{name}(path=None, **options)\n```\n"
+        syntax = f"```python\n{name}(path=None, *, mongodb_version=None, **options)\n```\n"
         parts += [f"## {name}\n", syntax, _markdown(function.__doc__)]
     parts += ["## psdb.OpenError\n", _markdown(psdb.OpenError.__doc__)]
     for cls in classes:

@@ -117,7 +117,7 @@ WITHOUT_EFFECT: Final = [
     *_options("PSDB has no HTTP status page", "--nohttpinterface"),
     *_options("requests are always validated", "--objcheck net.wireObjectCheck"),
     *_options(
-        "a router does not choose members by latency",
+        "a router has a fixed latency window of 15 ms",
         "--localThreshold= replication.localPingThresholdMs",
     ),
     *_options("PSDB bundles the time zones", "--timeZoneInfo= processManagement.timeZoneInfo"),
@@ -212,7 +212,7 @@ REFUSED: Final = [
         "--auditPath= auditLog.path",
     ),
     *_options(
-        "the slow query log shows the commands",
+        "getLog returns the filters of slow queries",
         "--redactClientLogData security.redactClientLogData",
     ),
     *_options("PSDB has no AWS authentication", "--awsIamSessionToken="),
