@@ -146,6 +146,8 @@ def test_members_without_a_source_serve_their_undamaged_collections(is_running):
             edit(node, f"/data/{DB}/{name}/", b'"name",', b'"nome",')
         if not is_running:
             await restart(one, two)
+        else:  # reads use the blocks until the damage is known
+            assert not (await admin(one, {"validate": "a"}, DB))["valid"]
         with pytest.raises(MongoError):
             await count_on(one, "a")
         await asyncio.sleep(15)
