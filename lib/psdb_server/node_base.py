@@ -231,7 +231,9 @@ class NodeBase:
         """Return the `currentOp` fields that report the `fsync` lock."""
         return {}
 
-    def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
+    def ended(
+        self, op: Operation, micros: int, raw: memoryview | None, error: Exception | None
+    ) -> None:
         """Record a finished operation in the role's statistics and profiler."""
 
     def topology_version(self) -> Document:

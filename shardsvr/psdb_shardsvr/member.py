@@ -679,7 +679,9 @@ class Member(Node):
             "info": "use db.fsyncUnlock() to terminate the fsync write/snapshot lock",
         }
 
-    def ended(self, op: Operation, micros: int, raw: bytes | None, error: Exception | None) -> None:
+    def ended(
+        self, op: Operation, micros: int, raw: memoryview | None, error: Exception | None
+    ) -> None:
         """Count a finished operation, and record it if its database is profiled."""
         collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
         account(self.operations.counters, collection, op, micros)

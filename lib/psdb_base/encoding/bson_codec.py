@@ -92,6 +92,8 @@ _CROWDED_CONTAINERS: Final = 50_000
 """Beyond these, garbage collections would take a third of the time to decode a document."""
 _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
+_JOINED_BYTES_MIN: Final = 200
+"""For many smaller documents, formatting beats `join`, which needs 80 bytes for each piece."""
 _NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")
 
 
@@ -300,6 +302,11 @@ def documents_in(array: bytes) -> list[bytes]:
 
 def array_of(raws: list[bytes]) -> bytes:
     """Build a complete BSON array from encoded documents."""
+    return b"".join(array_parts(raws)[1])
+
+
+def array_parts(raws: list[bytes]) -> tuple[int, list[bytes]]:
+    """Return the size and the pieces of that array, so that a caller can embed it with one copy."""
     count = len(raws)
     parts: list[Any] = [b"\0"] * (2 * count + 2)
     # An element has a type, a key and a NUL. A key has one more digit for each power of ten.
@@ -309,9 +316,12 @@ def array_of(raws: list[bytes]) -> bytes:
     parts[0], parts[2::2] = size.to_bytes(4, "little"), raws
     if count <= len(_ARRAY_ELEMENT_HEADERS):
         parts[1:-1:2] = _ARRAY_ELEMENT_HEADERS[:count]
-        return b"".join(parts)
-    parts[1:-1:2] = range(count)
-    return (b"%b" + b"\x03%d\0%b" * count + b"%b") % tuple(parts)
+    elif size >= count * _JOINED_BYTES_MIN:
+        parts[1:-1:2] = (b"\x03%d\0 " * count % tuple(range(count))).split()
+    else:
+        parts[1:-1:2] = range(count)
+        return size, [parts.pop(0), (b"\x03%d\0%b" * count + b"%b") % tuple(parts)]
+    return size, parts
 
 
 def with_size(rest: bytes) -> bytes:

@@ -44,7 +44,7 @@ class SlowLog:
         return micros >= self.slow_ms * 1000 or self.logs_all
 
     def log_if_slow(
-        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+        self, op: Operation, micros: int, raw: memoryview | None, error: Exception | None
     ) -> None:
         """Log an operation if it was slow and is sampled. A verbose log records every operation."""
         if self.is_slow(micros):
@@ -56,7 +56,7 @@ class SlowLog:
                 self._write(op, micros, raw, error)
 
     def _write(
-        self, op: Operation, micros: int, raw: bytes | None, error: Exception | None
+        self, op: Operation, micros: int, raw: memoryview | None, error: Exception | None
     ) -> None:
         """Write the log line. It contains names and metrics, never user data."""
         log = self._log

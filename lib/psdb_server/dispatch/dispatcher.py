@@ -37,7 +37,7 @@ from psdb_server.failpoints.fail_command import ConnectionEnded, FailCommand
 from psdb_server.node_base import NodeBase
 from psdb_wire.admission import SMALL_BYTES_MAX, AdmissionControl
 from psdb_wire.connection import Connection, Stream
-from psdb_wire.frames import EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, Message, build_op_msg
+from psdb_wire.frames import BODY_AT, EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, Message, build_op_msg
 from psdb_wire.states import PeerKind
 from psdb_world.collector import release_later
 from psdb_world.ports import World
@@ -170,8 +170,7 @@ class CommandNode(NodeBase):
             if message.flags & MORE_TO_COME:
                 return None
             ok = b"" if reply.has_ok else replies.OK_ELEMENT
-            raw = replies.close_body(reply.elements, ok + self.reply_times(op))
-            del reply  # so that a large one is in memory only twice
+            raw = replies.message_of(message.request_id, reply.elements, ok + self.reply_times(op))
         except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
             failure = error
             return self.error_message(labeled(error, body), message)
@@ -188,7 +187,7 @@ class CommandNode(NodeBase):
             else:
                 CHECK.set(outer_check)
                 self._finish(op, raw, failure)
-        return build_op_msg(message.request_id, message.request_id, raw)
+        return raw
 
     @pausable
     def _begin_request(self, connection: Connection, message: Message, body: Document) -> Request:
@@ -240,8 +239,9 @@ class CommandNode(NodeBase):
             op.limit(generic.max_time_ms)
         return op
 
-    def _finish(self, op: Operation, raw: bytes | None, error: Exception | None) -> None:
-        """Log, account for and unregister an operation. `raw` is its reply body, if any."""
+    def _finish(self, op: Operation, reply: bytes | None, error: Exception | None) -> None:
+        """Log, account for and unregister an operation. `reply` is a whole message."""
+        raw = None if reply is None else memoryview(reply)[BODY_AT:]
         micros = int((self.world.clock.monotonic() - op.started - op.idle_seconds) * 1_000_000)
         if error is not None:
             self.operations.counters.failed[op.name] += 1
@@ -276,8 +276,7 @@ class CommandNode(NodeBase):
         if document["code"] in with_topology and self.role == "mongod":
             document["topologyVersion"] = self.topology_version()
         elements = replies.document_elements(document)
-        body = replies.close_body(elements + self.reply_times())
-        return build_op_msg(message.request_id, message.request_id, body)
+        return replies.message_of(message.request_id, elements, self.reply_times())
 
     def _exhaust_cursor(self, connection: Connection, message: Message, body: Document) -> Stream:
         """Repeat a `getMore` until its cursor is exhausted."""

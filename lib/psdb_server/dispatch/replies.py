@@ -59,7 +59,7 @@ def cursor_elements(
         invalidated: A change stream has ended with an `invalidate` event.
     """
     name = ns.encode()
-    array = bson_codec.array_of(batch)
+    array_bytes, parts = bson_codec.array_parts(batch)
     rest = b"".join(
         (
             b"\x08partialResultsReturned\x00\x01" if partial else b"",
@@ -74,8 +74,10 @@ def cursor_elements(
             b"\x08invalidated\x00\x01" if invalidated else b"",
         )
     )
-    size = _INT32.pack(len(batch_name) + len(array) + len(rest) + 7)
-    return b"".join((b"\x03cursor\x00", size, b"\x04", batch_name, b"\x00", array, rest, b"\x00"))
+    size = _INT32.pack(len(batch_name) + array_bytes + len(rest) + 7)
+    parts[0] = b"".join((b"\x03cursor\x00", size, b"\x04", batch_name, b"\x00", parts[0]))
+    parts += rest, b"\x00"
+    return b"".join(parts)
 
 
 def _token_element(token: str) -> bytes:
@@ -138,20 +140,25 @@ def success(
 ) -> bytes:
     """Return a complete OP_MSG reply: `elements`, `ok`, and the cluster and operation times."""
     size = len(elements) + _EMPTY_SUCCESS_BYTES
-    return (
-        _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
-        + elements
-        + _END.pack(
-            _OK_BEFORE_TIME,
-            cluster_time,
-            _BEFORE_HASH,
-            proof[0],
-            _BEFORE_KEY,
-            proof[1],
-            _BEFORE_OPERATION_TIME,
-            operation_time,
-        )
+    end = _END.pack(
+        _OK_BEFORE_TIME,
+        cluster_time,
+        _BEFORE_HASH,
+        proof[0],
+        _BEFORE_KEY,
+        proof[1],
+        _BEFORE_OPERATION_TIME,
+        operation_time,
     )
+    head = _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
+    return b"".join((head, elements, end))
+
+
+def message_of(request_id: int, elements: bytes, more: bytes) -> bytes:
+    """Wrap encoded elements in an OP_MSG reply. They may take 16 MiB, and are copied once."""
+    size = len(elements) + len(more) + 5
+    head = _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
+    return b"".join((head, elements, more, b"\x00"))
 
 
 def close_body(elements: bytes, more: bytes = b"") -> bytes:

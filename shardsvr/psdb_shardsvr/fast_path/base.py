@@ -232,7 +232,7 @@ class FastPathCommand:
         self.count_documents(counters := node.operations.counters)
         if node.slow_log.is_slow(micros):
             op.connection = connection
-            node.slow_log.log_if_slow(op, micros, reply[BODY_AT:], None)
+            node.slow_log.log_if_slow(op, micros, memoryview(reply)[BODY_AT:], None)
             op.connection = None
         account(counters, context.storage.engine.collection(op.db, template.target), op, micros)
         op.reset()

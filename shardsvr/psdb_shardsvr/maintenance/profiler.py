@@ -119,7 +119,7 @@ class ProfileWriter:
         self,
         op: Operation,
         micros: int,
-        raw: bytes | None,
+        raw: memoryview | None,
         error: BaseException | None,
         *,
         slow_ms: int,
@@ -188,7 +188,7 @@ def op_kind(name: str) -> str:
 
 
 def entries_of(
-    now_ms: int, op: Operation, micros: int, raw: bytes | None, error: BaseException | None
+    now_ms: int, op: Operation, micros: int, raw: memoryview | None, error: BaseException | None
 ) -> list[Document]:
     """Return an operation's entries: one per update or delete statement, or else just one."""
     tail = _tail(now_ms, op)
@@ -299,7 +299,7 @@ def note(
     )
 
 
-def _statement(op: Operation, statement: Statement, raw: bytes | None) -> Document:
+def _statement(op: Operation, statement: Statement, raw: memoryview | None) -> Document:
     """Return the entry of one update or delete statement, with its command's comment."""
     command = dict(statement.command)
     if type(command.get("hint")) is str:
@@ -331,8 +331,8 @@ def _error(error: BaseException) -> Document:
     return {"ok": 0.0, "errMsg": error.message, "errName": error.code_name, "errCode": error.code}
 
 
-def _reply(raw: bytes | None) -> Document:
-    return {} if raw is None else bson_codec.decode(raw)
+def _reply(raw: memoryview | None) -> Document:
+    return {} if raw is None else bson_codec.decode(bytes(raw))
 
 
 def _tail(now_ms: int, op: Operation) -> Document:

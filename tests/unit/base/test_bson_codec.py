@@ -414,8 +414,9 @@ def test_batch_decoding_matches_single_decoding(documents: list[dict[str, Any]])
 
 
 @pytest.mark.parametrize("count", [0, 1, 10, 11, 100, 101, 1024, 1025, 10_001])
-def test_an_array_of_documents_is_built_and_split(count):
-    documents = [{"%b": n} for n in range(count)]
+@pytest.mark.parametrize("padding", [0, 200])
+def test_an_array_of_documents_is_built_and_split(count, padding):
+    documents = [{"%b" + " " * padding: n} for n in range(count)]
     raws = list(map(bson_codec.encode, documents))
     array = bson_codec.array_of(raws)
     assert array == bson_codec.encode({"": documents})[6:-1]
