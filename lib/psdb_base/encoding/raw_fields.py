@@ -85,14 +85,14 @@ class FieldSelector:
         return excerpt(raw, self.spans(raw))
 
     def select_all(self, raw: bytes) -> bytes:
-        """Like `select`, in any order, for a document that may have duplicate field names."""
+        """Like `select`, for a document that may have duplicate field names."""
         spans = []
         for name in self._names:
             at = 4
             while (span := locate(raw, name, at, len(raw))) is not None:
                 spans.append(span)
                 at = span[1]
-        return excerpt(raw, spans)
+        return excerpt(raw, sorted(spans))
 
     def omit(self, raw: bytes) -> bytes:
         """Return a document of all other fields."""

@@ -41,12 +41,15 @@ def selection_of(projection: Projection) -> Selection | None:
     return select(projection.tree)
 
 
-def project(raws: list[bytes], selection: Selection, *, including: bool = True) -> list[bytes]:
+def project(
+    raws: list[bytes], selection: Selection, *, including: bool = True, is_plain: bool = True
+) -> list[bytes]:
     """Keep or drop the selected fields of encoded documents.
 
     Raises UnsupportedError if that removes an element of an array, whose keys would then change.
+    Unless the documents are plain, only top-level fields may be selected, and duplicates remain.
     """
-    documents = BsonValues.of_documents(raws, is_writable=True)
+    documents = BsonValues.of_documents(raws, is_writable=True, is_plain=is_plain)
     cutter = _Cutter(documents.buffer, including=including)
     cutter.cut(documents, selection)
     return cutter.documents(sum(map(len, raws)))
@@ -97,7 +100,7 @@ class _Cutter:
             if is_cut.any():
                 at = slice(None) if is_cut.all() else is_cut
                 self._remove(step.rows[at], step.starts[at], step.ends[at], removed)
-            if not unseen:
+            if not unseen and buffer.is_plain:
                 if self._including:
                     starts = values.offsets[step.rows]
                     self._remove(step.rows, step.ends, starts + buffer.int32[starts] - 1, removed)

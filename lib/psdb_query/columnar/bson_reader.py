@@ -4,7 +4,8 @@ The documents of a batch are concatenated. A vector holds one offset for each of
 step advances all offsets by one element, so the number of NumPy calls depends on the number of
 fields and not on the number of documents.
 
-The input must be valid BSON without duplicate field names, and with sequential array keys.
+The input must be valid BSON. Unless it is plain (see `bson_codec.is_plain`), it may have duplicate
+field names and arbitrary array keys, so the search for a field cannot stop at its first match.
 """
 
 from __future__ import annotations
@@ -78,7 +79,10 @@ def bson_types(type_tags: Array) -> Array:
 class Buffer:
     """Concatenated documents, with views that read an integer at any byte offset."""
 
-    def __init__(self, raws: Sequence[Any], *, is_writable: bool = False) -> None:
+    def __init__(
+        self, raws: Sequence[Any], *, is_writable: bool = False, is_plain: bool = True
+    ) -> None:
+        self.is_plain = is_plain
         self.raw: Any = (bytearray() if is_writable else b"").join([*raws, _PADDING])
         self.starts = offsets_of(np.fromiter(map(len, raws), np.int64))[:-1]
         self.bytes = np.frombuffer(self.raw, np.uint8)
@@ -195,8 +199,10 @@ class BsonValues:
         self._walks: dict[int, list[Step]] = {BSON_ARRAY: [], BSON_OBJECT: []}
 
     @staticmethod
-    def of_documents(raws: list[bytes], *, is_writable: bool = False) -> BsonValues:
-        buffer = Buffer(raws, is_writable=is_writable)
+    def of_documents(
+        raws: list[bytes], *, is_writable: bool = False, is_plain: bool = True
+    ) -> BsonValues:
+        buffer = Buffer(raws, is_writable=is_writable, is_plain=is_plain)
         return BsonValues(buffer, np.full(len(raws), BSON_OBJECT, np.uint8), buffer.starts)
 
     def __len__(self) -> int:
@@ -225,7 +231,7 @@ class BsonValues:
             if not len(rows):
                 return
             require(len(steps) < _STEPS_MAX)
-            if container == BSON_ARRAY:
+            if container == BSON_ARRAY and buffer.is_plain:
                 heads = _NO_HEADS
                 name: bytes | None = b"%d\0" % len(steps)
             else:
@@ -247,7 +253,7 @@ class BsonValues:
                 rows = step.rows[at]
                 found.types[rows], found.offsets[rows] = step.types[at], step.values[at]
                 remaining -= len(at)
-                if not remaining:
+                if not remaining and self.buffer.is_plain:
                     break
             self._fields[name] = found
         return self._fields[name]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from operator import attrgetter
 from typing import Any, Final
@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import decode, decode_all_plain, decode_plain, encode
+from psdb_base.encoding.bson_codec import decode_all, decode_all_plain, encode
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.columnar.bson_projection import project
@@ -148,14 +148,12 @@ class ColumnReader:
     def _open(self, chunk: Chunk) -> BsonValues | Column:
         if type(chunk.records) is PagedRows and len(chunk) and (cold := chunk.records.cold_raws()):
             raws, unusual = cold
-            for at in unusual:  # see `_raws`
-                raws[at] = encode(decode(raws[at]))
-            return BsonValues.of_documents(raws)
+            return BsonValues.of_documents(raws, is_plain=not unusual)
         records = chunk.records[:]
-        raws = self._raws(records.tolist())
+        raws = self._collection.peek_raws(listed := records.tolist())
         if len(raws) < _ENCODED_ROWS_MIN and sum(map(len, raws)) < _ENCODED_BYTES_MIN:
             return batch_of(self.documents(records, None))
-        return BsonValues.of_documents(raws)
+        return BsonValues.of_documents(raws, is_plain=NOT_PLAIN not in map(_DOC, listed))
 
     def _raws(self, records: list[Record]) -> list[bytes]:
         """Return the records' BSON. Reencoding an unusual one removes duplicate field names."""
@@ -182,12 +180,10 @@ class ColumnReader:
                 return list(map(self._last_decoded.__getitem__, records))
         is_small = _is_small(self._collection)
         if names is not None and not is_small and len(records) >= _ENCODED_ROWS_MIN:
-            raws = attempt(project, self._collection.peek_raws(records), dict.fromkeys(names))
+            is_plain = NOT_PLAIN not in map(_DOC, records)
+            raws = with_fields(self._collection.peek_raws(records), names, is_plain=is_plain)
             if raws is not None:
-                if NOT_PLAIN not in map(_DOC, records):
-                    return decode_all_plain(raws)
-                pairs = zip(records, raws, strict=True)
-                return [r.peek() if r.doc is NOT_PLAIN else decode_plain(raw) for r, raw in pairs]
+                return decode_all_plain(raws) if is_plain else decode_all(raws)
         self._collection.warm(records)
         if is_small:
             return documents_of(records)
@@ -196,9 +192,9 @@ class ColumnReader:
         return documents
 
 
-def with_fields(raws: list[bytes], names: list[str]) -> list[bytes] | None:
-    """Return plain documents with only some top-level fields, or None if that is unsupported."""
-    return attempt(project, raws, dict.fromkeys(names))
+def with_fields(raws: list[bytes], names: Iterable[str], *, is_plain: bool) -> list[bytes] | None:
+    """Return documents with only some top-level fields, or None if that is unsupported."""
+    return attempt(project, raws, dict.fromkeys(names), is_plain=is_plain)
 
 
 def _is_small(collection: Collection) -> bool:

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, TypeAlias, cast
 
 from psdb_base.documents.values import Document
-from psdb_base.encoding.bson_codec import decode_all_plain
+from psdb_base.encoding.bson_codec import decode_all, decode_all_plain
 from psdb_base.errors import Code, MongoError
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.batching import cache_sized
@@ -148,8 +148,9 @@ def _documents(
     """
     if type(c.records) is PagedRecords:
         if c.records.has_blocks:
-            if (read := c.peek_plain(rids)) and (docs := _short_documents(read[1], fields)):
-                yield read[0], docs, False
+            read = c.records.raws(found := c.records.existing(rids), {})
+            if read and (docs := _short_documents(read[0], fields, is_plain=not read[1])):
+                yield found, docs, False
                 return
         elif (excerpts := c.records.excerpts(c.records.existing(rids))) is not None:
             yield *excerpts.documents(fields), False
@@ -163,12 +164,17 @@ def _documents(
         yield [record.rid for record in records], peek_all(records, fields), False
 
 
-def _short_documents(raws: list[bytes], fields: list[str] | None) -> list[Document] | None:
-    """Decode at least `fields` of plain documents, or return None if that needs pause points."""
-    is_vectorized = len(raws) >= _VECTORIZED_MIN and has_numpy()
-    selected = columns.reader.with_fields(raws, fields) if fields and is_vectorized else None
-    raws = selected or narrowed(raws, fields)
-    return decode_all_plain(raws) if max(map(len, raws), default=0) < LONG_SCAN_BYTES else None
+def _short_documents(
+    raws: list[bytes], fields: list[str] | None, *, is_plain: bool
+) -> list[Document] | None:
+    """Decode at least `fields` of documents, or return None if that needs pause points."""
+    selected = None
+    if fields and len(raws) >= _VECTORIZED_MIN and has_numpy():
+        selected = columns.reader.with_fields(raws, fields, is_plain=is_plain)
+    raws = selected or narrowed(raws, fields, is_plain=is_plain)
+    if max(map(len, raws), default=0) >= LONG_SCAN_BYTES:
+        return None
+    return decode_all_plain(raws) if is_plain else decode_all(raws)
 
 
 @pausable

@@ -126,10 +126,12 @@ def pieces_of(records: list[Record]) -> Iterator[list[Record]]:
     return cache_sized(records, sum([len(record.raw) for record in records]))
 
 
-def narrowed(raws: list[bytes], fields: Iterable[str] | None) -> list[bytes]:
-    """Reduce plain documents to some top-level fields, if that is faster than decoding the rest."""
+def narrowed(
+    raws: list[bytes], fields: Iterable[str] | None, *, is_plain: bool = True
+) -> list[bytes]:
+    """Reduce documents to some top-level fields, if that is faster than decoding the rest."""
     if fields is not None and (selector := FieldSelector(fields)).beats_decoding(raws):
-        return list(map(selector.select, raws))
+        return list(map(selector.select if is_plain else selector.select_all, raws))
     return raws
 
 
@@ -142,8 +144,13 @@ def peek_all(records: list[Record], fields: Iterable[str] | None = None) -> list
     decoded = decode_all_plain(narrowed(raws, fields))
     if len(decoded) == len(records):
         return decoded
+    known = [record.doc for record in records]
+    unusual = [record.raw for record in records if record.doc is NOT_PLAIN]
+    exact = map(decode, unusual and narrowed(unusual, fields, is_plain=False))
     rest = iter(decoded)
-    return [next(rest) if record.doc is None else record.peek() for record in records]
+    return [
+        next(rest) if doc is None else next(exact) if doc is NOT_PLAIN else doc for doc in known
+    ]
 
 
 class EvictedRecord(Record):

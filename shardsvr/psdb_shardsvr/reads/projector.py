@@ -131,8 +131,11 @@ class Projector:
     @pausable
     def _encoded(self, record: Record) -> bytes:
         selector, projection = self._selector, self.projection
-        if selector is None or record.doc is NOT_PLAIN or len(record.raw) < self._selected_bytes:
+        if selector is None or len(record.raw) < self._selected_bytes:
             document = record.document()
+        elif record.doc is NOT_PLAIN:
+            raw = selector.select_all(record.raw) if projection.kind == "inclusion" else record.raw
+            document = bson_codec.decode(raw)
         elif self._copies:
             copy = selector.select if projection.kind == "inclusion" else selector.omit
             return copy(record.raw)

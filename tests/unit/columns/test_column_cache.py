@@ -10,13 +10,13 @@ import pytest
 from bson import DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Timestamp
 
 from psdb_base.documents.values import MISSING
-from psdb_base.encoding.bson_codec import encode
+from psdb_base.encoding.bson_codec import decode, encode
 from psdb_query.columnar.column import IN_HEAP, batch_of
 from psdb_store.columns import cache, reader
 from psdb_store.columns.budget import COLUMN_BUDGET, ColumnMemory
 from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import NOT_PLAIN, Record
+from psdb_store.records.record import NOT_PLAIN, Record, peek_all
 from psdb_store.transactions.snapshot import Snapshot
 from support.analytic_queries import comparable
 from support.filter_kit import stored_batch
@@ -292,6 +292,39 @@ def test_a_scan_of_evicted_records_evicts_no_others():
         assert all(type(record) is Record for record in resident)
 
     run(scenario, SimDisk(1))
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_unusual_records_are_read_as_they_decode(seed, monkeypatch):
+    """The `z` becomes a second `a`, and `l` an array with a wrong key."""
+    monkeypatch.setattr(reader, "_is_small", lambda _collection: False)
+    rng = random.Random(seed)
+
+    def record(rid):
+        fields = [("a", {"a": rid, "z": 1}), ("l", {"0": 1, "long key": rid}), ("p", "x" * 400)]
+        fields += [("z", {"a": -rid})] * rng.randrange(2)
+        raw = encode(dict(rng.sample(fields, len(fields))))
+        raw = raw.replace(b"z\0", b"a\0").replace(b"\x03l\0", b"\x04l\0")
+        return Record(rid, raw, 0, doc=NOT_PLAIN)
+
+    records = list(map(record, range(1, 80)))
+    expected = [decode(one.raw) for one in records]
+    monkeypatch.delattr(Record, "peek")  # no reader decodes a whole document
+    batch = ColumnReader(Collection("db", "c", bytes(16), {})).batch_of(records)
+    assert batch.field("a").field("a").values() == [one["a"]["a"] for one in expected]
+    for name in "al":
+        assert batch.field(name).values() == [one[name] for one in expected]
+        assert peek_all(records, [name]) == [{name: one[name]} for one in expected]
+
+
+def test_a_duplicate_field_does_not_hide_that_of_another_record(monkeypatch):
+    monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 0)
+    monkeypatch.setattr(reader, "_is_small", lambda _collection: False)
+    twice = encode({"a": {}, "b": {}}).replace(b"b\0", b"a\0")
+    late = encode({"x": 1, "y": 1, "a": {"n": 1}})
+    columns = ColumnReader(Collection("db", "c", bytes(16), {}))
+    batch = columns.batch_of([Record(1, twice, 0, doc=NOT_PLAIN), Record(2, late, 0)])
+    assert batch.field("a").values() == [{}, {"n": 1}]
 
 
 def test_the_last_of_duplicate_fields_counts(monkeypatch):
