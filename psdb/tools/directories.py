@@ -25,10 +25,13 @@ from psdb.launch import data_directory
 from psdb.launch.data_directory import BACKUP_INDEX, DISK, DirectoryError
 from psdb.tools.connecting import arguments, set_client_options
 from psdb_base.errors import Code, MongoError
-from psdb_store.files.inventory import take_inventory
+from psdb_store.files import derived, manifest
+from psdb_store.files.inventory import JOURNAL, take_inventory
+from psdb_store.log import hard_state
 from psdb_world.files.file_lock import is_locked
 
 _ADDRESS_FLAGS: Final = ("host", "port", "positional_uri", "uri")
+_SERVER_DIRECTORIES: Final = ("data", derived.DIRECTORY, JOURNAL)
 
 
 @contextmanager
@@ -55,8 +58,7 @@ def serving(options: argparse.Namespace) -> Iterator[None]:
 def _acquire(path: Path, command: str, stack: ExitStack) -> lease.Lease:
     if is_locked(str(path / LOCK)):
         return lease.acquire(path)  # an application has it open
-    if (path.parent / BACKUP_INDEX).exists():
-        raise DirectoryError(f"{path} is only a part of a backup; name {path.parent}")
+    _check_not_inside(path)
     if not (path / BACKUP_INDEX).exists() and (flags := _in_place(path, command)) is not None:
         return lease.acquire(path, flags=flags)
     if command == "import":
@@ -73,6 +75,20 @@ def _acquire(path: Path, command: str, stack: ExitStack) -> lease.Lease:
     if command != "export":
         print_error(f"{path} is opened read-only", f"psdb {command}")
     return lease.acquire(copy, flags=(COPY,))
+
+
+def _check_not_inside(path: Path) -> None:
+    """Refuse a part of a backup or of a server's files, where a new database would be created."""
+    resolved = path.resolve()
+    for part in (*reversed(resolved.parents), resolved):
+        holder = part.parent
+        if part.name in _SERVER_DIRECTORIES and (holder / JOURNAL).is_dir():
+            if (holder / hard_state.NAME).exists():
+                raise DirectoryError(f"{path} is only a part of a data directory; name {holder}")
+        # An unrelated file may have the name of the index, but a backup has no member state.
+        is_saved = (part / manifest.NAME).exists() and not (part / hard_state.NAME).exists()
+        if is_saved and (holder / BACKUP_INDEX).exists() and (part / JOURNAL).is_dir():
+            raise DirectoryError(f"{path} is only a part of a backup; name {holder}")
 
 
 def _in_place(path: Path, command: str) -> tuple[str, ...] | None:

@@ -106,6 +106,24 @@ def test_mistakes_create_nothing(tmp_path):
     assert not path.exists()
 
 
+@pytest.fixture
+def backed_up(tmp_path):
+    """A directory with the stopped database `data` and its `backup`."""
+    with psdb.open(tmp_path / "data") as client:
+        fill(client)
+    assert tool("backup", tmp_path / "backup", "--dbpath", tmp_path / "data").returncode == 0
+    return tmp_path
+
+
+def test_no_database_is_created_inside_another(backed_up):
+    before = files(backed_up)
+    for part in ("data/shard0/data", "backup/shard0", "backup/shard0/data/test"):
+        assert "is only a part of" in tool("shell", "--dbpath", backed_up / part).stderr
+    assert files(backed_up) == before
+    (backed_up / "backup.json").touch()  # as in `psdb export --dbpath data > backup.json`
+    assert export(backed_up / "data") == CURRENT
+
+
 def test_the_dashboard(tmp_path):
     with psdb.open(tmp_path) as client:
         fill(client)
