@@ -42,7 +42,7 @@ def serving(options: argparse.Namespace) -> Iterator[None]:
         raise DirectoryError("--dbpath replaces the address, the login and TLS; omit those options")
     with ExitStack() as stack:
         try:
-            held = _acquire(Path(options.served_directory).expanduser(), options.command, stack)
+            held = _acquire(Path(options.served_directory).expanduser(), options, stack)
         except MongoError as error:
             if error.code != Code.DB_PATH_IN_USE:
                 raise
@@ -55,13 +55,14 @@ def serving(options: argparse.Namespace) -> Iterator[None]:
         yield
 
 
-def _acquire(path: Path, command: str, stack: ExitStack) -> lease.Lease:
+def _acquire(path: Path, options: argparse.Namespace, stack: ExitStack) -> lease.Lease:
+    command = options.command
     if is_locked(str(path / LOCK)):
         return lease.acquire(path)  # an application has it open
     _check_not_inside(path)
     if not (path / BACKUP_INDEX).exists() and (flags := _in_place(path, command)) is not None:
         return lease.acquire(path, flags=flags)
-    if command == "import":
+    if command == "import" or getattr(options, "allowWrites", False):
         raise DirectoryError(
             f"{path} is a backup, is read-only, or belongs to a deployment of several servers, so "
             "it cannot be changed in place; start the deployment, and give its address instead"

@@ -124,6 +124,11 @@ def test_no_database_is_created_inside_another(backed_up):
     assert export(backed_up / "data") == CURRENT
 
 
+def test_a_copy_cannot_be_edited_in_the_dashboard(backed_up):
+    refused = tool("dashboard", "--dbpath", backed_up / "backup", "--allowWrites")
+    assert "cannot be changed in place" in refused.stderr
+
+
 def test_the_dashboard(tmp_path):
     with psdb.open(tmp_path) as client:
         fill(client)
