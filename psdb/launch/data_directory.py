@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from psdb_store.damaged_member import healable_membership
 from psdb_store.errors import StorageDamagedError, in_use
 from psdb_store.files import inventory
 from psdb_store.files.inventory import Inventory
+from psdb_store.log import hard_state
 from psdb_world.files.file_lock import share_lock
 from psdb_world.files.read_only_disk import ReadOnlyDisk
 
@@ -177,6 +179,12 @@ def _recorded_members(directory: Path) -> list[str]:
 def _members_of_sets(directory: Path) -> list[str]:
     names = filter(_MEMBER_OF_SET.fullmatch, DISK.list(str(directory)))
     return [name for name in names if contains(directory / name, "server")]
+
+
+def servers_in(directory: Path) -> list[str]:
+    """Return the subdirectories in which a server has run."""
+    names = DISK.list(str(directory))
+    return [name for name in names if os.path.lexists(directory / name / hard_state.NAME)]
 
 
 def has_data(directory: Path) -> bool:

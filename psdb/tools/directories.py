@@ -88,13 +88,16 @@ def _check_not_inside(path: Path) -> None:
                 raise DirectoryError(f"{path} is only a part of a data directory; name {holder}")
         # An unrelated file may have the name of the index, but a backup has no member state.
         is_saved = (part / manifest.NAME).exists() and not (part / hard_state.NAME).exists()
-        if is_saved and (holder / BACKUP_INDEX).exists() and (part / JOURNAL).is_dir():
+        if is_saved and (holder / BACKUP_INDEX).exists():
             raise DirectoryError(f"{path} is only a part of a backup; name {holder}")
 
 
 def _in_place(path: Path, command: str) -> tuple[str, ...] | None:
     """Return the flags of the server that may change a directory, or None if it must be copied."""
     if command in ("import", "shell") and not data_directory.has_data(path):
+        if inner := data_directory.servers_in(path):
+            data_directory.check_readable(path)
+            raise DirectoryError(f"{path} is not a data directory, but {path / inner[0]} is")
         return ()
     kind = data_directory.kind_of(path)
     with data_directory.stopped(path, kind):

@@ -124,6 +124,11 @@ def test_no_database_is_created_inside_another(backed_up):
     assert export(backed_up / "data") == CURRENT
 
 
+def test_no_database_is_created_beside_the_servers_of_another(tmp_path):
+    with Server(["shardsvr", "--dbpath", str(tmp_path / "a")], tmp_path / "a"):
+        assert f"but {tmp_path / 'a'} is" in tool("shell", "--dbpath", tmp_path).stderr
+
+
 def test_a_copy_cannot_be_edited_in_the_dashboard(backed_up):
     refused = tool("dashboard", "--dbpath", backed_up / "backup", "--allowWrites")
     assert "cannot be changed in place" in refused.stderr
