@@ -10,11 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import enum
-import os
 import re
 import shlex
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, Literal, TypeAlias
 
@@ -183,8 +182,12 @@ def _members_of_sets(directory: Path) -> list[str]:
 
 def servers_in(directory: Path) -> list[str]:
     """Return the subdirectories in which a server has run."""
-    names = DISK.list(str(directory))
-    return [name for name in names if os.path.lexists(directory / name / hard_state.NAME)]
+    names = []
+    for name in DISK.list(str(directory)):
+        with suppress(PermissionError):  # as for `lost+found`
+            if (directory / name / hard_state.NAME).exists():
+                names.append(name)
+    return names
 
 
 def has_data(directory: Path) -> bool:
@@ -328,6 +331,29 @@ def has_shards(config: Inventory | None) -> bool:
         return False
     has_entry = any(b'"ns":"config.shards"' in line for line in config.journal.lines)
     return has_entry or any(row["ns"] == "config.shards" for row in config.manifest["collections"])
+
+
+def shard_identities(directory: Path, member: Inventory) -> list[bytes]:
+    """Return the texts in a server's files that have made it a shard."""
+    texts = [
+        DISK.read(str(directory / file["path"]))
+        for row in member.manifest["collections"]
+        if row["ns"] == "admin.system.version"
+        for file in row["files"]
+    ]
+    texts += [line for line in member.journal.lines if b'"ns":"admin.system.version"' in line]
+    return [text for text in texts if b'"shardIdentity"' in text]
+
+
+def has_separate_servers(directory: Path) -> bool:
+    """Return whether the shards in a directory with the layout of one process ran on their own."""
+    texts: list[bytes] = []
+    for name in set(servers_in(directory)) - {CONFIG}:
+        with suppress(StorageDamagedError):  # reported when the directory is opened
+            member = asyncio.run(inventory.take_inventory(DISK, str(directory / name)))
+            texts += shard_identities(directory / name, member)
+    stored = b"".join(texts)
+    return b'"configsvrConnectionString"' in stored and b"/in-process:0" not in stored
 
 
 def _check_layout(found: Classification, expected: list[str]) -> list[str]:

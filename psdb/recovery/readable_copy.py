@@ -8,15 +8,18 @@ process, so that the copy can reach neither the original nor any other address.
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack
 from pathlib import Path
 
 from psdb.launch import data_directory
 from psdb.launch.cluster import host_of
 from psdb.launch.data_directory import BACKUP_INDEX, CONFIG, DISK
 from psdb.recovery.backup import stopped_members
+from psdb.recovery.backup_files import SINGLE
 from psdb.recovery.new_cluster import NewCluster, Placement, detach
 from psdb.recovery.restore import Restore, is_part_of_cluster
 from psdb_store.engine import Engine
+from psdb_store.files.inventory import Inventory
 from psdb_world.real import real_world
 
 
@@ -57,7 +60,15 @@ def write(source: Path, target: Path) -> list[str]:
         copy.write_to(target)
         return copy.warnings
     kind = data_directory.kind_of(source)
-    with stopped_members(source, kind, copy.warnings.append) as members:
-        copy.choose(members)
+    with ExitStack() as stack:
+
+        def members_of(path: Path, kind: data_directory.Kind) -> dict[str, Inventory]:
+            return stack.enter_context(stopped_members(path, kind, copy.warnings.append))
+
+        if kind == "one process" and data_directory.has_separate_servers(source):
+            names = data_directory.servers_in(source)
+            copy.choose({name: members_of(source / name, "server")[SINGLE] for name in names})
+        else:
+            copy.choose(members_of(source, kind))
         copy.write_to(target)
-    return copy.warnings
+    return list(dict.fromkeys(copy.warnings))

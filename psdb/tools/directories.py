@@ -104,19 +104,12 @@ def _in_place(path: Path, command: str) -> tuple[str, ...] | None:
         if not os.access(path, os.W_OK) or kind == "processes":
             return None
         if kind == "one process":
-            return ()
+            return None if data_directory.has_separate_servers(path) else ()
         return (STANDALONE,) if command != "export" and _is_independent(path) else None
 
 
 def _is_independent(path: Path) -> bool:
     """Return whether a server belongs to neither a replica set nor a sharded cluster."""
     member = asyncio.run(take_inventory(DISK, str(path)))
-    versions = [
-        DISK.read(str(path / file["path"]))
-        for row in member.manifest["collections"]
-        if row["ns"] == "admin.system.version"
-        for file in row["files"]
-    ]
-    versions += [line for line in member.journal.lines if b'"ns":"admin.system.version"' in line]
-    is_shard = any(b'"shardIdentity"' in text for text in versions)
-    return member.membership is None and not is_shard and not data_directory.has_shards(member)
+    is_sharded = data_directory.shard_identities(path, member) or data_directory.has_shards(member)
+    return member.membership is None and not is_sharded

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import shutil
 import subprocess
 import sys
 
@@ -81,6 +82,11 @@ def test_a_stopped_cluster_and_its_parts(tmp_path):
     assert export(data) == export(backup) == CURRENT  # without the donor's orphans
     assert export(data / "shard1-0", "only a part of a sharded cluster") == CURRENT[9:]
     assert files(data) == before
+    for name in ("config", "shard0", "shard1"):  # as if they had been started by hand
+        shutil.copytree(data / f"{name}-0", tmp_path / "servers" / name)
+    before = files(tmp_path / "servers")
+    assert export(tmp_path / "servers") == CURRENT
+    assert files(tmp_path / "servers") == before
 
 
 def test_a_stopped_replica_set_and_one_member(tmp_path):
