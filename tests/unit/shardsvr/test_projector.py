@@ -13,7 +13,7 @@ from psdb_query.columnar.fallback import attempt
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.projection import compile_projection
 from psdb_shardsvr.reads.projector import Projector
-from psdb_store.records.record import Record
+from psdb_store.records.record import NOT_PLAIN, Record
 from support.thresholds import shrunk
 
 NAMES = ["a", "b", "c", "a_longer_name"]
@@ -57,6 +57,8 @@ def test_every_way_to_project_gives_the_same_bytes(thresholds):
             projector, records = Projector(projection, {}), [Record(1, raw, 0) for raw in raws]
             assert [projector.project(None, [each])[0] for each in records] == expected, spec
             assert projector.project(None, records) == expected, spec
+            exact = [Record(1, raw, 0, doc=NOT_PLAIN) for raw in raws]
+            assert projector.project(None, exact) == expected, spec
             if (selection := selection_of(projection)) is not None:
                 copied = attempt(project, raws, selection, including=projection.kind == "inclusion")
                 assert copied in (None, expected), spec

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import cached_property, partial
-from types import NoneType
 from typing import TYPE_CHECKING, Final
 
 from psdb_base.documents.values import Document
@@ -196,7 +195,7 @@ class _ColumnSelector(Selector):
 
     @pausable
     def _select(self, records: list[Record]) -> list[Record]:
-        undecoded = [type(record.doc) for record in records].count(NoneType)
+        undecoded = len(records) - [type(record.doc) for record in records].count(dict)
         self._undecoded += undecoded
         is_large = undecoded >= _FETCHED_MIN and self._undecoded > _DECODED_MAX
         if not is_large or "" in self._filter.paths or not has_numpy():
