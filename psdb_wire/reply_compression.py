@@ -12,14 +12,13 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
-from psdb_base.limits import YIELD_BYTES
 from psdb_wire.admission import REPLIES, AdmissionControl
 from psdb_wire.budget import Flow
 from psdb_wire.compression import COMPRESSORS, header_for
 from psdb_wire.frames import HEADER_BYTES
 from psdb_wire.spool import Buffer
 
-_PIECE_BYTES: Final = YIELD_BYTES // 8
+_PIECE_BYTES: Final = 128 * 1024
 _COST: Final = 16
 """Compression counts as this many copies."""
 
