@@ -16,7 +16,7 @@ from psdb_store.blocks.block_file import BlockWriter
 from psdb_store.blocks.line_scan import converted
 from psdb_store.files.data_file import THREAD, DataFile, check_exists
 from psdb_store.files.file_writer import FileSpace, FileWriter
-from psdb_store.files.line_reader import LineReader, entries_before, entries_of
+from psdb_store.files.line_reader import LineReader, entries_before, moved_entries
 from psdb_store.pages.directory import PAGE_RECORDS, Directory
 
 
@@ -58,25 +58,29 @@ async def copy_live(
         after = None
         while rids := old.rids(after, 4 * PAGE_RECORDS):
             after = rids[-1]
-            by_entry = dict(zip(old.get_all(rids), rids, strict=True))
-            entries, done = sorted(by_entry), 0
-            while done < len(entries):
+            listed, moved = old.get_all(rids), list[int]()
+            entries = sorted(listed)
+            while (done := len(moved)) < len(entries):
                 lines = await disk.submit(THREAD, partial(reader.read, file, path, entries, done))
-                before, moved = (
-                    entries[done : done + len(lines)],
-                    entries_of(lines, writer.position),
-                )
-                new.put_all(list(map(by_entry.__getitem__, before)), moved)
+                before = entries[done : done + len(lines)]
+                moved += moved_entries(before, lines, writer.position)
                 if blocks is not None and blocks.is_active:
-                    raws = data.cached_file.blocks.read_all(before)
-                    read = iter(await converted(list(compress(lines, map(not_, raws)))))
-                    await blocks.add(moved, [raw or next(read) for raw in raws])
+                    await blocks.add(moved[done:], await _raws(data, before, lines))
                 await writer.add(b"".join(lines), len(lines))
                 await yield_point(len(lines))
-                done += len(lines)
+            # In the order of the record ids, each page of the directory is written only once.
+            new.put_all(rids, list(map(dict(zip(entries, moved, strict=True)).__getitem__, listed)))
     finally:
         file.close()
     if blocks is not None:
         await blocks.finish(writer.position)
     new.source = old.source
     return new
+
+
+async def _raws(data: DataFile, entries: list[int], lines: list[bytes]) -> list[bytes]:
+    """Return the BSON of lines, converting only those that no block has."""
+    if all(raws := data.cached_file.blocks.read_all(entries)):
+        return raws
+    read = iter(await converted(list(compress(lines, map(not_, raws)))))
+    return [raw or next(read) for raw in raws]

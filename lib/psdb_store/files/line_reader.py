@@ -45,6 +45,12 @@ def entries_of(lines: list[bytes], offset: int) -> list[int]:
     ]
 
 
+def moved_entries(entries: list[int], lines: list[bytes], offset: int) -> list[int]:
+    """Return the entries that lines have once they are copied, consecutively, to an offset."""
+    offsets, kept = accumulate(map(len, lines), initial=offset), IS_EXACT | _TAG_MASK
+    return [at << OFFSET_SHIFT | entry & kept for entry, at in zip(entries, offsets, strict=False)]
+
+
 def entries_before(entries: list[int], offset: int) -> list[int]:
     """Return the entries of the lines that start before an offset, sorted."""
     return sorted(entry for entry in entries if 0 < entry < offset << OFFSET_SHIFT)

@@ -141,8 +141,14 @@ class Directory:
     def put_all(self, rids: list[int], entries: list[int]) -> None:
         """Store a batch of entries. Consecutive ids are copied a page at a time."""
         if not rids or not _are_consecutive(rids):
+            first, end, page = 0, 0, array("Q")
             for rid, entry in zip(rids, entries, strict=True):
-                self.put(rid, entry)
+                if not first <= rid < end:
+                    if (number := rid // PAGE_RECORDS) not in self.pages and not entry:
+                        continue
+                    first, end = number * PAGE_RECORDS, (number + 1) * PAGE_RECORDS
+                    page = self._writable(number)
+                page[rid - first] = entry
             return
         at = 0
         while at < len(rids):
