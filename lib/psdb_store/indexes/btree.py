@@ -236,6 +236,30 @@ class BTree:
             if not leaf and fences:
                 del leaves[number], sizes[number], fences[max(0, number - 1)]
 
+    def subtract(self, ordered: list[bytes]) -> None:
+        """Remove sorted entries like `difference_update`, with one step for each leaf."""
+        fences, leaves, sizes, at = self._fences, self._leaves, self._sizes, 0
+        while at < len(ordered):
+            number = bisect_right(fences, ordered[at])
+            end = bisect_left(ordered, fences[number], at) if number < len(fences) else len(ordered)
+            leaf, part, at = self._read(number), ordered[at:end], end
+            first = bisect_left(leaf, part[0])
+            if leaf[first : first + len(part)] == part:
+                del leaf[first : first + len(part)]
+                self.size_bytes -= sum(map(len, part))
+            else:
+                for entry in part:
+                    first = bisect_left(leaf, entry, first)
+                    if first < len(leaf) and leaf[first] == entry:
+                        del leaf[first]
+                        self.size_bytes -= len(entry)
+            self.count -= sizes[number] - len(leaf)
+            sizes[number] = len(leaf)
+            if not leaf and fences:
+                del leaves[number], sizes[number], fences[max(0, number - 1)]
+            elif leaf is not leaves[number]:
+                leaves[number] = _packed(leaf)
+
     def pop_last(self, count: int) -> list[bytes]:
         """Remove and return about `count` of the greatest entries, in order."""
         first = max(0, len(self._leaves) - 1 - count // LEAF_ENTRIES)

@@ -18,7 +18,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, repeat
+from itertools import chain, compress, filterfalse, repeat
 from typing import Final, TypeAlias
 
 from msgspec import Struct
@@ -69,14 +69,16 @@ def _unpack(data: bytes) -> tuple[BTree, int]:
 
 def _apply_pending(block: BTree, pending: bytes, at: int) -> None:
     is_present: dict[bytes, bool] = {}
-    while at < len(pending):
-        (length,) = _LENGTH.unpack_from(pending, at)
-        start = at + _LENGTH.size
-        at = start + abs(length)
-        is_present[pending[start:at]] = length > 0
-    entries = sorted(is_present)
-    block.update([entry for entry in entries if is_present[entry]])
-    block.difference_update([entry for entry in entries if not is_present[entry]])
+    end, length_at, width = len(pending), _LENGTH.unpack_from, _LENGTH.size
+    while at < end:
+        (length,) = length_at(pending, at)
+        start = at + width
+        if length > 0:
+            is_present[pending[start : (at := start + length)]] = True
+        else:
+            is_present[pending[start : (at := start - length)]] = False
+    block.update(sorted(compress(is_present, is_present.values())))
+    block.subtract(sorted(filterfalse(is_present.get, is_present)))
 
 
 class PagedTree:
@@ -261,7 +263,7 @@ class PagedTree:
         if sign > 0:
             block.merge(ordered)
         else:
-            block.difference_update(ordered)
+            block.subtract(ordered)
         self.count += block.count - self._counts[number]
         self.size_bytes += block.size_bytes - size_bytes
         self._counts[number], self._pending[number] = block.count, b""

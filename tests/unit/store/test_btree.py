@@ -38,6 +38,11 @@ def test_the_tree_behaves_like_a_sorted_set(small, seed):
             many = sorted(low + draw() for _ in range(rng.randrange(20)))
             ours.merge(many)
             model.update(many)
+        elif step % 40 == 19:
+            run_of_entries = model[rng.randrange(len(model) + 1) :][: rng.randrange(9)]
+            many = sorted([*run_of_entries, *(draw() for _ in range(rng.randrange(6)))])
+            ours.subtract(many)
+            model.difference_update(many)
         elif rng.random() < (0.8 if step // 200 % 2 else 0.1):
             ours.update([one])
             model.add(one)
