@@ -95,6 +95,8 @@ async def split_points(
 
     Documents with the same key cannot be separated. If they overfill a chunk, they start their own.
     """
+    if documents_max is None and collection.data_size_bytes < bytes_max:
+        return []
     points: list[Any] = []
     size = count = size_before = count_before = 0  # of the chunk, and without its latest key
     last: bytes | None = None

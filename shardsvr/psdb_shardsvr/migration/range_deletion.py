@@ -209,7 +209,9 @@ class RangeDeleter:
                 async for found in records_in(collection, pattern, low, high, op.yield_point):
                     if collection.dropped:
                         break
-                    copies = [r for r in found if stranded.was_copied(r, suspects, (low, high))]
+                    copies = found
+                    if suspects:
+                        copies = [r for r in found if stranded.was_copied(r, suspects, (low, high))]
                     if len(copies) < len(found):
                         await stranded.set_hidden(self._migrations, collection.ns, is_hidden=True)
                     await self._delete(collection, copies)
