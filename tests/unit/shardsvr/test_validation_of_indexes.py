@@ -30,7 +30,19 @@ async def validated(engine, c):
     return validation.reply()
 
 
-@pytest.mark.parametrize("groups", [1, 7, 65521])
+@pytest.mark.parametrize("rid", [1, 256, 65535, 65536, 70_000, 2**40 + 513])
+def test_an_unmatched_key_makes_its_record_suspect(rid):
+    checksums = key_checksums.KeyChecksums()
+    for name in "ab":  # equal keys of two indexes must not cancel out
+        checksums.add_keys(name, [key(1)], rid)
+    assert checksums.is_suspect(rid)
+    assert not checksums.is_suspect(rid + 1)
+    for name in "ab":
+        checksums.add_entries(name, [key(1) + rid.to_bytes(8)])
+    assert not checksums.has_suspects
+
+
+@pytest.mark.parametrize("groups", [1, 7, 65536])
 @pytest.mark.parametrize("is_paged", [False, True])
 def test_missing_extra_and_duplicate_keys_are_reported(monkeypatch, is_paged, groups):
     monkeypatch.setattr(key_checksums, "_GROUPS", groups)

@@ -7,14 +7,16 @@ reads the records and each index once, and looks up only the keys of the records
 from __future__ import annotations
 
 from array import array
-from itertools import repeat
 from typing import Final
 
 from psdb_base.scheduling.pausing import chunks, pausable
-from psdb_store.indexes.index import rids_of
 
-_GROUPS: Final = 65521
-"""The number of checksums. Records share one if their ids are congruent."""
+_GROUPS: Final = 65536
+"""The number of checksums. Records share one if the last two bytes of their ids are congruent."""
+
+
+def _group(rid: int) -> int:
+    return (rid & 0xFFFF) % _GROUPS
 
 
 class KeyChecksums:
@@ -32,17 +34,17 @@ class KeyChecksums:
 
     def add_entries(self, index_name: str, entries: list[bytes]) -> None:
         """Add a batch of encoded entries."""
-        sums, hashes = self._sums, map(hash, zip(repeat(index_name), entries))
-        for rid, hashed in zip(rids_of(entries), hashes, strict=True):
-            sums[rid % _GROUPS] ^= hashed
+        sums, groups = memoryview(self._sums), _GROUPS  # a view stores faster than its array
+        for entry in entries:
+            sums[(entry[-2] * 256 + entry[-1]) % groups] ^= hash((index_name, entry))
 
     def suspect(self, rid: int) -> None:
         """Have a record checked, whatever its checksum is."""
-        self._suspects.add(rid % _GROUPS)
+        self._suspects.add(_group(rid))
 
     @property
     def has_suspects(self) -> bool:
         return bool(self._suspects) or self._sums != array("q", [0]) * _GROUPS
 
     def is_suspect(self, rid: int) -> bool:
-        return rid % _GROUPS in self._suspects or bool(self._sums[rid % _GROUPS])
+        return (group := _group(rid)) in self._suspects or bool(self._sums[group])
