@@ -212,13 +212,13 @@ class Scenario(Trial):
         """All of them."""
         return FAULTS
 
-    def connect(self) -> SimClient:
+    def connect(self, seconds: float | None = None) -> SimClient:
         """Create a client on a separate machine that never fails."""
         self.clients += 1
         return self.cluster.client(
             f"client{self.clients}",
             seed=self.rng.getrandbits(32),
-            seconds=self.plan.timeout_seconds,
+            seconds=seconds or self.plan.timeout_seconds,
         )
 
     def run(self) -> Result:
@@ -430,11 +430,14 @@ class Scenario(Trial):
 
     async def validate(self, client: SimClient, name: str, count: int) -> None:
         """Have the shard check a collection's indexes against its documents."""
+        patient = self.connect(300.0)  # `validate` reads the files in tiny slices, from a slow disk
         try:
-            reply = await client.command(DB, {"validate": name})
+            reply = await patient.command(DB, {"validate": name})
         except MongoError as error:
             expect(error.code == Code.NAMESPACE_NOT_FOUND and not count, f"{name}: {error!r}")
             return
+        finally:
+            await patient.close()
         expect(reply["valid"], f"{name} is not valid: {reply}")
         expect(reply["nrecords"] == count, f"{name}: {reply['nrecords']} records, {count} found")
         reply = await client.command(DB, {"count": name})
