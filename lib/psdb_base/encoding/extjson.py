@@ -49,6 +49,7 @@ from psdb_base.encoding import bson_codec, decimal_bits
 from psdb_base.encoding.exact_codec import NAMED_DOUBLES, make_regex, regex_options
 from psdb_base.errors import Code as ErrorCode
 from psdb_base.errors import MongoError
+from psdb_base.possessive import any_number_of
 from psdb_base.scheduling.pausing import CHUNK, paced
 
 EXACT: Final = "$psdbExact"
@@ -428,8 +429,11 @@ _READERS: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
 
 TYPE_TAGS: Final = frozenset(_READERS)
 _NEWER_NAME: Final = re.compile(
-    rb'"\$(?<=[{,]"\$)(?!(?:%b)")(?:[^"\\]|\\.)*+":'
-    % "|".join(sorted(tag[1:] for tag in TYPE_TAGS - {"$numberDouble"})).encode()
+    rb'"\$(?<=[{,]"\$)(?!(?:%b)")%b":'
+    % (
+        "|".join(sorted(tag[1:] for tag in TYPE_TAGS - {"$numberDouble"})).encode(),
+        any_number_of(rb'[^"\\]|\\.'),
+    )
 )
 _TWO_FIELDS: Final = frozenset(("$binary", "$code", "$scope"))
 _MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, InvalidId)
