@@ -6,6 +6,7 @@ import asyncio
 import shutil
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -19,6 +20,7 @@ from psdb_shardsvr.replication import replica_set as replica_set_module
 from psdb_shardsvr.replication import snapshots
 from psdb_shardsvr.replication.consensus import driver
 from psdb_shardsvr.replication.consensus.raft_config import settings_of
+from psdb_store.files import snapshot
 from psdb_store.options import StoreOptions
 from psdb_wire.server import Server
 from psdb_world.real import real_world
@@ -150,7 +152,10 @@ def test_a_member_without_its_log_catches_up_by_files_under_writes(tmp_path: Pat
     ],
     ids=["long log", "short log", "arbiter", "delayed"],
 )
-def test_a_new_member_skips_a_long_log(tmp_path, replay_bytes, row, gets_snapshot) -> None:
+def test_a_new_member_skips_a_long_log(
+    tmp_path, replay_bytes, row, gets_snapshot, monkeypatch
+) -> None:
+    monkeypatch.setattr(snapshot, "pin", pin := mock.Mock(wraps=snapshot.pin))
     rebuilt = []
     store = msgspec.structs.replace(
         OPTIONS,
@@ -178,7 +183,7 @@ def test_a_new_member_skips_a_long_log(tmp_path, replay_bytes, row, gets_snapsho
             return new.member.engine.log_end == primary.member.engine.log_end
 
         await _until(has_log if "arbiterOnly" in row else lambda: _reached(new, 210))
-        assert (new.member.engine.journal.first_index > 1) == gets_snapshot
+        assert pin.called == gets_snapshot
         assert all(total < 200 for _, total in rebuilt)
         for node in reversed(nodes):
             await node.stop()
