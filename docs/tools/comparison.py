@@ -59,8 +59,8 @@ def _milliseconds(value: float | None) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def summary(results: Results, large: dict[str, float]) -> list[str]:
-    """Return the README's method and table. `large` has the ratios of large data."""
+def summary(results: Results, others: dict[str, dict[str, float]]) -> list[str]:
+    """Return the README's method and table. `others` has further rows for one server."""
     runs = {run["topology"]: run for run in results["runs"]}
     single, sharded = runs["single"], runs["sharded"]
     method = (
@@ -75,7 +75,7 @@ def summary(results: Results, large: dict[str, float]) -> list[str]:
     ]
     if "order_entry" in single:
         rows.append(["Transactions from four clients at once", *map(_slowdown, (single, sharded))])
-    rows.append(["A million documents, more than the cache holds", _spread(large), "not measured"])
+    rows += [[name, _spread(ratios), "not measured"] for name, ratios in others.items()]
     heading = (
         "Work: geometric mean (best to worst case)",
         f"One server, {single['documents']:,} documents",

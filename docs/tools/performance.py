@@ -46,6 +46,7 @@ def page() -> str:
         f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
         *_measured(_footprint, "footprint"),
         *_measured(_memory, "memory"),
+        *_measured(_documents, "documents"),
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
     ]
@@ -65,6 +66,23 @@ def _footprint(results: Results) -> list[str]:
         "are resident memory, with all documents cached."
     )
     return [method, table(("Measurement", "Value"), rows)]
+
+
+def _documents(results: Results) -> list[str]:
+    rows = [[step, *(f"{ratio:.1f}" for ratio in row.values())] for step, row in results.items()]
+    method = (
+        "`bench/documents.py` stores 30 MB of each kind of document in one-member replica sets. "
+        "A figure is PSDB's CPU time over that of MongoDB 7.0.34, from one run. Cold work is the "
+        "first after a restart, with the files in the operating system's cache. A load costs most "
+        "for ObjectIds, dates, UUIDs and decimals, because each becomes a Python object on its way "
+        "to JSON."
+    )
+    return ["## Kinds of document", method, table(("Work", *results["Load"]), rows)]
+
+
+def _cold_reads() -> dict[str, float]:
+    results, steps = read("documents"), ("Cold read of all", "Cold pages of 50", "Cold `$group`")
+    return {f"{step}: {kind}": ratio for step in steps for kind, ratio in results[step].items()}
 
 
 def _large_ratios(results: Results) -> dict[str, float]:
@@ -148,7 +166,11 @@ def headline() -> str:
         "[pass](docs/reference/driver-tests.md). On the same machine, MongoDB itself fails "
         f"{share} of the other {ran - passed}."
     )
-    return join([*comparison.summary(read("versus"), _large_times()), _GENERATED, compatibility])
+    others = {
+        "A million documents, more than the cache holds": _large_times(),
+        "Reads after a restart, of 30 MB (CPU time)": _cold_reads(),
+    }
+    return join([*comparison.summary(read("versus"), others), _GENERATED, compatibility])
 
 
 def chart() -> str:

@@ -100,7 +100,7 @@ def test_the_comparison_shows_losses_and_every_topology() -> None:
     run |= {"throughput": dict.fromkeys(sides, rates)}
     runs = [run | {"topology": topology} for topology in comparison.TOPOLOGIES]
     results = {"mongodb": "7.0.34", "runs": runs}
-    summary = comparison.summary(results, {"Restart": 2.0})[-1]
+    summary = comparison.summary(results, {"Large data": {"Restart": 2.0}})[-1]
     assert "documents | **0.50** (0.12 to 2.0) | **0.50** (0.12 to 2.0) |" in summary
     assert "| **2.0** (2.0 to 2.0) | not measured |" in summary
     page = "\n".join(comparison.sections(results))
