@@ -242,7 +242,8 @@ class HostsScenario(Trial):
                 is_needless = kind == "lostVoters" and group not in self.may_need_operator
                 expect(not is_needless, f"{title} has needed force, but has lost no voter")
         for node in group.having("secondaryDelaySecs"):
-            expect(DB not in node.member.engine.databases(), f"{node.name} has lost its delay")
+            if not node.machine.disk.exists("/data/rollback"):  # an initial sync is not delayed
+                expect(DB not in node.member.engine.databases(), f"{node.name} has lost its delay")
 
     async def _defect(self, cluster, group):
         """Return why a set is not whole, reports a problem, or commits no write; else ""."""
