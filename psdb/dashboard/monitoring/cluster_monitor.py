@@ -16,7 +16,12 @@ from psdb.dashboard.monitoring.balance import read_balance
 from psdb.dashboard.monitoring.catalog import Catalog
 from psdb.dashboard.monitoring.operation_rows import APP_NAME, without_router_copies
 from psdb.dashboard.monitoring.schedule import POLL_SECONDS, Step
-from psdb.dashboard.monitoring.server_monitor import KINDS, OwnReadCounter, ServerMonitor
+from psdb.dashboard.monitoring.server_monitor import (
+    KINDS,
+    OwnReadCounter,
+    ServerMonitor,
+    with_current_health,
+)
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
 from psdb.tools import topology
 from psdb_base.documents.values import Document
@@ -198,7 +203,7 @@ class ClusterMonitor:
     def _findings(self) -> list[findings.Finding]:
         if self._has_router():
             return findings.parse(self._health)
-        servers = [server for server in self._servers.values() if server.health]
+        servers = with_current_health(list(self._servers.values()))
         return verdict.reach([Answer.of(s.address, s.hello, s.health) for s in servers]).findings
 
     def _build_state(self) -> Document:

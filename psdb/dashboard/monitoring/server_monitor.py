@@ -37,6 +37,7 @@ from psdb.dashboard.monitoring.timeline import ServerHistory
 from psdb.tools import balancing, topology
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
+from psdb_server.diagnostics import findings
 
 SLOW_KEPT: Final = 200
 _CONNECT_MS: Final = 1500
@@ -101,6 +102,7 @@ class ServerMonitor:
         requires_login: Whether the server denied access to the last poll.
         unprotected: Whether the server has users but does not require authentication.
         health: Its findings, in the form of a reply to `psdbHealth`; empty while it is down.
+        misses: The members that it cannot reach, with the monotonic time of its first such report.
         polled: Set when the first poll has succeeded or failed.
         last_response: The monotonic time of the last response.
     """
@@ -117,6 +119,7 @@ class ServerMonitor:
         self.requires_login = False
         self.unprotected = False
         self.health: Document = {}
+        self.misses: dict[str, float] = {}
         self.polled = threading.Event()
         self.last_response = time.monotonic()
         self._login = login
@@ -178,6 +181,8 @@ class ServerMonitor:
         self.requires_login = False
         self.name = status["host"]
         health = status.get("health", {})
+        silent = [one.member for one in findings.parse(health) if one.kind in findings.SILENT]
+        self.misses = {member: self.misses.get(member, now) for member in silent}
         self.health = health | {"writable": hello["isWritablePrimary"] and not health.get("errors")}
         self.history.responded(hello, status, now)
         if self.history.is_newly_elected(hello):
@@ -232,6 +237,20 @@ class ServerMonitor:
 
 _NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)
 _LATENCIES: Final = ("readMicros", "writeMicros")
+
+
+def with_current_health(servers: list[ServerMonitor]) -> list[ServerMonitor]:
+    """Return the servers whose last answer still shows that they are running.
+
+    The poll of a stopped server takes seconds to fail, and the other members notice sooner. An
+    answer from before their report would make that server appear partitioned.
+    """
+    answered = [server for server in servers if server.health]
+    return [
+        server
+        for server in answered
+        if all(other.misses.get(server.address, 0) <= server.last_response for other in answered)
+    ]
 
 
 def counts_of(status: Document) -> dict[str, float]:

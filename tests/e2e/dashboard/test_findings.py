@@ -2,11 +2,27 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from e2e.dashboard.dashboards import Dashboard
+from psdb.dashboard.monitoring.server_monitor import with_current_health
 from support.replication_kit import Replicas
 from support.waiting import wait_until
+
+
+def kinds(dashboard):
+    return [one["kind"] for one in dashboard.ask("news").get("findings", ())]
+
+
+@pytest.mark.parametrize(("answered", "running"), [(9, ["a"]), (11, ["a", "b"])])
+def test_only_a_later_answer_contradicts_a_report_of_silence(answered, running):
+    servers = [
+        SimpleNamespace(address="a", health={"ok": 1}, misses={"b": 10}, last_response=12),
+        SimpleNamespace(address="b", health={"ok": 1}, misses={}, last_response=answered),
+    ]
+    assert [one.address for one in with_current_health(servers)] == running
 
 
 @pytest.fixture(scope="module")
@@ -16,7 +32,7 @@ def without_majority(tmp_path_factory):
         replicas.initiate()
         with Dashboard(replicas.uri) as dashboard:
             replicas.members[1].stop()
-            wait_until(lambda: "noMajority" in str(dashboard.ask("news").get("findings")))
+            wait_until(lambda: kinds(dashboard) == ["noMajority", "unreachable"])
             yield dashboard, replicas.hosts[1]
 
 
