@@ -56,6 +56,23 @@ def test_a_locked_member_does_not_take_over():
     play(script, [{"priority": 3}, {"priority": 2}, {}])
 
 
+def test_a_reconfiguration_and_a_resize_wait_for_the_unlock():
+    async def script(trial, cluster, one, two, three):
+        await insert(one)
+        config = (await admin(one, {"replSetGetConfig": 1}))["config"]
+        config["version"] += 1
+        await admin(one, LOCK)
+        before = one.machine.disk.files()
+        commands = {"replSetReconfig": config}, {"replSetResizeOplog": 1, "size": 1000}
+        tasks = [asyncio.create_task(admin(one, command)) for command in commands]
+        done, _ = await asyncio.wait(tasks, timeout=3)
+        assert (done, one.machine.disk.files()) == (set(), before)
+        await admin(one, UNLOCK)
+        assert [reply["ok"] for reply in await asyncio.gather(*tasks)] == [1, 1]
+
+    play(script, THREE)
+
+
 @scripted
 async def test_the_background_writers_of_a_locked_cluster_wait(cluster):
     await cluster.shard([{"k": k} for k in range(20)], [10])

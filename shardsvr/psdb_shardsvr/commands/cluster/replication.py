@@ -161,6 +161,10 @@ async def reconfigure(request: Request[Member]) -> Reply:
     if type(request.target) is not dict:
         raise MongoError(Code.TYPE_MISMATCH, "no configuration specified")
     change = forced.reconfigure if request.args.get("force") else membership.reconfigure
+    if change is membership.reconfigure and request.node.is_primary:
+        # It may wait indefinitely for a majority, so a new lock must not wait for its end.
+        await request.node.fsync_lock.enter(request.op)
+        request.node.fsync_lock.leave()
     await change(replica_set, request.target)
     return {}
 
@@ -244,10 +248,11 @@ async def resize_oplog(request: Request[Member]) -> Reply:
             reason = f"BSON field '{name}' value must be >= {least}, actual value '{value:g}'"
             raise MongoError(Code.BAD_VALUE, reason)
     size_bytes = None if size is None else int(min(to_double(size), _OPLOG_MEGABYTES_MAX) * 2**20)
-    if size_bytes is not None:
-        await engine.member.mark(OPLOG_BYTES, size_bytes)
     retention_ms = None if hours is None else clamp_to_long(to_double(hours) * 3_600_000)
-    engine.set_oplog_retention(size_bytes, retention_ms)
+    async with request.node.fsync_lock.passage(request.op):
+        if size_bytes is not None:
+            await engine.member.mark(OPLOG_BYTES, size_bytes)
+        engine.set_oplog_retention(size_bytes, retention_ms)
     return {}
 
 
