@@ -66,8 +66,9 @@ def test_a_write_finishes(client, name):
 
 @pytest.mark.parametrize("how", ["killOp", "maxTimeMS"])
 def test_a_write_without_a_client_can_still_be_interrupted(client, how):
-    start_under_lock(client, {**UPDATE, "maxTimeMS": 2000 * (how == "maxTimeMS")}).close()
+    start_under_lock(client, {**UPDATE, "maxTimeMS": 5000 * (how == "maxTimeMS")}).close()
     if how == "killOp":
+        wait_until(lambda: running(client))
         client.admin.command("killOp", op=running(client, localOps=True)[0]["opid"])
     wait_until(lambda: not running(client) and not running(client, localOps=True))
     client.admin.command("fsyncUnlock")
