@@ -78,15 +78,15 @@ class FindSource:
             room = min(wanted - len(result), self._step)
             records = self._held[:room] or await self._next(op, room)
             if self._project is None or not records:
-                result += [record.raw for record in records]
+                raws = [record.raw for record in records]
             else:
                 work = partial(self._project, records)
                 raws = work() if self._scripts is None else await self._scripts.run(op, work)
-                result += raws
-                size += sum(map(len, raws))
                 self._held = (self._held or records)[len(raws) :]
                 if len(raws) < len(records):  # the codec cannot take so many
                     self._step = min(self._step, YIELD_DOCUMENTS)
+            result += raws
+            size += sum(map(len, raws))
             if self._execution.done and not self._held:
                 self.exhausted = True
                 break
