@@ -84,7 +84,7 @@ class NodeBase:
         self.parameters.values |= _security_modes(world)
         verbosity.apply(self.parameters[COMPONENTS], world.log)
         self.operations = Operations(world.clock, self.optimizations)
-        self.cursors = Cursors(world.clock, world.random)
+        self.cursors = Cursors(world, self.parameters.values)
         self.sessions = LogicalSessions(world.clock, self.parameters["maxSessions"])
         self.fail_points = FailPoints(world.random)
         self.process_id = world.random.object_id()

@@ -82,6 +82,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     ),
     "flowControlTargetLagSeconds": Parameter(10, "int", above=0, idle=_NO_LAG),
     "flowControlWarnThresholdSeconds": Parameter(10, "int", least=0, idle=_NO_LAG),
+    "idleCursorMemoryMB": Parameter(128, "int", least=1),
     "ingressConnectionEstablishmentBurstCapacitySecs": Parameter(
         sys.float_info.max, "double", above=0
     ),

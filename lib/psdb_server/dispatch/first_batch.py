@@ -29,6 +29,13 @@ async def open_cursor(
     cursor.command, cursor.operands = request.body, retained()
     cursor.txn_number, cursor.committed = request.generic.transaction, op.committed
     cursor.no_timeout = bool(request.body.get("noCursorTimeout"))
+    cursor.memory = request.node.cursors.memory
+    try:
+        if size:  # otherwise the query has not started
+            await cursor.memory.settle(cursor, op)
+    except BaseException:
+        await cursor.close()
+        raise
     cursor.snapshot, cursor.seconds_left = op.snapshot, op.remaining_seconds()
     if op.snapshot is not None:
         op.snapshot.pin()

@@ -11,7 +11,7 @@ cursor that is in use therefore kills the `getMore`, which closes the source as 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from itertools import accumulate
 from typing import Any, Final, Protocol
 
@@ -25,11 +25,15 @@ from psdb_base.limits import (
     FIRST_BATCH_COUNT,
     REPLY_BATCH_BYTES_MAX,
     YIELD_BYTES,
+    YIELD_DOCUMENTS,
 )
+from psdb_base.scheduling.pausing import yield_point
 from psdb_server.arguments import numbers
 from psdb_server.dispatch.operations import Operation
+from psdb_server.sessions.cursor_memory import CursorMemory
+from psdb_server.sessions.spilled_results import ResultFiles, SpilledResults
 from psdb_world.collector import release_later
-from psdb_world.ports import Clock, Random
+from psdb_world.ports import World
 
 
 class Source(Protocol):
@@ -142,6 +146,10 @@ class Cursor(Struct, eq=False):
         interrupt: Wakes a `getMore` whose wait does not end when its operation is killed.
         outlives: The cursor survives a drop of its collection and reports it, as a change stream
             does.
+        memory: The budget to which it is charged, once it is known to stay open.
+        next_estimate: The value of `returned` at which its memory is estimated again.
+        idle_estimate: The value of `last_use` for which its idle memory was estimated.
+        spilled: The results between `pending` and the source, if it has exceeded the budget.
     """
 
     ns: str
@@ -165,6 +173,19 @@ class Cursor(Struct, eq=False):
     returned: int = 0
     operands: list[Any] | None = None
     seconds_left: float | None = None
+    memory: CursorMemory | None = None
+    charged_bytes: int = 0
+    next_estimate: int = 0
+    idle_estimate: float | None = None
+    spilled: SpilledResults | None = None
+
+    @property
+    def is_change_stream(self) -> bool:
+        return any("$changeStream" in stage for stage in self.command.get("pipeline", ())[:1])
+
+    @property
+    def is_endless(self) -> bool:
+        return self.await_data or bool(self.command.get("tailable")) or self.is_change_stream
 
     @property
     def in_use(self) -> bool:
@@ -178,12 +199,16 @@ class Cursor(Struct, eq=False):
             wanted = count - len(documents) if count else _BATCH_DOCUMENTS
             size = _size(documents)
             while wanted > 0:
-                more = await self.source.fetch(op, min(wanted, _BATCH_DOCUMENTS))
+                if self.spilled:
+                    more = self.spilled.take()
+                    await op.yield_point(len(more) // 16 + 1)
+                else:
+                    more = await self.source.fetch(op, min(wanted, _BATCH_DOCUMENTS))
                 documents += more
                 size += _size(more)
                 if count:
                     wanted -= len(more)
-                if not more or self.source.exhausted or size > REPLY_BATCH_BYTES_MAX:
+                if not more or self._is_drained or size > REPLY_BATCH_BYTES_MAX:
                     break
             if size > YIELD_BYTES and op.connection is not None:
                 self.pending = documents  # in case the wait is interrupted
@@ -191,10 +216,34 @@ class Cursor(Struct, eq=False):
         taken = _fitting(documents, count)
         self.pending = documents[taken:]
         self.returned += taken
+        if self.memory is not None and not self.exhausted:
+            await self.memory.settle(self, op)
         return documents[:taken]
+
+    async def spill(self, op: Operation, files: ResultFiles, seconds: float) -> None:
+        """Move the remaining results to files, and release the source if it ends in time."""
+        end = op.elapsed_seconds() + seconds
+        spilled = self.spilled = SpilledResults(files)
+        has_room, self.pending = spilled.append(self.pending), []
+        try:
+            while not self.source.exhausted:
+                if not has_room or op.elapsed_seconds() > end:
+                    return
+                has_room = spilled.append(await self.source.fetch(op, YIELD_DOCUMENTS))
+                await op.yield_point()
+        except MongoError as error:
+            op.check()
+            spilled.error = error.copy()  # the client may never read that far
+        await self.source.close()
+        if not self.command.get("allowPartialResults"):  # that source records the missing shards
+            self.source, self.interrupt = ListSource([]), None
 
     async def close(self) -> None:
         """Release the snapshot and close the source."""
+        if self.memory is not None:
+            self.memory.discharge(self)
+        if self.spilled is not None:
+            self.spilled.close()
         snapshot, self.snapshot = self.snapshot, None
         if snapshot is not None:
             snapshot.unpin()
@@ -205,7 +254,11 @@ class Cursor(Struct, eq=False):
 
     @property
     def exhausted(self) -> bool:
-        return not self.pending and self.source.exhausted
+        return not self.pending and self._is_drained
+
+    @property
+    def _is_drained(self) -> bool:
+        return not self.spilled and self.source.exhausted
 
 
 def batch_size_of(cursor: Document, default: int = FIRST_BATCH_COUNT) -> int:
@@ -217,6 +270,7 @@ def batch_size_of(cursor: Document, default: int = FIRST_BATCH_COUNT) -> int:
     return default if size is None else numbers.at_least(0, size, "cursor.batchSize")
 
 
+_ABANDONED_SECONDS: Final = 60
 _BATCH_DOCUMENTS = 4096
 _ELEMENT_BYTES: Final = 8
 """The allowance for the type and name of an element of a batch."""
@@ -270,10 +324,11 @@ def _misuse(cursor: Cursor, lsid: SessionId | None, number: int | None) -> tuple
 class Cursors:
     """The registry of a node's open cursors."""
 
-    def __init__(self, clock: Clock, random: Random) -> None:
-        self._clock = clock
-        self._random = random
+    def __init__(self, world: World, parameters: Mapping[str, Any]) -> None:
+        self._clock = world.clock
+        self._random = world.random
         self.open: dict[int, Cursor] = {}
+        self.memory = CursorMemory(world.disk, parameters, self.open)
         self.total_opened = 0
         self.timed_out = 0
 
@@ -398,3 +453,21 @@ class Cursors:
             if idle and not cursor.no_timeout and not cursor.in_use:
                 self.timed_out += 1
                 await self.kill(cursor.id)
+        await self._reclaim_memory()
+
+    async def _reclaim_memory(self) -> None:
+        """Close the longest idle cursors while those that could not spill exceed their limit."""
+        cursors = sorted(self.open.values(), key=lambda c: (not c.is_change_stream, c.last_use))
+        for cursor in filter(self._is_abandoned, cursors):
+            if cursor.idle_estimate != cursor.last_use:
+                cursor.idle_estimate = cursor.last_use
+                self.memory.charge(cursor)
+                await yield_point()
+        for cursor in filter(self._is_abandoned, cursors):
+            if self.memory.must_close(cursor):
+                self.timed_out += 1
+                await self.kill(cursor.id)
+
+    def _is_abandoned(self, cursor: Cursor) -> bool:
+        is_idle = cursor.id in self.open and not cursor.in_use
+        return is_idle and self._clock.monotonic() - cursor.last_use > _ABANDONED_SECONDS
