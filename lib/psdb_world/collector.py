@@ -77,6 +77,11 @@ def _are_huge(objects: Iterable[Any]) -> bool:
     return sum(map(sys.getsizeof, objects)) > _HUGE_BYTES
 
 
+def referents(value: object) -> list[object]:
+    """Return the objects that a value refers to, including the variables of a generator."""
+    return gc.get_referents(value)
+
+
 def release_later(objects: list[Any]) -> None:
     """Empty a list in the background, one slice per iteration of the event loop."""
     # Startup imports this module first, to pause the collector for the others.

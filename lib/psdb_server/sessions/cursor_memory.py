@@ -8,14 +8,13 @@ privileges and snapshot, and delays no other client.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from psdb_server.sessions.footprint import footprint
-from psdb_server.sessions.spilled_results import ResultFiles
+from psdb_server.sessions.spilled_results import ResultFiles, SpilledResults
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
-    from psdb_server.sessions.cursors import Cursor
     from psdb_world.ports import Disk
 
 _SMALL_BYTES: Final = 256 << 10
@@ -25,6 +24,26 @@ _BRIEF_SECONDS: Final = 0.02
 """A few brief requests cannot have built much, so they do not pay for an estimate."""
 _SPILL_SECONDS: Final = 2.0
 _CLOSING_BUDGETS: Final = 8
+
+
+class Cursor(Protocol):
+    """The part of `cursors.Cursor` that the budget uses."""
+
+    source: Any
+    pending: list[bytes]
+    spilled: SpilledResults | None
+    txn_number: int | None
+    returned: int
+    next_estimate: int
+    charged_bytes: int
+
+    @property
+    def is_change_stream(self) -> bool: ...
+
+    @property
+    def is_endless(self) -> bool: ...
+
+    async def spill(self, op: Operation, files: ResultFiles, seconds: float) -> None: ...
 
 
 class CursorMemory:

@@ -7,7 +7,6 @@ large containers, and stops at objects that belong to the server, such as collec
 
 from __future__ import annotations
 
-import gc
 import sys
 from asyncio import Task
 from collections import Counter, deque
@@ -15,6 +14,8 @@ from functools import cache
 from itertools import islice
 from types import AsyncGeneratorType, CellType, GeneratorType
 from typing import Any, Final
+
+from psdb_world.collector import referents
 
 _QUERY_MODULES: Final = (
     "psdb_query.accumulators",
@@ -74,7 +75,7 @@ def _parts(value: Any) -> tuple[list[Any], float]:
 
 
 def _fields(value: object) -> list[Any]:
-    return [value] if isinstance(value, _CONTAINERS) else gc.get_referents(value)
+    return [value] if isinstance(value, _CONTAINERS) else referents(value)
 
 
 @cache
