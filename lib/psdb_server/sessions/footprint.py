@@ -33,7 +33,7 @@ _QUERY_MODULES: Final = (
     "psdb_store.log.entry",
 )
 _CONTAINERS: Final = (list, tuple, dict, set, deque)
-_FRAMES: Final = (AsyncGeneratorType, GeneratorType, CellType, type(iter([])))
+_FRAMES: Final[tuple[type, ...]] = (AsyncGeneratorType, GeneratorType, CellType, type(iter([])))
 _SAMPLE: Final = 8
 _WHOLE: Final = 32
 """A container of up to this length may be a structure, whose items differ too much for a sample."""
