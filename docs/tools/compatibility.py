@@ -349,7 +349,7 @@ def commands() -> dict[str, bool]:
     """Return whether each client command is implemented."""
     from psdb_router.commands.routes import ROUTES
     from psdb_router.commands.table import ROUTER_COMMANDS
-    from psdb_server.dispatch.aliases import ALIASES
+    from psdb_server.declarations.table import ALIASES
     from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 
     found = {

@@ -11,6 +11,8 @@ from pymongo import MongoClient
 from psdb.compat.cases import DATABASE, Answers, Case, Collection, Effect, Topology
 from psdb.compat.connection import Connection
 from psdb_base.documents.values import Document
+from psdb_server.declarations.model import Kind
+from psdb_server.declarations.table import declared
 
 _CONCURRENT_READS: Final = 12
 
@@ -154,4 +156,4 @@ def _collections_written(command: Document) -> list[str]:
         stages = command.get("pipeline") or [{}]
         merge = stages[-1].get("$merge")
         return [str(merge.get("into") if isinstance(merge, dict) else merge)]
-    return [target] if name in ("delete", "findAndModify", "insert", "update") else []
+    return [target] if declared(name).kind is Kind.WRITE else []

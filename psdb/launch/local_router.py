@@ -23,7 +23,6 @@ from psdb_router.server import Router
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.peers.shards import CONFIG_IN_PROCESS
-from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from psdb_shardsvr.member import Member
 
 _IN_PROCESS: Final = CONFIG_IN_PROCESS.partition("/")[2]
@@ -126,20 +125,14 @@ async def _shard_map(request: Request[Any]) -> Any:
 
 
 def _mongod_commands() -> Iterable[Command]:
-    from psdb_router.commands.forwarding import Route
+    from psdb_router.commands.forwarding import route_for
 
-    routing: dict[str, dict[str, Any]] = {
-        "cloneCollectionAsCapped": {},
-        "compact": {"sharded": routed.catalog.on_all},
-        "dbHash": {"database_level": True},
-        "profile": {"custom": _profile, "database_level": True},
-        "reIndex": {"sharded": routed.catalog.on_all},
-        "top": {"custom": _on_own_shard, "database_level": True},
-    }
-    shared = ("fields", "target", "strict", "admin_only", "read_concern", "write_concern", "help")
-    for name, properties in routing.items():
-        row = MEMBER_COMMANDS[name]
-        yield Route(name, **{field: getattr(row, field) for field in shared}, **properties)
+    yield route_for("cloneCollectionAsCapped")
+    yield route_for("compact", sharded=routed.catalog.on_all)
+    yield route_for("dbHash", database_level=True)
+    yield route_for("profile", custom=_profile, database_level=True)
+    yield route_for("reIndex", sharded=routed.catalog.on_all)
+    yield route_for("top", custom=_on_own_shard, database_level=True)
     yield replace(ROUTER_COMMANDS["getShardMap"], run=_shard_map)
 
 

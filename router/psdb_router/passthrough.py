@@ -23,6 +23,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.forwarder import deliver
 from psdb_router.snapshot_reads import pin_snapshot_time
 from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.declarations.table import WRITES, names_where
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import read_times, strip_times
@@ -32,8 +33,7 @@ from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 from psdb_world.futures import gather
 
-_WRITE_COMMANDS: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})
-_DESTRUCTIVE: Final = frozenset({"bulkWrite", "delete", "update"})
+_DESTRUCTIVE: Final = names_where(lambda row: row.statements and row.op != "insert")
 """The subrequests whose log entries name the client's command, for `psdb journal`."""
 _READ: Final = frozenset({"read"})
 _WRITE: Final = frozenset({"write"})
@@ -200,7 +200,7 @@ class Passthrough:
     def note_write(self, reply: bytes) -> None:
         """Make the `operationTime` of a write command the latest of those of its parts."""
         op = self.op
-        if op.name in _WRITE_COMMANDS and op.transaction is None:
+        if op.name in WRITES and op.transaction is None:
             op.write_time = max(op.write_time or 0, read_times(reply)[1]) or None
 
     async def run(

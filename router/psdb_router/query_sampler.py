@@ -11,13 +11,15 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.declarations.table import declared
 from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import STATEMENT_FIELDS
 from psdb_server.peers.shards import Shard
 from psdb_world.ports import World
 
-READS: Final = ("find", "aggregate", "count", "distinct")
-WRITES: Final = ("update", "delete", "findAndModify")
+_SAMPLED: Final = ("find", "aggregate", "count", "distinct", "update", "delete", "findAndModify")
+READS: Final = tuple(name for name in _SAMPLED if not declared(name).writes)
+WRITES: Final = tuple(name for name in _SAMPLED if declared(name).writes)
 _SAMPLE_BYTES_MAX: Final = 16 * 1024
 
 
@@ -39,7 +41,7 @@ class QuerySampler:
         name, world = request.command.name, self._world
         analyzer = self.analyzers.get(f"{request.db}.{request.target}")
         now = world.clock.monotonic()
-        if analyzer is None or name not in READS + WRITES or now < analyzer.get("next", now):
+        if analyzer is None or name not in _SAMPLED or now < analyzer.get("next", now):
             return
         analyzer["next"] = now + 1 / analyzer["samplesPerSecond"]
         command = {key: value for key, value in request.body.items() if key not in GENERIC_FIELDS}

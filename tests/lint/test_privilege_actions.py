@@ -41,6 +41,12 @@ def checked_actions():
                 nodes = list(ast.walk(ast.parse(text)))
                 keys = {key for node in nodes if isinstance(node, ast.Dict) for key in node.keys}
                 found |= {one.value for one in set(nodes) - keys if isinstance(one, ast.Constant)}
+            elif path.parent.name == "declarations":
+                for node in ast.walk(ast.parse(text)):
+                    if isinstance(node, ast.keyword) and node.arg == "rule":
+                        found |= {
+                            one.value for one in ast.walk(node) if isinstance(one, ast.Constant)
+                        }
     return found
 
 

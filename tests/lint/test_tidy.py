@@ -188,7 +188,6 @@ SORTED_TABLES = (
     ("psdb_server.failpoints.registry", "NAMES"),
     ("psdb_server.arguments.fields", "CHECKS"),
     ("psdb_server.parameters", "PARAMETERS"),
-    ("psdb_server.auth.rule_table", "RULES"),
     ("psdb_router.commands.routes", "ROUTES"),
     ("psdb_router.commands.table", "ROUTER_COMMANDS"),
     ("psdb_shardsvr.commands.table", "MEMBER_COMMANDS"),

@@ -12,9 +12,8 @@ from psdb_configsvr.balancer.status import of_collection
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.member import ConfigMember
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 
 async def _switch(store: CatalogStore, *, on: bool) -> None:
@@ -106,59 +105,10 @@ async def allow_migrations(request: Request[ConfigMember]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "balancerCollectionStatus",
-        collection_status,
-        target="string",
-        admin_only=True,
-        help="Report whether a collection is balanced.",
-    ),
-    Command(
-        "balancerStart",
-        start,
-        (Field("maxTimeMS", "any"),),
-        target="any",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Enable the balancer.",
-    ),
-    Command(
-        "balancerStatus", status, target="any", admin_only=True, help="Report the balancer's state."
-    ),
-    Command(
-        "balancerStop",
-        stop,
-        (Field("maxTimeMS", "any"),),
-        target="any",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Disable the balancer.",
-    ),
-    Command(
-        "configureCollectionBalancing",
-        configure,
-        (
-            Field("chunkSize", "number"),
-            Field("defragmentCollection", "bool"),
-            Field("enableAutoMerger", "bool"),
-            Field("enableBalancing", "bool"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Configure balancing for a collection.",
-    ),
-    Command(
-        "setAllowMigrations",
-        allow_migrations,
-        (Field("allowMigrations", "bool", required=True),),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Allow or forbid a collection's migrations.",
-    ),
+    bind("balancerCollectionStatus", collection_status),
+    bind("balancerStart", start),
+    bind("balancerStatus", status),
+    bind("balancerStop", stop),
+    bind("configureCollectionBalancing", configure),
+    bind("setAllowMigrations", allow_migrations),
 )

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from bson.timestamp import Timestamp
 
 from psdb_base.documents import order
@@ -14,9 +12,8 @@ from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.migration.coordinator import CHUNKS_MAX, chunk_by, merge_runs, move, open_ended
 from psdb_configsvr.shards.participants import command_on, shard_row
 from psdb_query.describe import text_of
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.coordinated import detached
 
 
@@ -203,81 +200,11 @@ async def clear_jumbo(request: Request[ConfigMember]) -> Reply:
     return {}
 
 
-_CHUNK_SELECTOR: Final = (Field("find", "object"), Field("bounds", "array"))
-
-
 COMMANDS = (
-    Command(
-        "clearJumboFlag",
-        clear_jumbo,
-        _CHUNK_SELECTOR,
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Clear a chunk's jumbo flag.",
-    ),
-    Command(
-        "mergeAllChunksOnShard",
-        merge_all,
-        (Field("shard", "string", required=True), Field("maxNumberOfChunksToMerge", "count")),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Merge a shard's chunks.",
-    ),
-    Command(
-        "mergeChunks",
-        merge_chunks,
-        (Field("bounds", "array", required=True),),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Merge adjacent chunks.",
-    ),
-    Command(
-        "moveChunk",
-        detached(move_chunk),
-        (
-            *_CHUNK_SELECTOR,
-            Field("to", "string", required=True),
-            Field("forceJumbo", "safe bool"),
-            Field("waitForDelete", "safe bool"),
-            Field("_waitForDelete", "safe bool"),
-            Field("secondaryThrottle", "safe bool"),
-            Field("_secondaryThrottle", "safe bool"),
-            Field("maxChunkSizeBytes", "int"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Move a chunk to another shard.",
-    ),
-    Command(
-        "moveRange",
-        detached(move_range),
-        (
-            Field("toShard", "string", required=True),
-            Field("min", "object"),
-            Field("max", "object"),
-            Field("forceJumbo", "safe bool"),
-            Field("waitForDelete", "safe bool"),
-            Field("secondaryThrottle", "safe bool"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Move a range to another shard.",
-    ),
-    Command(
-        "split",
-        split_chunk,
-        (*_CHUNK_SELECTOR, Field("middle", "object")),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Split a chunk.",
-    ),
+    bind("clearJumboFlag", clear_jumbo),
+    bind("mergeAllChunksOnShard", merge_all),
+    bind("mergeChunks", merge_chunks),
+    bind("moveChunk", detached(move_chunk)),
+    bind("moveRange", detached(move_range)),
+    bind("split", split_chunk),
 )

@@ -18,9 +18,8 @@ from psdb_configsvr.ddl.rename_collection import RENAME
 from psdb_configsvr.foreign.move import FOREIGN_MOVE
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards.participants import receiving_shard
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import check_new_collection_name, split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.coordinated import run_coordinator
 
 
@@ -119,90 +118,12 @@ async def rename(request: Request[ConfigMember]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "_configsvrAlterCollection",
-        alter_collection,
-        (
-            Field("uuid", "uuid", required=True),
-            Field("command", "object", required=True),
-            Field("partial", "bool"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Internal: change the options or indexes of a collection on all shards.",
-    ),
-    Command(
-        "_configsvrCreateIndexes",
-        create_indexes,
-        (
-            Field("uuid", "uuid", required=True),
-            Field("key", "object", required=True),
-            Field("command", "object", required=True),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Internal: build indexes on all shards of a collection.",
-    ),
-    Command(
-        "_configsvrJoinAlterations",
-        join_alterations,
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Internal: wait for a change of a collection's options or indexes.",
-    ),
-    Command(
-        "_configsvrDropCollection",
-        drop_collection,
-        (Field("ns", "string", required=True),),
-        admin_only=True,
-        writes=True,
-        help="Internal: drop a sharded collection.",
-    ),
-    Command(
-        "_configsvrDropDatabase",
-        drop_database,
-        (Field("database", "string", required=True),),
-        admin_only=True,
-        writes=True,
-        help="Internal: drop a database on all shards.",
-    ),
-    Command(
-        "movePrimary",
-        move_primary,
-        (Field("to", "string", required=True),),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Change a database's primary shard.",
-    ),
-    Command(
-        "refineCollectionShardKey",
-        refine,
-        (Field("key", "object", required=True), Field("enforceUniquenessCheck", "safe bool")),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Add fields to a shard key.",
-    ),
-    Command(
-        "_configsvrRenameCollection",
-        rename,
-        (
-            Field("id", "uuid", required=True),
-            Field("to", "string", required=True),
-            Field("dropTarget", "any"),
-            Field("collectionUUID", "uuid"),
-            Field("stayTemp", "bool"),
-            Field("targetDefinition", "object"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Internal: rename a collection on all shards.",
-    ),
+    bind("_configsvrAlterCollection", alter_collection),
+    bind("_configsvrCreateIndexes", create_indexes),
+    bind("_configsvrJoinAlterations", join_alterations),
+    bind("_configsvrDropCollection", drop_collection),
+    bind("_configsvrDropDatabase", drop_database),
+    bind("movePrimary", move_primary),
+    bind("refineCollectionShardKey", refine),
+    bind("_configsvrRenameCollection", rename),
 )

@@ -16,9 +16,8 @@ from psdb_configsvr.catalog.store import CatalogStore
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards.source import Source
 from psdb_query.numeric import to_double
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 _ANALYZERS: Final = "queryAnalyzers"
 _SAMPLES_BYTES: Final = 8 * 2**20
@@ -199,28 +198,4 @@ def _monotonicity(keys: list[bytes]) -> Document:
     return {"recordIdCorrelationCoefficient": coefficient, "type": kind}
 
 
-COMMANDS = (
-    Command(
-        "analyzeShardKey",
-        analyze,
-        (
-            Field("key", "object", required=True),
-            Field("keyCharacteristics", "bool"),
-            Field("readWriteDistribution", "bool"),
-            Field("sampleRate", "number"),
-            Field("sampleSize", "int"),
-        ),
-        target="string",
-        admin_only=True,
-        help="Evaluate a candidate shard key.",
-    ),
-    Command(
-        "configureQueryAnalyzer",
-        configure,
-        (Field("mode", "string", required=True), Field("samplesPerSecond", "number")),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Sample a collection's queries.",
-    ),
-)
+COMMANDS = (bind("analyzeShardKey", analyze), bind("configureQueryAnalyzer", configure))

@@ -8,7 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.member import ConfigMember
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 
 def _chunk_inconsistencies(chunk_map: chunks.ChunkMap) -> list[Document]:
@@ -79,11 +79,4 @@ async def check_metadata(request: Request[ConfigMember]) -> Reply:
     return {"inconsistencies": rows}
 
 
-COMMANDS = (
-    Command(
-        "_configsvrCheckMetadata",
-        check_metadata,
-        admin_only=True,
-        help="Internal: check the catalog's consistency.",
-    ),
-)
+COMMANDS = (bind("_configsvrCheckMetadata", check_metadata),)

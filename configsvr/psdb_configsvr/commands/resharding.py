@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from psdb_base.documents.values import Document
@@ -17,7 +18,7 @@ from psdb_configsvr.shard_keys.key_indexes import check_collation
 from psdb_configsvr.shards.participants import receiving_shard
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Handler, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.coordinated import run_coordinator
 from psdb_shardsvr.coordination.coordinator import Coordinator
 
@@ -35,12 +36,6 @@ _ROWS: Final = {
             Field("max", "object", required=True),
         ),
     ),
-}
-_ABORTS: Final = {
-    "abortMoveCollection": "moveCollection",
-    "abortReshardCollection": "reshardCollection",
-    "abortRewriteCollection": "rewriteCollection",
-    "abortUnshardCollection": "unshardCollection",
 }
 
 
@@ -127,7 +122,7 @@ def _mark(change: Coordinator[ClusterContext], flag: str) -> bool:
     return True
 
 
-async def abort(request: Request[ConfigMember]) -> Reply:
+async def abort(operation: str, request: Request[ConfigMember]) -> Reply:
     """Abort an uncommitted resharding and wait for its cleanup."""
     change = _running_resharding(request)
     if change is None:
@@ -136,7 +131,7 @@ async def abort(request: Request[ConfigMember]) -> Reply:
             "Could not find resharding-related metadata that matches the given namespace",
         )
     begun_by = change.document["provenance"]
-    if begun_by != _ABORTS[request.command.name]:
+    if begun_by != operation:
         raise MongoError(Code.ILLEGAL_OPERATION, f"The operation on {change.ns} is a {begun_by}")
     if not _mark(change, "aborted"):
         raise MongoError(
@@ -170,56 +165,15 @@ async def clean_up(request: Request[ConfigMember]) -> Reply:
     return {}
 
 
-def _command(name: str, run: Handler, text: str, *fields: Field) -> Command:
-    return Command(
-        name,
-        run,
-        fields,
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help=text,
-    )
-
-
 COMMANDS = (
-    *(
-        _command(name, abort, f"Abort a running {operation}.")
-        for name, operation in _ABORTS.items()
-    ),
-    _command("cleanupReshardCollection", clean_up, "Verify that no resharding state remains."),
-    _command("commitReshardCollection", commit, "Block writes and finish a resharding."),
-    _command(
-        "moveCollection",
-        to_one_shard,
-        "Move an unsharded collection.",
-        Field("toShard", "string", required=True),
-    ),
-    _command(
-        "reshardCollection",
-        reshard,
-        "Change a collection's shard key.",
-        Field("key", "object", required=True),
-        Field("unique", "safe bool"),
-        Field("collation", "object"),
-        Field("numInitialChunks", "int"),
-        Field("zones", "objects"),
-        Field("shardDistribution", "objects"),
-        Field("forceRedistribution", "bool"),
-        Field("reshardingUUID", "uuid"),
-    ),
-    _command(
-        "rewriteCollection",
-        rewrite,
-        "Copy a sharded collection, keeping its shard key.",
-        Field("numInitialChunks", "int"),
-        Field("zones", "objects"),
-    ),
-    _command(
-        "unshardCollection",
-        to_one_shard,
-        "Unshard a collection onto one shard.",
-        Field("toShard", "string"),
-    ),
+    bind("abortMoveCollection", partial(abort, "moveCollection")),
+    bind("abortReshardCollection", partial(abort, "reshardCollection")),
+    bind("abortRewriteCollection", partial(abort, "rewriteCollection")),
+    bind("abortUnshardCollection", partial(abort, "unshardCollection")),
+    bind("cleanupReshardCollection", clean_up),
+    bind("commitReshardCollection", commit),
+    bind("moveCollection", to_one_shard),
+    bind("reshardCollection", reshard),
+    bind("rewriteCollection", rewrite),
+    bind("unshardCollection", to_one_shard),
 )

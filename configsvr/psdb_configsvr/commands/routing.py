@@ -8,8 +8,7 @@ from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.routing import OUTCOMES, fence, outcome_row, replacement, wait_for_drop
 from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS
 from psdb_configsvr.member import ConfigMember
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 
 async def get_routing(request: Request[ConfigMember]) -> Reply:
@@ -110,76 +109,10 @@ async def lease(request: Request[ConfigMember]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "_configsvrCommitMigration",
-        commit_migration,
-        (
-            Field("id", "uuid", required=True),
-            Field("ns", "string", required=True),
-            Field("uuid", "uuid", required=True),
-            Field("range", "object", required=True),
-            Field("fromShard", "string", required=True),
-            Field("toShard", "string", required=True),
-        ),
-        admin_only=True,
-        writes=True,
-        help="Internal: commit a range migration.",
-    ),
-    Command(
-        "_configsvrFenceMigration",
-        fence_migration,
-        (Field("id", "uuid", required=True),),
-        admin_only=True,
-        writes=True,
-        help="Internal: finalize and return a migration's outcome.",
-    ),
-    Command(
-        "_configsvrGetOwnership",
-        get_ownership,
-        (
-            Field("ns", "string", required=True),
-            Field("shard", "string", required=True),
-            Field("id", "uuid"),
-            Field("timestamp", "timestamp"),
-            Field("since", "timestamp"),
-        ),
-        admin_only=True,
-        writes=True,
-        passes_lock=True,
-        help="Internal: return the ranges that a shard owns.",
-    ),
-    Command(
-        "_configsvrGetRouting",
-        get_routing,
-        (
-            Field("ns", "string", required=True),
-            Field("timestamp", "timestamp"),
-            Field("since", "timestamp"),
-        ),
-        admin_only=True,
-        writes=True,
-        passes_lock=True,
-        help="Internal: return a collection's routing table.",
-    ),
-    Command(
-        "_configsvrReadRouting",
-        get_routing,
-        (
-            Field("ns", "string", required=True),
-            Field("timestamp", "timestamp"),
-            Field("since", "timestamp"),
-        ),
-        admin_only=True,
-        help="Internal: return a routing table, also from a secondary.",
-    ),
-    Command(
-        "_configsvrLease",
-        lease,
-        (Field("version", "object", required=True), Field("begun", "bool", required=True)),
-        target="string",
-        admin_only=True,
-        writes=True,
-        passes_lock=True,
-        help="Internal: grant a lease on a database's placement.",
-    ),
+    bind("_configsvrCommitMigration", commit_migration),
+    bind("_configsvrFenceMigration", fence_migration),
+    bind("_configsvrGetOwnership", get_ownership),
+    bind("_configsvrGetRouting", get_routing),
+    bind("_configsvrReadRouting", get_routing),
+    bind("_configsvrLease", lease),
 )

@@ -16,7 +16,7 @@ from psdb_configsvr.shard_keys import time_series
 from psdb_configsvr.shard_keys.key_indexes import check_collation
 from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.coordinated import run_coordinator
 
 _INTERNAL: Final = ("admin", "config", "local")
@@ -99,25 +99,4 @@ _OPTIONS: Final = (
 )
 
 
-COMMANDS = (
-    Command(
-        "enableSharding",
-        enable_sharding,
-        (Field("primaryShard", "string"),),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Create a database.",
-    ),
-    Command(
-        "shardCollection",
-        shard_collection,
-        _OPTIONS,
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Shard a collection.",
-    ),
-)
+COMMANDS = (bind("enableSharding", enable_sharding), bind("shardCollection", shard_collection))

@@ -12,7 +12,7 @@ from psdb_configsvr.catalog.sharding_catalog import CONFIG_SHARD
 from psdb_configsvr.ddl import remove_shard
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards.participants import shard_row
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Handler, Reply, Request, bind
 
 
 async def become_dedicated(request: Request[ConfigMember]) -> Reply:
@@ -37,11 +37,9 @@ def _is_config_shard(cluster: ClusterContext, name: str) -> bool:
         return False
 
 
-def _command(
-    name: str, step: Callable[[ClusterContext, str], Awaitable[Document]], text: str
-) -> Command:
+def _handler(step: Callable[[ClusterContext, str], Awaitable[Document]]) -> Handler:
     async def run(request: Request[ConfigMember]) -> Reply:
-        cluster, shard = request.node.cluster, str(request.target)
+        name, cluster, shard = request.command.name, request.node.cluster, str(request.target)
         if _is_config_shard(cluster, shard):
             raise MongoError(
                 Code.ILLEGAL_OPERATION,
@@ -51,24 +49,14 @@ def _command(
             )
         return await _with_reasons(request.node, shard, await step(cluster, shard))
 
-    return Command(
-        name, run, target="string", admin_only=True, writes=True, write_concern=True, help=text
-    )
+    return run
 
 
 COMMANDS = (
-    _command("commitShardRemoval", remove_shard.commit_removal, "Remove a drained shard."),
-    _command("removeShard", remove_shard.drain, "Drain and remove a shard."),
-    _command("shardDrainingStatus", remove_shard.draining_status, "Report what a shard still has."),
-    _command("startShardDraining", remove_shard.start_draining, "Start to drain a shard."),
-    _command("stopShardDraining", remove_shard.stop_draining, "Stop draining a shard."),
-    Command(
-        "transitionToDedicatedConfigServer",
-        become_dedicated,
-        target="any",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Drain the config servers of user data.",
-    ),
+    bind("commitShardRemoval", _handler(remove_shard.commit_removal)),
+    bind("removeShard", _handler(remove_shard.drain)),
+    bind("shardDrainingStatus", _handler(remove_shard.draining_status)),
+    bind("startShardDraining", _handler(remove_shard.start_draining)),
+    bind("stopShardDraining", _handler(remove_shard.stop_draining)),
+    bind("transitionToDedicatedConfigServer", become_dedicated),
 )

@@ -11,8 +11,7 @@ from psdb_configsvr.commands import key_analysis, security
 from psdb_configsvr.ddl.add_shard import add
 from psdb_configsvr.ddl.remove_shard import TOPOLOGY
 from psdb_configsvr.member import ConfigMember
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.commands.coordinated import detached
 
@@ -108,79 +107,12 @@ async def report_router(request: Request[ConfigMember]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "_configsvrGetTimeKey",
-        detached(get_time_key),
-        admin_only=True,
-        writes=True,
-        passes_lock=True,
-        help="Internal: return the key that signs cluster times.",
-    ),
-    Command(
-        "_configsvrAddShard",
-        register_shard,
-        (Field("host", "string", required=True), Field("name", "string")),
-        admin_only=True,
-        writes=True,
-        help="Internal: register a shard.",
-    ),
-    Command(
-        "_configsvrGetDatabase",
-        get_database,
-        (
-            Field("database", "string", required=True),
-            Field("create", "bool"),
-            Field("primaryShard", "string"),
-        ),
-        admin_only=True,
-        writes=True,
-        passes_lock=True,
-        help="Internal: return a database's primary shard.",
-    ),
-    Command("_configsvrGetShards", get_shards, admin_only=True, help="Internal: list shards."),
-    Command(
-        "_configsvrListDatabases", list_databases, admin_only=True, help="Internal: list databases."
-    ),
-    Command(
-        "_configsvrReportRouter",
-        report_router,
-        (
-            Field("id", "string", required=True),
-            Field("created", "any", required=True),
-            Field("mongoVersion", "string", required=True),
-            Field("ping", "any", required=True),
-            Field("up", "int", required=True),
-        ),
-        admin_only=True,
-        writes=True,
-        help="Internal: record a router's heartbeat.",
-    ),
-    Command(
-        "addShard",
-        detached(add_shard),
-        (
-            Field("name", "string"),
-            Field("maxSize", "number"),
-            Field("configdb", "string"),
-            Field("foreign", "bool"),
-            Field("user", "string"),
-            Field("pwd", "string"),
-            Field("authSource", "string"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Register a shard.",
-    ),
-    Command(
-        "transitionFromDedicatedConfigServer",
-        detached(become_shard),
-        (Field("configdb", "string"),),
-        target="any",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Make the config servers a shard.",
-    ),
+    bind("_configsvrGetTimeKey", detached(get_time_key)),
+    bind("_configsvrAddShard", register_shard),
+    bind("_configsvrGetDatabase", get_database),
+    bind("_configsvrGetShards", get_shards),
+    bind("_configsvrListDatabases", list_databases),
+    bind("_configsvrReportRouter", report_router),
+    bind("addShard", detached(add_shard)),
+    bind("transitionFromDedicatedConfigServer", detached(become_shard)),
 )

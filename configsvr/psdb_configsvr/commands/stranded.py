@@ -21,9 +21,8 @@ from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.ddl.alter_collection import send
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards.participants import command_on, shard_row
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 
 class _Recovery:
@@ -142,15 +141,4 @@ async def recover(request: Request[ConfigMember]) -> Reply:
     return recovery.result
 
 
-COMMANDS = (
-    Command(
-        "psdbRecoverStranded",
-        recover,
-        (Field("restore", "bool"),),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Move stranded documents to the shards that own them.",
-    ),
-)
+COMMANDS = (bind("psdbRecoverStranded", recover),)

@@ -14,9 +14,9 @@ from psdb_configsvr.catalog.zones import (
 )
 from psdb_configsvr.member import ConfigMember
 from psdb_query.describe import text_of
-from psdb_server.arguments.fields import Field, type_name
+from psdb_server.arguments.fields import type_name
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 
 async def add_shard_to_zone(request: Request[ConfigMember]) -> Reply:
@@ -90,42 +90,8 @@ async def update_zone_key_range(request: Request[ConfigMember]) -> Reply:
     return {}
 
 
-_ZONE = Field("zone", "string", required=True)
-
-
 COMMANDS = (
-    Command(
-        "addShardToZone",
-        add_shard_to_zone,
-        (_ZONE,),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Add a shard to a zone.",
-    ),
-    Command(
-        "removeShardFromZone",
-        remove_shard_from_zone,
-        (_ZONE,),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Remove a shard from a zone.",
-    ),
-    Command(
-        "updateZoneKeyRange",
-        update_zone_key_range,
-        (
-            Field("min", "object", required=True),
-            Field("max", "object", required=True),
-            Field("zone", "any"),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Assign a range of keys to a zone.",
-    ),
+    bind("addShardToZone", add_shard_to_zone),
+    bind("removeShardFromZone", remove_shard_from_zone),
+    bind("updateZoneKeyRange", update_zone_key_range),
 )

@@ -82,7 +82,7 @@ def parse_generic(command: Command, body: Document) -> Generic:
     if generic.txn_number is not None:
         _check_transaction_number(generic, command, body)
     elif generic.autocommit is not None or generic.start_transaction:
-        check_statement(generic, command.name, body)
+        check_statement(generic, command, body)
     return generic
 
 
@@ -100,7 +100,7 @@ def _check_transaction_number(generic: Generic, command: Command, body: Document
             Code.INVALID_OPTIONS, "Transaction number requires a session ID to also be specified"
         )
     if generic.start_transaction or generic.autocommit is not None:
-        check_statement(generic, command.name, body)
+        check_statement(generic, command, body)
         return
     if not command.retryable:
         raise MongoError(
@@ -127,7 +127,7 @@ def _check_api(generic: Generic, command: Command, body: Document) -> None:
             "https://www.mongodb.com/docs/manual/reference/stable-api/",
         )
     if generic.api_strict:
-        check_fields(command.name, body)
+        check_fields(command, body)
 
 
 def parse_lsid(value: Any, path: str = "lsid") -> SessionId:
@@ -348,15 +348,11 @@ def _check_level(level: Any) -> None:
         )
 
 
-_SNAPSHOT_READS: Final = frozenset({"aggregate", "distinct", "find"})
-"""The commands that accept read concern `snapshot` outside a transaction."""
-
-
 def _check_concern(concern: Document, command: Command) -> None:
     """Check that a command outside a transaction supports its read concern."""
     level = concern.get("level", "local")
     if level != "local" and (
-        not command.read_concern or (level == "snapshot" and command.name not in _SNAPSHOT_READS)
+        not command.read_concern or (level == "snapshot" and not command.snapshot)
     ):
         raise MongoError(
             Code.INVALID_OPTIONS,
@@ -371,30 +367,9 @@ def _write_concern(generic: Generic, value: Any, command: Command) -> None:
         raise MongoError(Code.INVALID_OPTIONS, "Command does not support writeConcern")
 
 
-WITH_RAW_DATA: Final = frozenset(
-    {
-        "aggregate",
-        "bulkWrite",
-        "collStats",
-        "count",
-        "createIndexes",
-        "delete",
-        "distinct",
-        "dropIndexes",
-        "explain",
-        "find",
-        "findAndModify",
-        "insert",
-        "listCollections",
-        "listIndexes",
-        "update",
-    }
-)
-
-
 def _raw_data(generic: Generic, value: Any, command: Command) -> None:
     generic.raw_data = CHECKS["bool"](value, "rawData")
-    if generic.raw_data and command.name not in WITH_RAW_DATA:
+    if generic.raw_data and not command.raw_data:
         raise MongoError(Code.INVALID_OPTIONS, "Command does not support the rawData option")
 
 

@@ -1,7 +1,7 @@
 """Authorization: the check that every command passes between parsing and admission.
 
 Internal commands are reserved for servers of the cluster, with or without `--auth`. With `--auth`,
-the command's rule (`psdb_server.auth.rule_table`) demands privileges of the user, and the operation
+the command's rule (`psdb_server.auth.rules`) demands privileges of the user, and the operation
 receives them as its grants (`psdb_server.auth.grants`). A request from another server was
 authorized by the server that the user is connected to.
 """
@@ -16,7 +16,6 @@ from psdb_server.auth.accounts import EXTERNAL, Account, Accounts, EffectiveRole
 from psdb_server.auth.grants import BYPASS_MAX_TIME, BYPASS_WRITE_BLOCK
 from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, allows
-from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import INTERNAL, PUBLIC, Check, not_authorized
 from psdb_server.dispatch.command import Command, RawReply, Request
 from psdb_server.dispatch.replies import cursor_id_of
@@ -46,14 +45,14 @@ _ON_ARBITER: Final = _local_account("getCmdLineOpts", "getParameter", "serverSta
 
 def is_restricted(command: Command, *, enforces_auth: bool) -> bool:
     """Return whether `authorize` has anything to check for a command."""
-    rule = rule_of(command)
+    rule = command.rule
     return command.admin_only or rule is INTERNAL or (enforces_auth and rule is not PUBLIC)
 
 
 def _is_public(parameters: Parameters, command: Command) -> bool:
     if command.name == "buildInfo":  # version 3 of the Java driver sends it before it logs in
         return bool(parameters["buildInfoAuthMode"] != "requiresAuth")
-    return rule_of(command) is PUBLIC
+    return command.rule is PUBLIC
 
 
 def check_authenticated(
@@ -71,7 +70,7 @@ def authorize(request: Request) -> Awaitable[None] | None:
     """
     command, connection, node = request.command, request.connection, request.node
     from_server = connection.kind is PeerKind.SERVER or request.message.internal
-    if rule_of(command) is INTERNAL and not from_server:
+    if command.rule is INTERNAL and not from_server:
         raise not_authorized(request)
     if command.admin_only and request.db != "admin":
         raise MongoError(
@@ -111,7 +110,7 @@ async def _authorize_after_lookup(request: Request) -> None:
 
 def _check(request: Request, account: Account) -> None:
     check = Check(request, account)
-    rule_of(request.command).requires(request, check)
+    request.command.rule.requires(request, check)
     grants, generic = check.grants, request.generic
     for bypass in (BYPASS_MAX_TIME, BYPASS_WRITE_BLOCK):
         if allows(account.effective.privileges, *bypass):
@@ -129,7 +128,7 @@ def _check(request: Request, account: Account) -> None:
 
 def guard_cursors(command: Command, run: _Run) -> _Run:
     """Wrap a handler so that the privileges of a cursor are recorded and enforced."""
-    if rule_of(command).opens_cursor:
+    if command.rule.opens_cursor:
         return lambda request: _record_cursor(request, run)
     if command.name == "getMore":
         return lambda request: _authorize_batch(request, run)

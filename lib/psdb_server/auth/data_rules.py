@@ -11,7 +11,8 @@ from psdb_server.auth.grants import Access
 from psdb_server.auth.listings import restrict_to_authorized_collections
 from psdb_server.auth.pipeline_rules import require_output, require_pipeline
 from psdb_server.auth.resources import ANY_RESOURCE, CLUSTER, patterns_in_database
-from psdb_server.auth.rules import Check, Rule, collection_of, namespace_of
+from psdb_server.auth.rules import Check, collection_of, namespace_of
+from psdb_server.dispatch.nested import explained_request
 from psdb_server.execution.map_reduce import parse_output
 
 if TYPE_CHECKING:
@@ -20,27 +21,34 @@ if TYPE_CHECKING:
 _BULK_ACTIONS: Final = {"delete": "remove", "insert": "insert", "update": "update"}
 
 
-def _write(action: str) -> Rule:
-    return Rule(
-        lambda request, check: require_output(request, check, collection_of(request), action)
-    )
+def require_insert(request: Request, check: Check) -> None:
+    require_output(request, check, collection_of(request), "insert")
 
 
-def _update(request: Request, check: Check) -> None:
+def require_delete(request: Request, check: Check) -> None:
+    require_output(request, check, collection_of(request), "remove")
+
+
+def require_explain(request: Request, check: Check) -> None:
+    explained = request.once(explained_request)
+    explained.command.rule.requires(explained, check)
+
+
+def require_update(request: Request, check: Check) -> None:
     collection = collection_of(request)
     require_output(request, check, collection, "update")
     if any(statement.get("upsert") for statement in request.once(writes.update_statements)):
         check.require(collection, "insert")
 
 
-def _find_and_modify(request: Request, check: Check) -> None:
+def require_find_and_modify(request: Request, check: Check) -> None:
     collection, args = collection_of(request), request.args
     require_output(request, check, collection, "find", "remove" if args.get("remove") else "update")
     if args.get("upsert"):
         check.require(collection, "insert")
 
 
-def _bulk_write(request: Request, check: Check) -> None:
+def require_bulk_write(request: Request, check: Check) -> None:
     operations, namespaces = request.once(writes.bulk_write_of)
     needed: dict[tuple[int, str], None] = {}
     for operation in operations:
@@ -52,12 +60,12 @@ def _bulk_write(request: Request, check: Check) -> None:
         require_output(request, check, namespaces[index][:2], action)
 
 
-def _aggregate(request: Request, check: Check) -> None:
+def require_aggregate(request: Request, check: Check) -> None:
     source = collection_of(request) if type(request.target) is str else (request.db, "")
     require_pipeline(request, check, source, request.args["pipeline"])
 
 
-def _map_reduce(request: Request, check: Check) -> None:
+def require_map_reduce(request: Request, check: Check) -> None:
     check.require(collection_of(request), "find")
     output = parse_output(request.args["out"], request.db)
     if output.kind != "inline":
@@ -67,14 +75,14 @@ def _map_reduce(request: Request, check: Check) -> None:
         )
 
 
-def _file_md5(request: Request, check: Check) -> None:
+def require_file_md5(request: Request, check: Check) -> None:
     root = request.args.get("root", "fs")
     if type(root) is not str:
         raise MongoError(Code.INVALID_NAMESPACE, "'root' must be of type String")
     check.require((request.db, f"{root}.chunks"), "find")
 
 
-def _create(request: Request, check: Check) -> None:
+def require_create(request: Request, check: Check) -> None:
     collection, args = collection_of(request), request.args
     if args.get("capped"):
         check.require(collection, "convertToCapped")
@@ -85,7 +93,7 @@ def _create(request: Request, check: Check) -> None:
         _require_view_sources(request, check)
 
 
-def _coll_mod(request: Request, check: Check) -> None:
+def require_coll_mod(request: Request, check: Check) -> None:
     check.require(collection_of(request), "collMod")
     # The new definition as a whole must be authorized, so it cannot be given in part.
     if ("viewOn" in request.args) != ("pipeline" in request.args):
@@ -104,13 +112,13 @@ def _require_view_sources(request: Request, check: Check) -> None:
         require_pipeline(request, check, source, request.args.get("pipeline", []))
 
 
-def _clone_as_capped(request: Request, check: Check) -> None:
+def require_clone_as_capped(request: Request, check: Check) -> None:
     check.require(collection_of(request), "find")
     target = request.db, check_collection_name(request.db, request.args.get("toCollection"))
     check.require(target, "insert", "createIndex", "convertToCapped")
 
 
-def _rename(request: Request, check: Check) -> None:
+def require_rename(request: Request, check: Check) -> None:
     source, target = namespace_of(request.target), namespace_of(request.args["to"])
     if request.args.get("dropTarget"):
         check.require(target, "dropCollection")
@@ -124,7 +132,7 @@ def _rename(request: Request, check: Check) -> None:
         check.require(target, "insert", "createIndex")
 
 
-def _list_collections(request: Request, check: Check) -> None:
+def require_list_collections(request: Request, check: Check) -> None:
     args, db = request.args, request.db
     if not (args.get("nameOnly") and args.get("authorizedCollections")):
         check.require((db, ""), "listCollections")
@@ -135,31 +143,14 @@ def _list_collections(request: Request, check: Check) -> None:
         check.deny()
 
 
-def _list_databases(request: Request, check: Check) -> None:
+def require_list_databases(request: Request, check: Check) -> None:
     if request.args.get("authorizedDatabases") is False:
         check.require(CLUSTER, "listDatabases")
     check.grants.imply(*ANY_RESOURCE, Access.METADATA)  # The reply is filtered instead.
 
 
-def _validate_metadata(request: Request, check: Check) -> None:
+def require_validate_metadata(request: Request, check: Check) -> None:
     db = request.args.get("db", "")
     check.require((db, ""), "validate")
     if not db:
         check.grants.imply(*ANY_RESOURCE, Access.METADATA)
-
-
-AGGREGATE: Final = Rule(_aggregate, opens_cursor=True)
-BULK_WRITE: Final = Rule(_bulk_write, opens_cursor=True)
-CLONE_AS_CAPPED: Final = Rule(_clone_as_capped)
-COLL_MOD: Final = Rule(_coll_mod)
-CREATE: Final = Rule(_create)
-DELETE: Final = _write("remove")
-FILE_MD5: Final = Rule(_file_md5)
-FIND_AND_MODIFY: Final = Rule(_find_and_modify)
-INSERT: Final = _write("insert")
-LIST_COLLECTIONS: Final = Rule(_list_collections, opens_cursor=True)
-LIST_DATABASES: Final = Rule(_list_databases)
-MAP_REDUCE: Final = Rule(_map_reduce)
-RENAME_COLLECTION: Final = Rule(_rename)
-UPDATE: Final = Rule(_update)
-VALIDATE_METADATA: Final = Rule(_validate_metadata)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from importlib import import_module
 from typing import Any, Final, NoReturn, Protocol, TypeAlias
 
 from msgspec import Struct
@@ -13,7 +14,7 @@ from psdb_query.describe import text_of
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.auth.accounts import Account
 from psdb_server.auth.grants import Grants
-from psdb_server.auth.resources import Resource, allows
+from psdb_server.auth.resources import CLUSTER, Resource, allows
 from psdb_server.auth.secrets import without_secrets
 
 _SHOWN_CHARACTERS_MAX: Final = 2000
@@ -76,8 +77,49 @@ AUTHENTICATED: Final = Rule(lambda _request, _check: None)
 """Every authenticated user may run the command."""
 INTERNAL: Final = Rule(lambda _request, check: check.deny())
 """Only servers of the cluster may send the command, with or without `--auth`."""
-UNDECLARED: Final = Rule(lambda _request, check: check.deny())
-"""The rule of a command that has none, so that an omission fails closed."""
+
+
+def on_resource(resource: Resource, *actions: str) -> Rule:
+    return Rule(lambda _request, check: check.require(resource, *actions))
+
+
+def on_cluster(*actions: str) -> Rule:
+    return on_resource(CLUSTER, *actions)
+
+
+def on_database(action: str) -> Rule:
+    return Rule(lambda request, check: check.require((request.db, ""), action))
+
+
+def on_collection(action: str, *, opens_cursor: bool = False) -> Rule:
+    return Rule(lambda request, check: check.require(collection_of(request), action), opens_cursor)
+
+
+def on_namespace(*actions: str) -> Rule:
+    """Return the rule of a command whose first field is `db.collection`."""
+    return Rule(lambda request, check: check.require(namespace_of(request.target), *actions))
+
+
+def on_named_database(action: str) -> Rule:
+    """Return the rule of a command whose first field is the name of a database."""
+    return Rule(lambda request, check: check.require((request.target, ""), action))
+
+
+def derived(module: str, function: str, *, opens_cursor: bool = False) -> Rule:
+    """Return a rule that depends on the arguments, given as a function in this package.
+
+    The function is named, not imported, because it reads a `Request`, which is built on the
+    declarations. A server without authentication may never need its module.
+    """
+    loaded: Requires | None = None
+
+    def requires(request: Subject, check: Check) -> None:
+        nonlocal loaded
+        if loaded is None:
+            loaded = getattr(import_module(f"{__package__}.{module}"), function)
+        loaded(request, check)
+
+    return Rule(requires, opens_cursor)
 
 
 def collection_of(request: Subject) -> Resource:

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import CHECKS, is_number
 from psdb_server.auth.grants import Access
 from psdb_server.auth.pipeline_rules import require_all_operations
 from psdb_server.auth.resources import CLUSTER
-from psdb_server.auth.rules import Check, Rule, collection_of, namespace_of
+from psdb_server.auth.rules import Check, collection_of, namespace_of
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
 
 
-def _get_more(request: Request, check: Check) -> None:
+def require_get_more(request: Request, check: Check) -> None:
     """Demand again the privileges with which the cursor was opened."""
     cursor_id = request.target
     lsid = request.node.session_of(cursor_id)
@@ -32,31 +32,31 @@ def _get_more(request: Request, check: Check) -> None:
         )
 
 
-def _kill_cursors(request: Request, check: Check) -> None:
+def require_kill_cursors(request: Request, check: Check) -> None:
     for cursor_id in request.args["cursors"]:
         lsid = request.node.session_of(cursor_id)
         if lsid is not None and lsid.uid != check.account.digest:
             check.require(CLUSTER, "killAnyCursor")
 
 
-def _commit(request: Request, check: Check) -> None:
+def require_commit(request: Request, check: Check) -> None:
     """Demand again the privileges that the statements of the transaction required."""
     generic = request.generic
     if not request.node.held_grants.may_commit(check.account, generic.lsid, generic.txn_number):
         check.deny()
 
 
-def _kill_sessions(request: Request, check: Check) -> None:
+def require_kill_sessions(request: Request, check: Check) -> None:
     for lsid in CHECKS["objects"](request.target, "KillSessionsCmd.killSessions"):
         if bytes(CHECKS["binary"](lsid.get("uid"), "uid")) != check.account.digest:
             check.require(CLUSTER, "killAnySession")
 
 
-def _current_op(request: Request, check: Check) -> None:
+def require_current_op(request: Request, check: Check) -> None:
     require_all_operations(request, check, own=bool(request.args.get("$ownOps")), local=False)
 
 
-def _kill_op(request: Request, check: Check) -> None:
+def require_kill_op(request: Request, check: Check) -> None:
     opid = request.args.get("op")
     running = request.node.operations.running
     op = running.get(CHECKS["whole"](opid, "killOp.op")) if is_number(opid) else None
@@ -64,7 +64,7 @@ def _kill_op(request: Request, check: Check) -> None:
         check.require(CLUSTER, "killop")
 
 
-def _profile(request: Request, check: Check) -> None:
+def require_profile(request: Request, check: Check) -> None:
     changes = CHECKS["int"](request.target, "profile.profile") != -1 or any(
         name in request.args for name in ("filter", "sampleRate", "slowms")
     )
@@ -74,32 +74,20 @@ def _profile(request: Request, check: Check) -> None:
     check.grants.imply(*profile, Access.METADATA)
 
 
-def _features(request: Request, check: Check) -> None:
+def require_features(request: Request, check: Check) -> None:
     if request.args.get("oidReset"):
         check.require(CLUSTER, "oidReset")
 
 
-def _cleanup_orphaned(request: Request, check: Check) -> None:
+def require_cleanup_orphaned(request: Request, check: Check) -> None:
     check.require(CLUSTER, "cleanupOrphaned")
     check.grants.imply(*namespace_of(request.target), Access.METADATA)
 
 
-def _check_metadata(request: Request, check: Check) -> None:
+def require_check_metadata(request: Request, check: Check) -> None:
     action = "checkMetadataConsistency"
     if request.db == "admin" or check.has(CLUSTER, action):
         check.require(CLUSTER, action)
     else:
         one = type(request.target) is str
         check.require(collection_of(request) if one else (request.db, ""), action)
-
-
-CHECK_METADATA: Final = Rule(_check_metadata, opens_cursor=True)
-CLEANUP_ORPHANED: Final = Rule(_cleanup_orphaned)
-COMMIT_TRANSACTION: Final = Rule(_commit)
-CURRENT_OP: Final = Rule(_current_op)
-FEATURES: Final = Rule(_features)
-GET_MORE: Final = Rule(_get_more)
-KILL_CURSORS: Final = Rule(_kill_cursors)
-KILL_OP: Final = Rule(_kill_op)
-KILL_SESSIONS: Final = Rule(_kill_sessions)
-PROFILE: Final = Rule(_profile)

@@ -7,19 +7,15 @@ Shards receive the session id with the digest.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from bson.binary import UUID_SUBTYPE, Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.auth.rule_table import rule_of
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Command
-
-_SESSION_LISTS: Final = frozenset({"endSessions", "killSessions", "refreshSessions"})
-_CURSOR_COMMANDS: Final = frozenset({"getMore", "killCursors"})
 
 
 def bind_sessions(
@@ -32,13 +28,13 @@ def bind_sessions(
     name, lsid = command.name, body.get("lsid")
     if type(lsid) is dict:
         lsid = _with_digest(lsid, digest)
-    elif lsid is None and (rule_of(command).opens_cursor or name in _CURSOR_COMMANDS):
+    elif lsid is None and (command.rule.opens_cursor or command.uses_cursor):
         # A cursor is identified with its owner through its session, so it needs one.
         lsid = {"id": Binary(digest[:16], UUID_SUBTYPE), "uid": Binary(digest)}
     overrides = None if lsid is None else {"lsid": lsid}
     if overrides is not None:
         body = body | overrides
-    if name in _SESSION_LISTS and type(body[name]) is list:
+    if command.lists_sessions and type(body[name]) is list:
         # The rule of `killSessions` decides about the sessions of other users.
         bind = _with_default_digest if name == "killSessions" else _with_digest
         sessions = [bind(one, digest) if type(one) is dict else one for one in body[name]]

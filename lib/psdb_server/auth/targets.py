@@ -10,8 +10,7 @@ from typing import Final
 
 from psdb_server.auth.accounts import Account, EffectiveRoles, Name
 from psdb_server.auth.resources import Resource
-from psdb_server.auth.rule_table import rule_of
-from psdb_server.auth.rules import INTERNAL, UNDECLARED, Check
+from psdb_server.auth.rules import INTERNAL, Check
 from psdb_server.dispatch.command import Request
 
 _WRITE_ACTIONS: Final = frozenset(
@@ -34,7 +33,7 @@ class _Unrestricted(Check):
 
 def written_namespaces(request: Request) -> list[Resource]:
     """Return the collections and databases whose documents or definitions a client changes."""
-    rule, check = rule_of(request.command), _Unrestricted(request, _ANONYMOUS)
-    if rule is not INTERNAL and rule is not UNDECLARED:
+    rule, check = request.command.rule, _Unrestricted(request, _ANONYMOUS)
+    if rule is not INTERNAL:
         rule.requires(request, check)
     return [resource for resource, action in check.grants.required if action in _WRITE_ACTIONS]

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from psdb_server.auth.accounts import Name, read_name, requested_names
 from psdb_server.auth.resources import ALL_DATABASES, BUCKETS, CLUSTER
 from psdb_server.auth.role_documents import read_privileges
-from psdb_server.auth.rules import Check, Rule, namespace_of
+from psdb_server.auth.rules import Check, namespace_of
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
@@ -29,12 +29,12 @@ def _require_definition(request: Request, check: Check) -> None:
         check.require((request.db, ""), "setAuthenticationRestriction")
 
 
-def _create(request: Request, check: Check) -> None:
+def require_create(request: Request, check: Check) -> None:
     check.require((request.db, ""), request.command.name)
     _require_definition(request, check)
 
 
-def _update_user(request: Request, check: Check) -> None:
+def require_update_user(request: Request, check: Check) -> None:
     args, database = request.args, (request.db, "")
     is_own = Name(request.db, request.target) == check.account.name
     for fields, action, own_action in (
@@ -50,12 +50,12 @@ def _update_user(request: Request, check: Check) -> None:
     _require_definition(request, check)
 
 
-def _update_role(request: Request, check: Check) -> None:
+def require_update_role(request: Request, check: Check) -> None:
     check.require(ALL_DATABASES, "revokeRole")  # The replaced roles may be of any database.
     _require_definition(request, check)
 
 
-def _users_info(request: Request, check: Check) -> None:
+def require_users_info(request: Request, check: Check) -> None:
     names = requested_names(request.target, "user", request.db)
     if names is None:
         check.require(CLUSTER if type(request.target) is dict else (request.db, ""), "viewUser")
@@ -64,7 +64,7 @@ def _users_info(request: Request, check: Check) -> None:
             check.require((name.db, ""), "viewUser")
 
 
-def _roles_info(request: Request, check: Check) -> None:
+def require_roles_info(request: Request, check: Check) -> None:
     names = requested_names(request.target, "role", request.db)
     if names is None:
         everywhere = type(request.target) is dict
@@ -74,7 +74,7 @@ def _roles_info(request: Request, check: Check) -> None:
             check.require((name.db, ""), "viewRole")
 
 
-def _merge_collections(request: Request, check: Check) -> None:
+def require_merge_collections(request: Request, check: Check) -> None:
     args = request.args
     scope = args.get("db", ""), ""
     check.require(scope, "createRole", "createUser", "grantRole", "revokeRole")
@@ -85,11 +85,9 @@ def _merge_collections(request: Request, check: Check) -> None:
             check.require(namespace_of(args[field]), "find")
 
 
-GRANT: Final = Rule(lambda request, check: _require_on_roles(request, check, "grantRole"))
-REVOKE: Final = Rule(lambda request, check: _require_on_roles(request, check, "revokeRole"))
-CREATE: Final = Rule(_create)
-MERGE_COLLECTIONS: Final = Rule(_merge_collections)
-ROLES_INFO: Final = Rule(_roles_info)
-UPDATE_ROLE: Final = Rule(_update_role)
-UPDATE_USER: Final = Rule(_update_user)
-USERS_INFO: Final = Rule(_users_info)
+def require_grant(request: Request, check: Check) -> None:
+    _require_on_roles(request, check, "grantRole")
+
+
+def require_revoke(request: Request, check: Check) -> None:
+    _require_on_roles(request, check, "revokeRole")

@@ -6,8 +6,8 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import Field, is_number, type_name
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.arguments.fields import is_number, type_name
+from psdb_server.dispatch.command import Reply, Request, bind
 
 _LOOPBACK: Final = ("127.", "::1", "localhost")
 
@@ -128,20 +128,8 @@ def _check_address(address: str) -> None:
 
 
 COMMANDS = (
-    Command("connPoolStats", conn_pool_stats, strict=False, help="Report outgoing connections."),
-    Command(
-        "dropConnections",
-        drop_connections,
-        (Field("hostAndPort", "array", required=True),),
-        admin_only=True,
-        help="Close connections to other nodes.",
-    ),
-    Command("logRotate", log_rotate, admin_only=True, help="Rotate the log file."),
-    Command(
-        "shutdown",
-        shutdown,
-        (Field("force", "safe bool"), Field("timeoutSecs", "int")),
-        admin_only=True,
-        help="Stop the process.",
-    ),
+    bind("connPoolStats", conn_pool_stats),
+    bind("dropConnections", drop_connections),
+    bind("logRotate", log_rotate),
+    bind("shutdown", shutdown),
 )

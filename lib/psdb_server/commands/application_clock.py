@@ -2,17 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Request
-
-FIELDS: Final = (Field("set", "date"), Field("advanceMS", "whole"), Field("reset", "bool"))
-HELP: Final = "Move the application clock, and delete expired documents (tests only)."
 
 
 def change_clock(request: Request) -> Document:
@@ -23,7 +17,7 @@ def change_clock(request: Request) -> Document:
             Code.ILLEGAL_OPERATION,
             "this server was started without --testClock, so its clock cannot be changed",
         )
-    if sum(field.name in args for field in FIELDS) > 1:
+    if sum(field.name in args for field in request.command.fields) > 1:
         raise MongoError(Code.BAD_VALUE, "only one of set, advanceMS and reset may be given")
     try:
         if "set" in args:

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from typing import Any, Final
 
 from bson.binary import Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import CHECKS, Field, type_name
+from psdb_server.arguments.fields import CHECKS, type_name
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name
 from psdb_server.auth.login import log_failure, log_in
 from psdb_server.commands import certificates
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 _CONVERSATION: Final = 1
 """The conversation id. It is constant because a connection has one conversation at a time."""
@@ -187,20 +187,6 @@ def _parse_user(user: Any) -> Name:
     return Name(db, name)
 
 
-def _payload(value: Any, _path: str) -> bytes:
-    if isinstance(value, bytes):
-        return value
-    if type(value) is not str:
-        raise MongoError(
-            Code.BAD_VALUE,
-            f"Invalid SASLPayload type. Expected Base64 or BinData, got: {type_name(value)}",
-        )
-    try:
-        return b64decode(value, validate=True)
-    except ValueError:
-        raise MongoError(10270, "Failed decoding SASL payload: invalid base64") from None
-
-
 def _reply(request: Request, payload: bytes, *, done: bool) -> Document:
     """Return a step of the exchange, in base64 if the client sent base64."""
     as_text = type(request.body.get("payload")) is str
@@ -208,32 +194,9 @@ def _reply(request: Request, payload: bytes, *, done: bool) -> Document:
     return {"conversationId": _CONVERSATION, "done": done, "payload": encoded}
 
 
-_PAYLOAD: Final = Field("payload", _payload, required=True)
-
 COMMANDS = (
-    Command(
-        "invalidateUserCache",
-        invalidate_user_cache,
-        admin_only=True,
-        help="Invalidate cached users and roles.",
-    ),
-    Command("logout", logout, help="Log out."),
-    Command(
-        "saslContinue",
-        sasl_continue,
-        (Field("conversationId", required=True), _PAYLOAD),
-        strict=False,
-        quiet=True,
-        api_v1=True,
-        help="Continue a SASL authentication.",
-    ),
-    Command(
-        "saslStart",
-        sasl_start,
-        (Field("mechanism", "string", required=True), _PAYLOAD, Field("options", "object")),
-        api_v1=True,
-        strict=False,
-        quiet=True,
-        help="Start a SASL authentication.",
-    ),
+    bind("invalidateUserCache", invalidate_user_cache),
+    bind("logout", logout),
+    bind("saslContinue", sasl_continue),
+    bind("saslStart", sasl_start),
 )

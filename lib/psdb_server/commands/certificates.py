@@ -7,11 +7,10 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.certificates import Certificate, name_of
-from psdb_server.arguments.fields import Field
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import EXTERNAL, Name
 from psdb_server.auth.login import log_failure, log_in
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_wire.states import PeerKind
 from psdb_world.network.tls import TlsError
 
@@ -88,21 +87,4 @@ async def rotate(request: Request) -> Reply:
     return {}
 
 
-COMMANDS = (
-    Command(
-        "authenticate",
-        authenticate,
-        (Field("mechanism", "string", required=True),),
-        strict=False,
-        quiet=True,
-        api_v1=True,
-        help="Authenticate with an X.509 certificate.",
-    ),
-    Command(
-        "rotateCertificates",
-        rotate,
-        (Field("message", "string"),),
-        admin_only=True,
-        help="Reload the server's TLS certificates.",
-    ),
-)
+COMMANDS = (bind("authenticate", authenticate), bind("rotateCertificates", rotate))

@@ -9,8 +9,8 @@ from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import CHECKS, Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.arguments.fields import CHECKS
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_wire.handshake import NONCE_BYTES, check_proofs, keys_of
 from psdb_wire.states import PeerKind
 
@@ -68,13 +68,4 @@ def _log_rejection(request: Request, reason: str) -> None:
         )
 
 
-COMMANDS = (
-    Command(
-        "_psdbLogin",
-        login,
-        (Field("proofs", "array", required=True),),
-        admin_only=True,
-        quiet=True,
-        help="Internal: authenticate as a server of the cluster.",
-    ),
-)
+COMMANDS = (bind("_psdbLogin", login),)

@@ -11,8 +11,8 @@ from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import split_address
-from psdb_server.arguments.fields import CHECKS, Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.arguments.fields import CHECKS
+from psdb_server.dispatch.command import Reply, Request, bind
 
 
 async def configure_fail_point(request: Request) -> Reply:
@@ -72,42 +72,8 @@ async def test_version_2(request: Request) -> Reply:  # noqa: ARG001
 
 
 COMMANDS = (
-    Command(
-        "_psdbFaults",
-        inject_faults,
-        (
-            Field("cutOff", "array"),
-            Field("delayMS", "count"),
-            Field("diskFull", "bool"),
-            Field("syncMS", "count"),
-        ),
-        admin_only=True,
-        test_only=True,
-        help="Inject network and disk faults (tests only).",
-    ),
-    Command(
-        "configureFailPoint",
-        configure_fail_point,
-        (Field("mode"), Field("data")),
-        target="string",
-        admin_only=True,
-        test_only=True,
-        write_concern=True,
-        help="Configure a fail point (tests only).",
-    ),
-    Command(
-        "waitForFailPoint",
-        wait_for_fail_point,
-        (Field("timesEntered", required=True),),
-        target="string",
-        admin_only=True,
-        test_only=True,
-        help="Wait for a fail point to fire (tests only).",
-    ),
-    Command(
-        "testVersion2",
-        test_version_2,
-        test_only=True,
-        help="Do nothing, or fail under apiStrict (tests only).",
-    ),
+    bind("_psdbFaults", inject_faults),
+    bind("configureFailPoint", configure_fail_point),
+    bind("waitForFailPoint", wait_for_fail_point),
+    bind("testVersion2", test_version_2),
 )

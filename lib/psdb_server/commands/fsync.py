@@ -5,13 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.documents.values import Document
-from psdb_server.arguments.fields import Field
 from psdb_server.dispatch.command import Request
 
-FSYNC_FIELDS: Final = (
-    Field("lock", "safe bool"),
-    Field("fsyncLockAcquisitionTimeoutMillis", "int"),
-)
 LOCK_TIMEOUT_MS: Final = 90_000
 LOCKED_INFO: Final[Document] = {
     "info": "now locked against writes, use db.fsyncUnlock() to unlock",

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from functools import partial
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -19,9 +18,8 @@ from psdb_base import limits
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import Field
 from psdb_server.commands import authentication, cluster_login
-from psdb_server.dispatch.command import Command, Reply, Request, StreamReply
+from psdb_server.dispatch.command import Reply, Request, StreamReply, bind
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.node_base import NodeBase
 from psdb_wire import identity
@@ -199,24 +197,4 @@ def _store_client_metadata(request: Request) -> None:
     )
 
 
-_FIELDS = (
-    Field("client", "object"),
-    Field("clusterKey", "bool"),
-    Field("clusterNonce", "binary"),
-    Field("compression", "array"),
-    Field("helloOk", "safe bool"),
-    Field("internalClient", "object"),
-    Field("loadBalanced", "bool"),
-    Field("maxAwaitTimeMS", "count"),
-    Field("speculativeAuthenticate", "object"),
-    Field("topologyVersion", "object"),
-)
-
-_hello_command = partial(
-    Command, run=hello, fields=_FIELDS, strict=False, quiet=True, ends_on_disconnect=True
-)
-COMMANDS = (
-    _hello_command("hello", api_v1=True, help="Describe this server's role and limits."),
-    _hello_command("isMaster", help="The legacy name of hello."),
-    _hello_command("ismaster", help="The legacy name of hello."),
-)
+COMMANDS = (bind("hello", hello), bind("isMaster", hello), bind("ismaster", hello))

@@ -13,13 +13,12 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
 from psdb_base.version import PSDB_VERSION
-from psdb_server.arguments.fields import Field
 from psdb_server.auth.accounts import role_documents
 from psdb_server.auth.authorization import current_account
 from psdb_server.auth.role_documents import describe
 from psdb_server.diagnostics import host_info as machine
 from psdb_server.diagnostics import process_info
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.node import Node
 
 _PONG: Final = RawReply(b"")
@@ -110,8 +109,8 @@ async def list_commands(request: Request[Node]) -> Reply:
         if row.run is not None and (tests or not row.test_only):
             commands[name] = {
                 "help": row.help,
-                "requiresAuth": name not in ("hello", "isMaster", "ismaster"),
-                "secondaryOk": row.secondary_ok,
+                "requiresAuth": not row.is_hello,
+                "secondaryOk": row.secondary_ok or request.node.role == "mongos",
                 "adminOnly": row.admin_only,
                 "apiVersions": ["1"] if row.api_v1 else [],
                 "deprecatedApiVersions": [],
@@ -125,19 +124,13 @@ async def features(_request: Request) -> Reply:
 
 
 COMMANDS = (
-    Command("buildInfo", build_info, help="Report version and build information."),
-    Command(
-        "connectionStatus",
-        connection_status,
-        (Field("showPrivileges", "safe bool"),),
-        api_v1=False,
-        help="Report the users authenticated on this connection.",
-    ),
-    Command("features", features, (Field("oidReset", "safe bool"),), help="Legacy feature probe."),
-    Command("getCmdLineOpts", get_cmd_line_opts, admin_only=True, help="Return the command line."),
-    Command("getLog", get_log, target="text", admin_only=True, help="Return recent log lines."),
-    Command("hostInfo", host_info, help="Describe the machine."),
-    Command("listCommands", list_commands, strict=False, help="List the commands."),
-    Command("ping", ping, api_v1=True, help="Check that the server responds."),
-    Command("whatsmyuri", whats_my_uri, strict=False, help="Return the client's address."),
+    bind("buildInfo", build_info),
+    bind("connectionStatus", connection_status),
+    bind("features", features),
+    bind("getCmdLineOpts", get_cmd_line_opts),
+    bind("getLog", get_log),
+    bind("hostInfo", host_info),
+    bind("listCommands", list_commands),
+    bind("ping", ping),
+    bind("whatsmyuri", whats_my_uri),
 )

@@ -17,7 +17,7 @@ from psdb_server.arguments.fields import CHECKS, is_number
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.listings import own_rows
 from psdb_server.diagnostics.queues import QueueReport
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.sessions.cursors import Cursor
 
 if TYPE_CHECKING:
@@ -177,7 +177,4 @@ async def kill_op(request: Request) -> Reply:
     return {"info": "attempting to kill op"}
 
 
-COMMANDS = (
-    Command("currentOp", current_op, admin_only=True),
-    Command("killOp", kill_op, admin_only=True),
-)
+COMMANDS = (bind("currentOp", current_op), bind("killOp", kill_op))

@@ -8,7 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.parameters import PARAMETERS, Parameter, check_names
 
 _OPTIONS: Final = FieldSet(
@@ -74,19 +74,4 @@ async def set_parameter(request: Request) -> Reply:
     return {"was": was[0]}
 
 
-COMMANDS = (
-    Command(
-        "getParameter",
-        get_parameter,
-        admin_only=True,
-        strict=False,
-        help="Return server parameters.",
-    ),
-    Command(
-        "setParameter",
-        set_parameter,
-        admin_only=True,
-        strict=False,
-        help="Change a server parameter.",
-    ),
-)
+COMMANDS = (bind("getParameter", get_parameter), bind("setParameter", set_parameter))

@@ -15,22 +15,10 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import Field
-from psdb_server.auth.rule_table import RULES
-from psdb_server.auth.rules import Check, Rule
+from psdb_server.auth.relay_rules import RELAYED, relayed_name
 from psdb_server.diagnostics.findings import Finding, literal
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Command, Reply, Request, bind
 
-RELAYED: Final = {
-    "fsyncUnlock": (),
-    "replSetFreeze": (),
-    "replSetGetConfig": (),
-    "replSetMaintenance": (),
-    "replSetReconfig": ("force",),
-    "replSetResizeOplog": ("size", "minRetentionHours"),
-    "rotateCertificates": (),
-}
-"""The commands and their options. The receiver would trust any other field as a server's."""
 SECONDS: Final = 120.0
 _HELPERS: Final = {
     r"db\.fsyncUnlock\(\)": "db.adminCommand({fsyncUnlock: 1})",
@@ -62,37 +50,13 @@ def not_a_member(host: str) -> MongoError:
     return MongoError(Code.NODE_NOT_FOUND, f"{host} is not a member of this deployment")
 
 
-def _checked_name(request: Request) -> str:
-    name, *options = request.args["command"] or [""]
-    if name not in RELAYED:
-        raise MongoError(Code.BAD_VALUE, f"psdbRelay relays only {', '.join(RELAYED)}")
-    if unknown := [option for option in options if option not in RELAYED[name]]:
-        raise MongoError(Code.BAD_VALUE, f"psdbRelay does not relay '{name}.{unknown[0]}'")
-    return str(name)
-
-
-def _requires(request: Request, check: Check) -> None:
-    # The localhost exception of a server without users must not extend to servers that have some.
-    if request.connection.account is None:
-        check.deny()
-    RULES[_checked_name(request)].requires(request, check)
-
-
 def command(send: Callable[[Any, str, Document], Awaitable[Document]]) -> Command:
     """Return the command for a role, given how that role sends a command to an address."""
 
     async def run(request: Request) -> Reply:
-        _checked_name(request)
+        relayed_name(request)
         reply = await request.op.wait(send(request.node, request.target, request.args["command"]))
         own = "ok", "operationTime", "$clusterTime"
         return {name: value for name, value in reply.items() if name not in own}
 
-    return Command(
-        "psdbRelay",
-        run,
-        (Field("command", "object", required=True),),
-        target="string",
-        admin_only=True,
-        rule=Rule(_requires),
-        help="Run a maintenance command on a member that does not have the client's user.",
-    )
+    return bind("psdbRelay", run)

@@ -12,26 +12,19 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import NO_USER_DIGEST, SessionId, digest_of
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.generic import parse_lsid
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.declarations.table import DECLARATIONS
+from psdb_server.dispatch.command import Reply, Request, bind
 
 if TYPE_CHECKING:
     from psdb_server.node_base import NodeBase
 
 SESSIONS_MAX: Final = 10_000
 
-_PATHS: Final = {
-    "endSessions": "endSessions.endSessionsFromClient",
-    "killAllSessions": "KillAllSessionsCmd.killAllSessions",
-    "killAllSessionsByPattern": "KillAllSessionsByPatternCmd.killAllSessionsByPattern",
-    "killSessions": "KillSessionsCmd.killSessions",
-    "refreshSessions": "refreshSessions.refreshSessionsFromClient",
-}
-"""The field path that MongoDB's error messages use for each command's array."""
 
 _USER: Final = (Field("user", "string", required=True), Field("db", "string", required=True))
-_USERS: Final = FieldSet(_PATHS["killAllSessions"], _USER)
+_USERS: Final = FieldSet(DECLARATIONS["killAllSessions"].target_path, _USER)
 _PATTERN: Final = FieldSet(
-    _PATHS["killAllSessionsByPattern"],
+    DECLARATIONS["killAllSessionsByPattern"].target_path,
     (
         Field("lsid", "object"),
         Field("uid", "binary"),
@@ -52,7 +45,7 @@ _PATTERN_ROLES: Final = FieldSet(
 
 def _listed(request: Request) -> list[Document]:
     """Return the array of documents in the command's first field."""
-    path = _PATHS[request.command.name]
+    path = request.command.target_path
     if request.target is None:
         if path.endswith("FromClient"):
             return []
@@ -65,7 +58,7 @@ def _sessions(request: Request) -> list[SessionId]:
     values = _listed(request)
     if len(values) > SESSIONS_MAX:
         raise MongoError(Code.BAD_VALUE, f"Cannot take more than {SESSIONS_MAX} sessions at a time")
-    return [parse_lsid(value, _PATHS[request.command.name]) for value in values]
+    return [parse_lsid(value, request.command.target_path) for value in values]
 
 
 async def start_session(request: Request) -> Reply:
@@ -172,15 +165,10 @@ def session_rows(node: NodeBase, options: Any = None) -> list[Document]:
 
 
 COMMANDS = (
-    Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
-    Command("killAllSessions", kill_all_sessions, strict=False, help="Kill users' sessions."),
-    Command(
-        "killAllSessionsByPattern",
-        kill_all_sessions_by_pattern,
-        strict=False,
-        help="Kill the sessions that patterns match.",
-    ),
-    Command("killSessions", kill_sessions, strict=False, help="Kill sessions' operations."),
-    Command("refreshSessions", refresh_sessions, api_v1=True, help="Keep sessions from expiring."),
-    Command("startSession", start_session, strict=False, help="Start a logical session."),
+    bind("endSessions", end_sessions),
+    bind("killAllSessions", kill_all_sessions),
+    bind("killAllSessionsByPattern", kill_all_sessions_by_pattern),
+    bind("killSessions", kill_sessions),
+    bind("refreshSessions", refresh_sessions),
+    bind("startSession", start_session),
 )

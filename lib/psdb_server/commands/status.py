@@ -18,8 +18,9 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.certificates import name_of
 from psdb_query.filters.operands import is_true
+from psdb_server.declarations.table import declared
 from psdb_server.diagnostics import findings, process_info
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.operations import Operation
@@ -74,7 +75,7 @@ def _status(node: Node, wanted: Document) -> Document:
 
 
 def _connections(node: Node) -> Document:
-    hello = sum(op.name in ("hello", "isMaster") for op in node.operations.running.values())
+    hello = sum(declared(op.name).is_hello for op in node.operations.running.values())
     counts = node.connection_counts()
     connections = () if node.server is None else node.server.connections
     return counts | {
@@ -116,15 +117,15 @@ def _global_lock(node: Node) -> Document:
     running = [op for op in node.operations.running.values() if op.connection is not None]
     return {
         "totalTime": Int64(int(uptime * 1_000_000)),
-        "currentQueue": _readers_and_writers(node, [op for op in running if op.waiting]),
-        "activeClients": _readers_and_writers(node, [op for op in running if not op.waiting]),
+        "currentQueue": _readers_and_writers([op for op in running if op.waiting]),
+        "activeClients": _readers_and_writers([op for op in running if not op.waiting]),
     }
 
 
-def _readers_and_writers(node: Node, operations: list[Operation]) -> Document:
-    rows = [node.table[op.name] for op in operations if op.name in node.table]
-    writers = sum(row.writes or row.retryable for row in rows)
-    readers = sum(row.read_concern and not (row.writes or row.retryable) for row in rows)
+def _readers_and_writers(operations: list[Operation]) -> Document:
+    rows = [declared(op.name) for op in operations]
+    writers = sum(row.writes for row in rows)
+    readers = sum(row.read_concern and not row.writes for row in rows)
     return {"total": readers + writers, "readers": readers, "writers": writers}
 
 
@@ -248,13 +249,4 @@ _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
     "transactions": _transactions,
 }
 
-COMMANDS = (
-    Command(
-        "getDiagnosticData",
-        diagnostic_data,
-        strict=False,
-        admin_only=True,
-        help="Return current diagnostic data for monitoring.",
-    ),
-    Command("serverStatus", server_status, strict=False, help="Report counters and state."),
-)
+COMMANDS = (bind("getDiagnosticData", diagnostic_data), bind("serverStatus", server_status))

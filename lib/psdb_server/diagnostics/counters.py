@@ -9,14 +9,14 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
+from psdb_server.declarations.model import Kind
+from psdb_server.declarations.table import declared, names_where
 
-READS: Final = frozenset({"aggregate", "count", "distinct", "find", "getMore"})
-WRITES: Final = frozenset({"bulkWrite", "delete", "findAndModify", "insert", "update"})
-"""The commands that `opLatencies` and `latencyStats` count as reads and as writes."""
-
-_QUERIES: Final = ("aggregate", "find")
-_BY_STATEMENT: Final = ("bulkWrite", "delete", "insert", "update")
-"""For these commands, `opcounters` counts statements instead of commands."""
+_QUERIES: Final = names_where(lambda row: row.is_query and row.rule.opens_cursor)
+COUNTED_SEPARATELY: Final = _QUERIES | names_where(
+    lambda row: row.statements or row.op != "command"
+)
+"""The commands that `opcounters` counts as queries, batches or statements, not as commands."""
 
 
 class Counters:
@@ -79,7 +79,7 @@ class Counters:
     def operations(self) -> Document:
         """Return the `opcounters`."""
         queries = sum(self.begun.get(name, 0) for name in _QUERIES)
-        counted = queries + sum(self.begun.get(name, 0) for name in (*_BY_STATEMENT, "getMore"))
+        counted = sum(self.begun.get(name, 0) for name in COUNTED_SEPARATELY)
         return {
             "insert": Int64(self.statements["insert"]),
             "query": Int64(queries),
@@ -116,6 +116,7 @@ class Counters:
 
 def kind_of(command: str) -> str:
     """Return the latency category of a command."""
-    if command in READS:
+    row = declared(command)
+    if row.is_query:
         return "reads"
-    return "writes" if command in WRITES else "commands"
+    return "writes" if row.kind is Kind.WRITE else "commands"

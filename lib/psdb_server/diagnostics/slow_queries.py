@@ -14,20 +14,10 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec, extjson
 from psdb_base.scheduling.pausing import LARGE_BYTES
+from psdb_server.declarations.table import declaration_of
 
 ENTRIES_MAX: Final = 200
 COMMAND_BYTES_MAX: Final = 4096
-_QUERY_FIELDS: Final = {
-    "aggregate": ("pipeline", "collation"),
-    "count": ("query", "collation"),
-    "delete": ("q", "collation"),
-    "distinct": ("query", "collation"),
-    "find": ("filter", "sort", "collation"),
-    "findAndModify": ("query", "sort", "collation"),
-    "update": ("q", "sort", "collation"),
-}
-"""The fields that select documents. Inserted documents and passwords are never recorded."""
-_STATEMENTS: Final = {"delete": "deletes", "update": "updates"}
 _TRUNCATED: Final = bson_codec.encode({"truncated": True})
 
 
@@ -56,22 +46,22 @@ class SlowQueries:
 
 def selecting_fields(command: Document) -> Document:
     """Return the short part of a command from which its entry can still be made."""
-    query, field = bson_codec.decode(_query_of(command)), _STATEMENTS.get(next(iter(command)))
-    return query if field is None else {field: [query]}
+    query, row = bson_codec.decode(_query_of(command)), declaration_of(command)
+    return {row.statements: [query]} if row.statements and row.query_fields else query
 
 
 def _query_of(command: Document) -> bytes:
     """Return the selecting fields as BSON. A batch of writes is represented by its first one."""
-    name = next(iter(command), "")
+    row = declaration_of(command)
     source: Any = command
-    if name in _STATEMENTS:
-        statements = command.get(_STATEMENTS[name])
+    if row.statements and row.query_fields:
+        statements = command.get(row.statements)
         source = statements[0] if isinstance(statements, list) and statements else None
     if isinstance(source, bytes):
         if len(source) >= LARGE_BYTES:
             return _TRUNCATED
         source = bson_codec.decode(source)
-    source, fields = source if isinstance(source, dict) else {}, _QUERY_FIELDS.get(name, ())
+    source, fields = source if isinstance(source, dict) else {}, row.query_fields
     query = {field: source[field] for field in (*fields, "truncated") if field in source}
     raw = _TRUNCATED if _has_too_many_values(query) else bson_codec.encode(query)
     return raw if len(raw) <= COMMAND_BYTES_MAX else _TRUNCATED

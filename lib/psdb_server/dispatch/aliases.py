@@ -2,28 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from psdb_base.documents.values import Document
-
-ALIASES: Final[dict[str, str]] = {
-    "addshard": "addShard",
-    "buildinfo": "buildInfo",
-    "collstats": "collStats",
-    "datasize": "dataSize",
-    "dbhash": "dbHash",
-    "dbstats": "dbStats",
-    "enablesharding": "enableSharding",
-    "findandmodify": "findAndModify",
-    "flushrouterconfig": "flushRouterConfig",
-    "hostinfo": "hostInfo",
-    "ismaster": "isMaster",
-    "mapreduce": "mapReduce",
-    "movechunk": "moveChunk",
-    "moveprimary": "movePrimary",
-    "removeshard": "removeShard",
-    "shardcollection": "shardCollection",
-}
+from psdb_server.declarations.table import ALIASES
 
 
 def with_canonical_name(name: str, body: Document) -> Document:

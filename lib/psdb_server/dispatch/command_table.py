@@ -7,7 +7,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from importlib import import_module
 from typing import TypeAlias
 
-from psdb_server.dispatch.command import Command
+from psdb_server.declarations.model import Role
+from psdb_server.declarations.table import DECLARATIONS
+from psdb_server.dispatch.command import Command, bind
 
 Part: TypeAlias = Callable[[], Iterable[Command]]
 """Imports some command modules and returns their commands."""
@@ -16,6 +18,14 @@ Part: TypeAlias = Callable[[], Iterable[Command]]
 def modules(package: str, *names: str) -> Part:
     """Return the part that consists of the `COMMANDS` of some modules of a package."""
     return lambda: [row for name in names for row in import_module(f"{package}.{name}").COMMANDS]
+
+
+def unimplemented(role: Role) -> Part:
+    """Return the last part of a role's table: its declared commands, without handlers.
+
+    They fail with NotImplemented (238), whereas an unknown name fails with CommandNotFound (59).
+    """
+    return lambda: [bind(name, None) for name, row in DECLARATIONS.items() if role in row.roles]
 
 
 class CommandTable(Mapping[str, Command]):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -18,7 +18,6 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.large_requests import as_large_request, retain
 from psdb_base.scheduling.pausing import CHECK, LARGE_BYTES, hosted, pausable
-from psdb_query.stages.table import has_output_stage
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import AUDIT_FIELD, read_audit_field
 from psdb_server.dispatch import exhaust, op_query, replies
@@ -41,9 +40,6 @@ from psdb_wire.frames import BODY_AT, EXHAUST_ALLOWED, MORE_TO_COME, OP_QUERY, M
 from psdb_wire.states import PeerKind
 from psdb_world.collector import release_later
 from psdb_world.ports import World
-
-_HANDSHAKE: Final = frozenset({"_psdbLogin", "authenticate", "hello"})
-"""Another cluster may connect, so that its first command gets an error that says what is wrong."""
 
 
 class CommandNode(NodeBase):
@@ -112,7 +108,7 @@ class CommandNode(NodeBase):
         command = self.parser.find_command(next(iter(body), ""))
         if connection.kind is PeerKind.SERVER and command.name.startswith("_"):
             return True  # a step of a protocol between servers, which its sender repeats
-        return command.ends_on_disconnect and not has_output_stage(body.get("pipeline"))
+        return command.ends_on_disconnect and not command.stores_result(body)
 
     @pausable
     async def _handle(self, connection: Connection, message: Message) -> bytes | Stream | None:
@@ -219,7 +215,7 @@ class CommandNode(NodeBase):
     def _check_cluster(self, connection: Connection, command: Command) -> None:
         """Raise InconsistentShardIdentity (154) if the sender is a server of another cluster."""
         own = self.cluster_id
-        if own not in (None, connection.cluster_id) and command.name not in _HANDSHAKE:
+        if own not in (None, connection.cluster_id) and not command.crosses_clusters:
             raise MongoError(
                 Code.INCONSISTENT_SHARD_IDENTITY,
                 f"{self.host} belongs to cluster {own}, and refuses commands from cluster "

@@ -16,7 +16,7 @@ from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding.bson_codec import decode
 from psdb_base.errors import Code, MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.mongodb_versions import OLDEST, Version
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_base.version_errors import is_unavailable, unavailable
 from psdb_query.context import CompileContext
@@ -26,6 +26,8 @@ from psdb_query.filters.shapes import parameterize_simple
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.projections.parse import parse_projection
 from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.declarations.model import Declaration
+from psdb_server.declarations.table import DECLARATIONS, declaration_of
 from psdb_server.dispatch.command import Handler, Request
 from psdb_server.prepared.compiler import has_only_fields
 from psdb_wire.channel import LocalChannel
@@ -70,14 +72,8 @@ GENERIC: Final = (
     Addition(V8_3, Code.BAD_VALUE, "maxTimeMS", None),
     Addition(V8_3, _UNKNOWN_FIELD, "rawData"),
 )
-ADDITIONS: Final[dict[str, tuple[Addition, ...]]] = {
-    "abortMoveCollection": (Addition(V8_0),),
-    "abortRewriteCollection": (Addition(V8_3),),
-    "abortUnshardCollection": (Addition(V8_0),),
-    "autoCompact": (Addition(V8_0),),
-    "bulkWrite": (Addition(V8_0, Code.COMMAND_NOT_SUPPORTED),),
+_NEW_ARGUMENTS: Final[dict[str, tuple[Addition, ...]]] = {
     "collMod": (_ERROR_AND_LOG, _NULL_PIPELINE),
-    "commitShardRemoval": (Addition(V8_3),),
     "create": (_ERROR_AND_LOG, _NULL_PIPELINE),
     "createIndexes": (Addition(V8_3, Code.CANNOT_CREATE_INDEX, "indexes.2dsphereIndexVersion", 4),),
     "distinct": (Addition(V8_0, _UNKNOWN_FIELD, "hint"),),
@@ -86,35 +82,25 @@ ADDITIONS: Final[dict[str, tuple[Addition, ...]]] = {
         Addition(V8_0, Code.NO_SUCH_KEY, "getClusterParameter", name)
         for name in _CLUSTER_PARAMETERS
     ),
-    "moveCollection": (Addition(V8_0),),
-    "removeQuerySettings": (Addition(V8_0),),
     "reshardCollection": (
         Addition(V8_0, _UNKNOWN_FIELD, "forceRedistribution"),
         Addition(V8_0, _UNKNOWN_FIELD, "shardDistribution"),
     ),
-    "rewriteCollection": (Addition(V8_3),),
     "setClusterParameter": tuple(
         Addition(V8_0, Code.NO_SUCH_KEY, f"setClusterParameter.{name}")
         for name in _CLUSTER_PARAMETERS
     ),
-    "setQuerySettings": (Addition(V8_0),),
     "setUserWriteBlockMode": (Addition(V8_0, _UNKNOWN_FIELD, "reason"),),
-    "shardDrainingStatus": (Addition(V8_3),),
-    "startShardDraining": (Addition(V8_3),),
-    "stopShardDraining": (Addition(V8_3),),
-    "transitionFromDedicatedConfigServer": (Addition(V8_0),),
-    "unshardCollection": (Addition(V8_0),),
     "update": (Addition(V8_0, _UNKNOWN_FIELD, "updates.sort"),),
 }
 
 
-_WITH_QUERIES: Final = frozenset(
-    (
-        "aggregate", "bulkWrite", "collMod", "count", "create", "currentOp", "delete", "distinct",
-        "find", "findAndModify", "findandmodify", "listCollections", "listDatabases", "mapReduce",
-        "mapreduce", "planCacheClear", "planCacheClearFilters", "planCacheSetFilter", "update",
-    )
-)  # fmt: skip
+def _additions(command: Declaration) -> tuple[Addition, ...]:
+    itself = (Addition(command.since, command.code_before),) if command.since > OLDEST else ()
+    return itself + _NEW_ARGUMENTS.get(command.name, ())
+
+
+ADDITIONS: Final = {name: _additions(DECLARATIONS[name]) for name in sorted(DECLARATIONS)}
 
 
 @cache
@@ -144,12 +130,10 @@ def checking_queries(run: Handler) -> Handler:
 
     async def checked(request: Request[Any]) -> Any:
         if (body := _clients_command(request)) is not None:
-            if next(iter(body)) in _WITH_QUERIES:
+            if declaration_of(body).has_expressions:
                 _check_queries(request, body)
-            elif request.command.name == "dropIndexes":
-                await _require_indexes(request)
-            elif request.command.name in ("getDefaultRWConcern", "setDefaultRWConcern"):
-                await _require_replication(request)
+            elif require := _PRECONDITIONS.get(request.command.name):
+                await require(request)
         return await run(request)
 
     return checked
@@ -203,6 +187,13 @@ async def _require_replication(request: Request[Any]) -> None:
     hello = await LocalChannel(request.node.handle, lambda: 0).command("admin", {"hello": 1})
     if hello.keys().isdisjoint(("isreplicaset", "msg", "setName")):
         raise MongoError(51300, f"{request.name} needs a replica set or a sharded cluster")
+
+
+_PRECONDITIONS: Final = {
+    "dropIndexes": _require_indexes,
+    "getDefaultRWConcern": _require_replication,
+    "setDefaultRWConcern": _require_replication,
+}
 
 
 def _values_at(value: Any, path: list[str]) -> Iterator[Any]:

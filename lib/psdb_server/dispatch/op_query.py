@@ -7,29 +7,16 @@ with UnsupportedOpQueryCommand (352).
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from msgspec.structs import replace
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_server.declarations.table import declared
 from psdb_server.dispatch import replies
 from psdb_server.failpoints.fail_command import Answer
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, build_op_reply
-
-_COMMANDS: Final = frozenset(
-    {
-        "authenticate",
-        "buildInfo",
-        "buildinfo",
-        "hello",
-        "isMaster",
-        "ismaster",
-        "saslContinue",
-        "saslStart",
-    }
-)
 
 
 async def handle(
@@ -41,7 +28,7 @@ async def handle(
         if type(body.get("$query")) is dict:
             body = body["$query"]
         name = next(iter(body), "")
-        if name not in _COMMANDS:
+        if not declared(name).op_query:
             raise MongoError(
                 Code.UNSUPPORTED_OP_QUERY_COMMAND,
                 f"Unsupported OP_QUERY command: {name}. The client driver may require an "

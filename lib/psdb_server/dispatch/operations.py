@@ -28,6 +28,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import yield_point
 from psdb_server.auth.secrets import without_secrets
+from psdb_server.declarations.table import declared
 from psdb_server.diagnostics.counters import Counters
 from psdb_world.futures import retrieve_error, shield
 
@@ -424,7 +425,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             "opid": self.opid,
             "secs_running": Int64(micros // 1_000_000),
             "microsecs_running": Int64(micros),
-            "op": _OP_KINDS.get(self.name, "command"),
+            "op": declared(self.name).op,
             "ns": self.ns,
             "redacted": False,
             "command": without_secrets(self.command),
@@ -449,16 +450,6 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
 
 def _time_limit_error() -> MongoError:
     return MongoError(Code.MAX_TIME_MS_EXPIRED, "operation exceeded time limit")
-
-
-_OP_KINDS = {
-    "aggregate": "command",
-    "delete": "remove",
-    "find": "query",
-    "getMore": "getmore",
-    "insert": "insert",
-    "update": "update",
-}
 
 
 def _iso(now_ms: int) -> str:

@@ -18,7 +18,8 @@ from psdb_server.arguments.writes import check_batch_size
 from psdb_server.auth.authorization import check_authenticated
 from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.session_ownership import bind_sessions
-from psdb_server.dispatch.aliases import ALIASES, with_canonical_name
+from psdb_server.declarations.table import ALIASES
+from psdb_server.dispatch.aliases import with_canonical_name
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.parameters import Parameters
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from psdb_wire.connection import Connection
     from psdb_wire.frames import Message
 
-_BEFORE_HELLO: Final = frozenset({"hello", "isMaster", "saslStart", "saslContinue"})
 _BEFORE_HELLO_BYTES_MAX: Final = 16_384
 _ARRAY: Final = 0x04
 _FIELDS_MAX: Final = 64
@@ -128,7 +128,7 @@ class CommandParser:
         if db != "local" or "autocommit" not in body:  # a transaction has its own error for it
             self._check_database(db)
         if connection.kind is PeerKind.UNKNOWN and (
-            command.name in _BEFORE_HELLO or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
+            command.opens_connection or len(message.body) <= _BEFORE_HELLO_BYTES_MAX
         ):
             connection.set_peer_kind()
         for _, documents in message.sequences:
@@ -170,12 +170,11 @@ def _validate(
 
 _VALIDATED_LATE: Final = frozenset({"maxTimeMS", "readConcern", "txnNumber", "writeConcern"})
 """Generic arguments that MongoDB validates after the command's own fields."""
-_TIMED_FIRST: Final = frozenset({"count", "distinct"})
 
 
 def _raise_earlier_error(command: Command, body: Document) -> None:
     """Raise any error that MongoDB reports before an invalid argument in `_VALIDATED_LATE`."""
-    if command.name in _TIMED_FIRST or "autocommit" in body:  # `autocommit` needs its `txnNumber`
+    if command.max_time_first or "autocommit" in body:  # `autocommit` needs its `txnNumber`
         return
     before = list(body)
     if command.name == "find" and "maxTimeMS" in body:
@@ -195,6 +194,7 @@ def _raise_earlier_error(command: Command, body: Document) -> None:
 def _take_sequences(command: Command, body: Document, message: Message) -> dict[str, list[bytes]]:
     """Move document sequences into the body, and return those that are also kept as raw BSON."""
     sequences: dict[str, list[bytes]] = {}
+    defers = command.defers_replacements and not command.forwarded
     for name, documents in message.sequences:
         if name in body:
             raise MongoError(
@@ -202,7 +202,7 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
             )
         if name == "documents" and command.name == "insert":
             body[name], sequences[name] = [], documents
-        elif command.defers_replacements and max(map(len, documents), default=0) >= LARGE_BYTES:
+        elif defers and max(map(len, documents), default=0) >= LARGE_BYTES:
             body[name] = list(map(without_large_replacement, paced(documents, 5)))
             sequences[name] = documents
         elif (decoded := bson_codec.try_decode_batch(documents)) is not None:

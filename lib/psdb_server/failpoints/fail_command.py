@@ -14,8 +14,8 @@ from typing import Any, Final, TypeAlias
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_server.declarations.table import ALIASES
 from psdb_server.dispatch import replies
-from psdb_server.dispatch.aliases import ALIASES
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labeled
 from psdb_server.failpoints.registry import ENDS, FailPoints, concerns
 from psdb_server.sessions.transactions import ENDING

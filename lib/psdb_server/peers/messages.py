@@ -7,13 +7,18 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.channel import check_reply, error_of
 from psdb_wire.frames import Message, append_fields
 
 NOT_OK: Final = b"\x01ok\x00\0\0\0\0\0\0\0\0"
-STATEMENT_FIELDS: Final = {"delete": "deletes", "insert": "documents", "update": "updates"}
-"""The field that holds the statements of each write command."""
+STATEMENT_FIELDS: Final = {
+    name: row.statements
+    for name, row in DECLARATIONS.items()
+    if row.statements and row.op != "command"
+}
+"""The field that holds the statements, for the writes whose statements are all of one kind."""
 _BATCH_NAME_AT: Final = len(b"size\x03cursor\0size\x04")
 _SESSION: Final = b"\x03lsid\0"
 _OWNED_SESSION: Final = _SESSION + b"\x48\0\0\0\x05id\0\x10\0\0\0\x04%b\x05uid\0\x20\0\0\0\0%b\0"

@@ -12,37 +12,11 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
+from psdb_server.declarations.table import names_where
 from psdb_server.dispatch.replies import cursor_id_of
-from psdb_server.sessions.transactions import ENDING
 from psdb_wire.pool import Priority
 
-_CONTROL: Final = ENDING | {
-    "configureFailPoint",
-    "connPoolStats",
-    "currentOp",
-    "endSessions",
-    "fsync",
-    "fsyncUnlock",
-    "getLog",
-    "getParameter",
-    "hello",
-    "hostInfo",
-    "isMaster",
-    "ismaster",
-    "killAllSessions",
-    "killAllSessionsByPattern",
-    "killCursors",
-    "killOp",
-    "killSessions",
-    "lockInfo",
-    "ping",
-    "psdbHealth",
-    "refreshSessions",
-    "serverStatus",
-    "setParameter",
-    "shutdown",
-    "top",
-}
+_CONTROL: Final = names_where(lambda row: row.urgent)
 _CURSORS_MAX: Final = 100_000
 
 

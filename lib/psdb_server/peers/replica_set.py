@@ -31,6 +31,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import split_address
+from psdb_server.declarations.table import declaration_of
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.replies import cursor_id_of
 from psdb_server.peers import topology
@@ -556,4 +557,4 @@ def _is_repeatable(body: Document, internal: bool) -> bool:
 
 def _is_bound(body: Document) -> bool:
     """Return whether a command is bound to the member that holds its cursor."""
-    return next(iter(body), "") in ("getMore", "killCursors")
+    return declaration_of(body).uses_cursor

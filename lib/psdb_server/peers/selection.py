@@ -7,9 +7,9 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
-from psdb_query.stages.table import has_output_stage
+from psdb_server.declarations.model import InTransaction, Resend
+from psdb_server.declarations.table import declaration_of
 from psdb_server.peers.topology import PRIMARY, SECONDARY, ReplicaSet, Server
-from psdb_server.sessions.transactions import ENDING
 
 LATENCY_WINDOW_SECONDS: Final = 0.015
 """Eligible members within this round-trip time of the fastest one share the load."""
@@ -109,46 +109,21 @@ def _near(servers: list[Server]) -> list[Server]:
     return [member for member in servers if member.round_trip <= fastest + LATENCY_WINDOW_SECONDS]
 
 
-_READS: Final = frozenset(
-    {
-        "_configsvrGetShards",
-        "_configsvrReadRouting",
-        "aggregate",
-        "collStats",
-        "count",
-        "dataSize",
-        "dbStats",
-        "distinct",
-        "explain",
-        "find",
-        "listCollections",
-        "listDatabases",
-        "listIndexes",
-    }
-)
-"""Commands that obey a read preference; all others go to the primary."""
-
-
 def preference_of(body: Document) -> Preference:
     """Return the read preference that applies to a command."""
     wanted = body.get("$readPreference")
     if wanted is None:
         return PRIMARY_ONLY
-    name = next(iter(body), "")
-    if name not in _READS or _writes(body):
+    command = declaration_of(body)
+    if not command.read_preference or command.stores_result(body):
         return PRIMARY_ONLY
     return parse_preference(wanted)
 
 
-def _writes(body: Document) -> bool:
-    """Return whether a pipeline ends with `$out` or `$merge` and so needs the primary."""
-    return has_output_stage(body.get("pipeline"))
-
-
 def only_reads(body: Document) -> bool:
     """Return whether a command is certain to modify nothing."""
-    name = next(iter(body), "")
-    return name in ("getMore", "killCursors") or (name in _READS and not _writes(body))
+    command = declaration_of(body)
+    return command.uses_cursor or (command.read_preference and not command.stores_result(body))
 
 
 def may_retry(body: Document) -> bool:
@@ -156,59 +131,12 @@ def may_retry(body: Document) -> bool:
 
     Within a transaction, only the commit or abort may be retried.
     """
-    name = next(iter(body), "")
+    command = declaration_of(body)
     if "txnNumber" in body:
-        return "autocommit" not in body or name in ENDING
-    return name in _RETRYABLE and not _writes(body)
-
-
-_RETRYABLE: Final = _READS | {"hello", "ping"}
-
-_IDEMPOTENT: Final = frozenset(
-    {
-        "addShard",
-        "addShardToZone",
-        "balancerCollectionStatus",
-        "balancerStart",
-        "balancerStatus",
-        "balancerStop",
-        "clearJumboFlag",
-        "configureCollectionBalancing",
-        "enableSharding",
-        "mergeAllChunksOnShard",
-        "mergeChunks",
-        "moveChunk",
-        "movePrimary",
-        "moveRange",
-        "psdbRecoverStranded",
-        "refineCollectionShardKey",
-        "removeShard",
-        "removeShardFromZone",
-        "setAllowMigrations",
-        "shardCollection",
-        "updateZoneKeyRange",
-        "moveCollection",
-        "reshardCollection",
-        "unshardCollection",
-        "rewriteCollection",
-        "commitShardRemoval",
-        "shardDrainingStatus",
-        "startShardDraining",
-        "stopShardDraining",
-        "commitReshardCollection",
-        "analyzeShardKey",
-        "configureQueryAnalyzer",
-        "transitionFromDedicatedConfigServer",
-        "transitionToDedicatedConfigServer",
-    }
-)
-_NOT_IDEMPOTENT: Final = frozenset({"_shardsvrMoveRange"})
-"""The sender of these commands checks the outcome before it retries."""
+        return "autocommit" not in body or command.in_transaction is InTransaction.ENDS
+    return command.resend is Resend.ALWAYS and not command.stores_result(body)
 
 
 def is_idempotent(command: Document) -> bool:
     """Return whether a sharding or internal command can safely run twice in succession."""
-    name = next(iter(command), "")
-    return name in _IDEMPOTENT or (
-        name.startswith(("_configsvr", "_shardsvr")) and name not in _NOT_IDEMPOTENT
-    )
+    return declaration_of(command).resend is Resend.IDEMPOTENT

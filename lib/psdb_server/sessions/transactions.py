@@ -11,56 +11,18 @@ from typing import TYPE_CHECKING, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_server.declarations.model import Declaration, InTransaction, Kind
+from psdb_server.declarations.table import names_where
 
 if TYPE_CHECKING:
     from psdb_server.arguments.generic_values import Generic
 
-ENDING: Final = frozenset(
-    {
-        "_shardsvrDecideTransaction",
-        "_shardsvrPrepareTransaction",
-        "abortTransaction",
-        "commitTransaction",
-        "coordinateCommitTransaction",
-    }
-)
+ENDING: Final = names_where(lambda row: row.in_transaction is InTransaction.ENDS)
 """The commands that end a transaction, including the internal ones."""
-ALLOWED: Final = ENDING | {
-    "_shardsvrFindForWrite",
-    "aggregate",
-    "bulkWrite",
-    "create",
-    "createIndexes",
-    "delete",
-    "distinct",
-    "find",
-    "findAndModify",
-    "getMore",
-    "insert",
-    "killCursors",
-    "update",
-}
-"""The commands that may run in a transaction."""
-_WITHOUT_SESSION: Final = frozenset(
-    {
-        "buildInfo",
-        "configureFailPoint",
-        "connectionStatus",
-        "hello",
-        "isMaster",
-        "listCommands",
-        "ping",
-    }
-)
-_NOT_FIRST: Final = {
-    "abortTransaction": "Cannot start a transaction with an abort",
-    "commitTransaction": "Cannot start a transaction with a commit",
-    "killCursors": "Cannot run killCursors as the first operation in a multi-document transaction.",
-}
 _LEVELS: Final = (None, "local", "majority", "snapshot")
 
 
-def check_statement(generic: Generic, name: str, body: Document) -> None:
+def check_statement(generic: Generic, command: Declaration, body: Document) -> None:
     """Validate a command's transaction arguments, and check that it may run in a transaction.
 
     Raises:
@@ -71,19 +33,20 @@ def check_statement(generic: Generic, name: str, body: Document) -> None:
         raise _invalid("'autocommit' field requires a transaction number to also be specified")
     if generic.autocommit is None:
         raise _invalid("'startTransaction' field requires 'autocommit' field to also be specified")
-    if name not in ALLOWED:
-        raise not_supported(_refusal(name))
-    _check_namespace(name, body)
-    if generic.start_transaction and name in _NOT_FIRST:
-        raise not_supported(_NOT_FIRST[name])
-    if generic.read_concern and name not in ENDING:  # see `check_read_concern`
+    is_statement = command.in_transaction is InTransaction.STATEMENT
+    if not is_statement and command.in_transaction is not InTransaction.ENDS:
+        raise not_supported(_refusal(command))
+    _check_namespace(command, body)
+    if generic.start_transaction and command.start_refusal:
+        raise not_supported(command.start_refusal)
+    if generic.read_concern and is_statement:  # see `check_read_concern`
         check_read_concern(generic)
         if generic.read_concern.get("level") not in _LEVELS:
             raise _invalid(
                 "The readConcern level must be either 'local' (default), 'majority' or 'snapshot' "
                 "in order to run in a transaction"
             )
-    if generic.write_concern and name not in ENDING:
+    if generic.write_concern and is_statement:
         raise _invalid("writeConcern is not allowed within a multi-statement transaction")
 
 
@@ -110,11 +73,11 @@ def not_supported(message: str) -> MongoError:
     return MongoError(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message)
 
 
-def _refusal(name: str) -> str:
-    if name in _WITHOUT_SESSION:
+def _refusal(command: Declaration) -> str:
+    if command.in_transaction is InTransaction.SESSIONLESS:
         return "This command is not supported in transactions"
-    refusal = f"Cannot run '{name}' in a multi-document transaction."
-    if name == "count":
+    refusal = f"Cannot run '{command.name}' in a multi-document transaction."
+    if command.name == "count":
         refusal += (
             " Please see http://dochub.mongodb.org/core/transaction-count for a recommended "
             "alternative."
@@ -122,17 +85,14 @@ def _refusal(name: str) -> str:
     return refusal
 
 
-def _check_namespace(name: str, body: Document) -> None:
+def _check_namespace(command: Declaration, body: Document) -> None:
     """Reject access to internal databases and system collections."""
     db, target = body.get("$db"), next(iter(body.values()))
     if db == "config":
         raise not_supported("Cannot run command against the config database in a transaction.")
     if db == "local":
         raise not_supported("Cannot run command against the 'local' database in a transaction.")
-    if target == "system.profile" or (target == "system.views" and name not in WRITES):
+    if target == "system.profile" or (target == "system.views" and command.kind is not Kind.WRITE):
         raise not_supported(
             f"Cannot run command against the '{db}.{target}' collection in a transaction."
         )
-
-
-WRITES: Final = frozenset({"delete", "findAndModify", "insert", "update"})

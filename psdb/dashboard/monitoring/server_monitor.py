@@ -37,7 +37,9 @@ from psdb.dashboard.monitoring.timeline import ServerHistory
 from psdb.tools import balancing, topology
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
+from psdb_server.declarations.table import declared
 from psdb_server.diagnostics import findings
+from psdb_server.diagnostics.counters import COUNTED_SEPARATELY
 
 SLOW_KEPT: Final = 200
 _CONNECT_MS: Final = 1500
@@ -46,15 +48,7 @@ _ACCESS_CHECK_EVERY: Final = 10
 _LOG_EVERY: Final = 5
 """Reading the log is the most expensive step, so an idle server's is read every fifth poll."""
 KINDS: Final = ("insert", "query", "update", "delete", "getmore")
-_COUNTED: Final = MONITORING_COMMANDS | {
-    "aggregate",
-    "bulkWrite",
-    "delete",
-    "find",
-    "getMore",
-    "insert",
-    "update",
-}
+_COUNTED: Final = MONITORING_COMMANDS | COUNTED_SEPARATELY
 _SLOW_QUERY_ID: Final = '"id":51803,'
 
 
@@ -72,7 +66,7 @@ class OwnReadCounter(CommandListener):
         """Do nothing: the duration is known only when the command ends."""
 
     def succeeded(self, event: CommandSucceededEvent | CommandFailedEvent) -> None:
-        if event.command_name in ("aggregate", "find", "getMore"):
+        if event.command_name in COUNTED_SEPARATELY and declared(event.command_name).is_query:
             host, port = event.connection_id
             counts = self._counts.setdefault(f"{host}:{port}", Counter())
             counts.update(

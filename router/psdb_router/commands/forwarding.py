@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
 from typing import Any, Final, TypeAlias
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -32,6 +32,7 @@ from psdb_router.commands.routed.writes import (
 )
 from psdb_router.server import Router
 from psdb_router.writes.statements import Result
+from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.peers.messages import NOT_OK, STATEMENT_FIELDS
 from psdb_wire.channel import error_of
@@ -65,11 +66,8 @@ async def forward(request: Request[Router]) -> Any:
     return reply
 
 
-class Route(Command, frozen=True):
+class Route(Command, frozen=True, kw_only=True):
     """A command table row for a command that shards run.
-
-    Its generic-argument properties must equal those of the shard's row, because a shard in this
-    process does not check the generic arguments again.
 
     Attributes:
         custom: A handler that runs first; it returns NotImplemented to fall back to forwarding.
@@ -98,6 +96,11 @@ class Route(Command, frozen=True):
     def batch_write(self) -> bool:
         """Whether it is an insert, update or delete, whose statements are retried singly."""
         return self.name in STATEMENT_FIELDS
+
+
+def route_for(name: str, **routing: Any) -> Route:
+    """Return the table entry that forwards a declared command."""
+    return Route(**asdict(DECLARATIONS[name]), **routing)
 
 
 async def _answer(request: Request[Router], route: Route, number: int = 1) -> Any:

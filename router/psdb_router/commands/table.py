@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from psdb_server.commands.table import COMMON, UNSUPPORTED
+from psdb_server.commands.table import COMMON
+from psdb_server.declarations.model import Role
 from psdb_server.dispatch.command import Command
-from psdb_server.dispatch.command_table import CommandTable, modules
+from psdb_server.dispatch.command_table import CommandTable, modules, unimplemented
 
 _PACKAGE: Final = "psdb_router.commands"
-_SHARD_ONLY: Final = ("cleanupOrphaned", "replSet", "shardingState")
-"""As in MongoDB, commands with these prefixes do not exist on a router."""
 
 
 def _connections() -> Iterable[Command]:
@@ -33,8 +32,4 @@ _OTHERS: Final = modules(
 )
 
 
-def _unsupported() -> Iterable[Command]:
-    return (row for row in UNSUPPORTED if not row.name.startswith(_SHARD_ONLY))
-
-
-ROUTER_COMMANDS: Final = CommandTable(_connections, _FORWARDED, _OTHERS, _unsupported)
+ROUTER_COMMANDS: Final = CommandTable(_connections, _FORWARDED, _OTHERS, unimplemented(Role.ROUTER))

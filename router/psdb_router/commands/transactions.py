@@ -26,8 +26,7 @@ from psdb_router.transactions.sessions import (
     code_of,
     unknown,
 )
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Request
+from psdb_server.dispatch.command import Request, bind
 from psdb_server.peers.messages import without_times
 
 
@@ -147,23 +146,4 @@ async def _recover_on_engine(request: Request[Router], versions: Document) -> Do
     return without_times(await transaction.recover())
 
 
-COMMANDS = (
-    Command(
-        "abortTransaction",
-        abort,
-        (Field("recoveryToken", "object"),),
-        admin_only=True,
-        write_concern=True,
-        api_v1=True,
-        help="Abort a transaction.",
-    ),
-    Command(
-        "commitTransaction",
-        commit,
-        (Field("recoveryToken", "object"),),
-        admin_only=True,
-        write_concern=True,
-        api_v1=True,
-        help="Commit a transaction.",
-    ),
-)
+COMMANDS = (bind("abortTransaction", abort), bind("commitTransaction", commit))

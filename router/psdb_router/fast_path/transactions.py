@@ -9,9 +9,9 @@ from psdb_router.transactions.sessions import (
     RoutedTransactions,
     with_recovery_token,
 )
+from psdb_server.declarations.table import WRITES
 from psdb_server.dispatch.templates import Answer, FastPath, RequestTemplate
 from psdb_server.peers.shards import LocalShard
-from psdb_server.sessions.transactions import WRITES
 from psdb_wire.connection import Connection
 
 

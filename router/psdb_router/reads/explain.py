@@ -5,10 +5,9 @@ from __future__ import annotations
 from psdb_base.documents.values import Document
 from psdb_base.limits import MONGODB_VERSION
 from psdb_server.arguments.numbers import sum_of, with_whole
+from psdb_server.peers.messages import STATEMENT_FIELDS
 
 _TIMES = ("$clusterTime", "operationTime", "ok")
-
-_WRITES = ("delete", "update")
 
 
 def single_shard_explain(document: Document, shard: str, host: str) -> Document:
@@ -21,7 +20,9 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
         }
     server = document.get("serverInfo", {})
     stage = (
-        "SHARD_WRITE" if next(iter(document.get("command", ())), "") in _WRITES else "SINGLE_SHARD"
+        "SHARD_WRITE"
+        if next(iter(document.get("command", ())), "") in STATEMENT_FIELDS
+        else "SINGLE_SHARD"
     )
     result: Document = {
         "explainVersion": document.get("explainVersion", "1"),
@@ -103,7 +104,7 @@ def merged(
     """
     many = len(parts) > 1
     stage = "SINGLE_SHARD"
-    if next(iter(command)) in _WRITES:
+    if next(iter(command)) in STATEMENT_FIELDS:
         stage = "SHARD_WRITE"
     elif many:
         stage = "SHARD_MERGE_SORT" if command.get("sort") else "SHARD_MERGE"

@@ -24,6 +24,8 @@ from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
 from psdb_router.housekeeping import Housekeeping
 from psdb_router.transactions.history import ShardHistory
+from psdb_server.declarations.model import Kind
+from psdb_server.declarations.table import names_where
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.peers.messages import is_error
 from psdb_server.peers.shards import Shard
@@ -240,9 +242,7 @@ class RoutedTransaction:
         return writers
 
 
-_WRITING: Final = frozenset(
-    {"bulkWrite", "create", "createIndexes", "delete", "findAndModify", "insert", "update"}
-)
+_WRITING: Final = names_where(lambda row: row.kind in (Kind.WRITE, Kind.DDL))
 _NOT_BEGUN: Final = STALE_CODES | {
     int(Code.INCOMPLETE_TRANSACTION_HISTORY),
     int(Code.SNAPSHOT_TOO_OLD),

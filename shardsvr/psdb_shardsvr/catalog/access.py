@@ -16,9 +16,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.auth.grants import Access
+from psdb_server.declarations.model import Kind
+from psdb_server.declarations.table import WRITES, declared
 from psdb_server.dispatch.operations import Operation
 from psdb_server.parameters import Parameters
-from psdb_server.sessions.transactions import WRITES
 from psdb_shardsvr.catalog.collections import (
     VIEWS,
     check_writable_name,
@@ -26,7 +27,7 @@ from psdb_shardsvr.catalog.collections import (
     private_collection,
 )
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.catalog.system_views import READERS, system_views
+from psdb_shardsvr.catalog.system_views import system_views
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
@@ -104,11 +105,12 @@ class CollectionAccess:
     def get(self, op: Operation, db: str, name: str) -> Collection | None:
         """Return the collection that a name refers to for an operation, or None."""
         found = self.latest(op, db, name)
-        if name == VIEWS and op.name in READERS:
+        # To the commands that would change it, `system.views` does not exist.
+        if name == VIEWS and declared(op.name).kind is Kind.READ:
             return system_views(db, self._storage.collections(db))
         if op.snapshot is None:
             return found
-        if op.name in WRITES or op.name == "bulkWrite":
+        if op.name in WRITES:
             return self._to_write(op, db, name)
         if found is not None and found.is_capped and op.snapshot.reads_at_time:
             if Restriction.CAPPED_SNAPSHOT.applies(version := self._parameters.version):

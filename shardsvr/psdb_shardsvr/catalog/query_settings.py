@@ -19,7 +19,6 @@ from psdb_shardsvr.catalog.settings import PARAMETERS, Settings
 from psdb_shardsvr.planning.query import QuerySettingsHint
 
 QUERY_SETTINGS: Final = (PARAMETERS, "querySettings")
-KINDS: Final = ("aggregate", "distinct", "find")
 INTERNAL_DATABASES: Final = ("admin", "config", "local")
 
 NEVER_REJECTED: Final = frozenset(

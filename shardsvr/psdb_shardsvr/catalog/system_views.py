@@ -14,10 +14,6 @@ from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collect
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 
-READERS: Final = frozenset(
-    {"aggregate", "collStats", "count", "distinct", "explain", "find", "getMore", "listIndexes"}
-)
-"""The commands that see the collection. To those that would change it, it does not exist."""
 _UNPACKED_OPTIONS: Final = ("timeField", "metaField", "bucketMaxSpanSeconds")
 
 

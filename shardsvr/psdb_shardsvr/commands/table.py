@@ -5,24 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from psdb_server.commands.table import COMMON, UNSUPPORTED
+from psdb_server.commands.table import COMMON
+from psdb_server.declarations.model import Role
 from psdb_server.dispatch.command import Command
-from psdb_server.dispatch.command_table import CommandTable, modules
+from psdb_server.dispatch.command_table import CommandTable, modules, unimplemented
 
 _PACKAGE: Final = "psdb_shardsvr.commands"
-_ROUTER_ONLY: Final = frozenset({
-    "abortMoveCollection", "abortReshardCollection", "abortRewriteCollection",
-    "abortUnshardCollection", "addShardToZone", "balancerCollectionStatus", "balancerStart",
-    "balancerStatus", "balancerStop", "checkMetadataConsistency", "cleanupReshardCollection",
-    "clearJumboFlag", "commitReshardCollection", "commitShardRemoval",
-    "configureCollectionBalancing", "enableSharding", "mergeAllChunksOnShard", "mergeChunks",
-    "moveChunk", "moveCollection", "movePrimary", "moveRange", "refineCollectionShardKey",
-    "removeShard", "removeShardFromZone", "reshardCollection", "rewriteCollection",
-    "setAllowMigrations", "shardCollection", "shardDrainingStatus", "split", "startShardDraining",
-    "stopShardDraining", "transitionFromDedicatedConfigServer", "transitionToDedicatedConfigServer",
-    "unshardCollection", "updateZoneKeyRange",
-})  # fmt: skip
-"""Router-only commands, which are unknown to a member, as in MongoDB."""
 
 
 def _connections() -> Iterable[Command]:
@@ -72,10 +60,6 @@ _OTHERS: Final = modules(
 )
 
 
-def _unsupported() -> Iterable[Command]:
-    return (row for row in UNSUPPORTED if row.name not in _ROUTER_ONLY)
-
-
 MEMBER_COMMANDS: Final = CommandTable(
-    _connections, _INSERTS, _WRITES, _QUERIES, _DEFINITIONS, _OTHERS, _unsupported
+    _connections, _INSERTS, _WRITES, _QUERIES, _DEFINITIONS, _OTHERS, unimplemented(Role.SHARD)
 )

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.namespaces import BUCKETS, check_collection_name
 from psdb_server.dispatch.command import Request
@@ -11,27 +9,20 @@ from psdb_shardsvr.catalog.collections import VIEWS, check_writable_name, not_on
 from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 
-_UUID_PER_STATEMENT: Final = frozenset({"delete", "insert", "update"})
-"""Commands that report a `collectionUUID` mismatch as a write error per statement."""
-
-_LEGAL_NAMES_ONLY: Final = frozenset(
-    {"count", "delete", "distinct", "find", "findAndModify", "update"}
-)
-"""Commands that reject a name containing `$`. The others treat the collection as missing."""
-
 
 def name_of(request: Request[Member]) -> str:
     """Return the validated collection name from the command's first field."""
     name = check_collection_name(request.db, request.target)
     if name.startswith(BUCKETS):
         _check_buckets(request, name)
-    if "$" in name and request.command.name in _LEGAL_NAMES_ONLY:
+    if "$" in name and request.command.rejects_dollar:
         raise MongoError(
             Code.INVALID_NAMESPACE, f"Invalid collection name specified '{request.db}.{name}'"
         )
     if name == VIEWS and request.command.retryable:
         check_writable_name(request.db, name)
-    if "collectionUUID" in request.args and request.command.name not in _UUID_PER_STATEMENT:
+    # A batch reports a mismatch as a write error of each statement.
+    if "collectionUUID" in request.args and not request.command.statements:
         request.node.collections.check_uuid(
             request.op, request.db, name, request.args.get("collectionUUID")
         )

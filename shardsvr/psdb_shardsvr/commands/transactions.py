@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import hosted
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.sessions.transactions import check_read_concern
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
@@ -118,48 +117,9 @@ async def decide(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "_shardsvrDecideTransaction",
-        decide,
-        (Field("commitTimestamp", "timestamp"),),
-        admin_only=True,
-        writes=True,
-        help="Internal: commit or abort a prepared transaction.",
-    ),
-    Command(
-        "_shardsvrPrepareTransaction",
-        prepare,
-        admin_only=True,
-        writes=True,
-        help="Internal: vote on the commit of a transaction.",
-    ),
-    Command(
-        "abortTransaction",
-        abort,
-        (Field("recoveryToken", "object"),),
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        help="Abort a transaction.",
-    ),
-    Command(
-        "commitTransaction",
-        commit,
-        (Field("recoveryToken", "object"),),
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        help="Commit a transaction.",
-    ),
-    Command(
-        "coordinateCommitTransaction",
-        coordinate,
-        (Field("participants", "objects"),),
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Internal: commit a transaction that has written to several shards.",
-    ),
+    bind("_shardsvrDecideTransaction", decide),
+    bind("_shardsvrPrepareTransaction", prepare),
+    bind("abortTransaction", abort),
+    bind("commitTransaction", commit),
+    bind("coordinateCommitTransaction", coordinate),
 )

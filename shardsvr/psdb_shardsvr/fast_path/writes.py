@@ -12,8 +12,8 @@ from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.scheduling.pausing import LARGE_BYTES, TooLongError, pausable, within_slice
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import FieldSet
-from psdb_server.arguments.shared_commands import SHARED_COMMANDS
 from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT
+from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import MODIFY_FIELDS, RequestTemplate
@@ -38,7 +38,7 @@ _ONE_MODIFIED: Final = document_elements(MODIFIED)
 _NOTHING: Final[Document] = {"n": 0}
 _FIND_AND_MODIFY: Final = FieldSet(
     "findAndModify",
-    tuple(row for row in SHARED_COMMANDS["findAndModify"].fields if row.name in MODIFY_FIELDS),
+    tuple(row for row in DECLARATIONS["findAndModify"].fields if row.name in MODIFY_FIELDS),
 )
 _USER_ROLES: Final = b"$$USER_ROLES"
 """The operation of a template has no roles."""

@@ -16,7 +16,7 @@ def account(counters: Counters, collection: Collection | None, op: Operation, mi
     counters.keys += keys
     counters.docs += docs
     # Monitoring tools watch sorts and scans for missing indexes.
-    if op.execution is not None and op.name not in ("explain", "getMore"):
+    if op.execution is not None and op.origin is None and op.name != "explain":
         stages = op.execution.node.stages()
         counters.sorts += "SORT" in stages
         counters.collection_scans += "COLLSCAN" in stages

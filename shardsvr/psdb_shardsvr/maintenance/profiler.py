@@ -18,6 +18,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_server.auth.secrets import without_secrets
+from psdb_server.declarations.table import WRITES, declared
 from psdb_server.dispatch.operations import Operation, Statement
 from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
@@ -34,14 +35,6 @@ SIZE_BYTES: Final = 1024 * 1024
 _INTERNAL: Final = frozenset({"admin", "config", "local"})
 _ENTRY_BYTES_MAX: Final = 64 * 1024
 """The command of a larger entry is truncated, so that one entry cannot evict all the others."""
-_WRITES: Final = frozenset({"delete", "findAndModify", "insert", "update"})
-_KINDS: Final = {
-    "delete": "remove",
-    "find": "query",
-    "getMore": "getmore",
-    "insert": "insert",
-    "update": "update",
-}
 
 
 class Level(Struct):
@@ -132,7 +125,7 @@ class ProfileWriter:
         level = self._profiler.level(op.db)
         if not level.level or op.name == "profile":
             return
-        if op.ns == f"{op.db}.{PROFILE}" and op.name in _WRITES:
+        if op.ns == f"{op.db}.{PROFILE}" and op.name in WRITES:
             return  # a rejected write to the profile collection itself
         if level.filter is None:
             if level.level == 1 and micros < slow_ms * 1000:
@@ -182,11 +175,6 @@ class ProfileWriter:
             )
 
 
-def op_kind(name: str) -> str:
-    """Return an entry's `op` field for a command name."""
-    return _KINDS.get(name, "command")
-
-
 def entries_of(
     now_ms: int, op: Operation, micros: int, raw: memoryview | None, error: BaseException | None
 ) -> list[Document]:
@@ -195,7 +183,7 @@ def entries_of(
     if op.statements:
         return [_statement(op, statement, raw) | tail for statement in op.statements]
     entry: Document = {
-        "op": op_kind(op.name),
+        "op": declared(op.name).op,
         "ns": op.ns if "." in op.ns else f"{op.ns}.$cmd",
         "command": _shown(op),
     }
@@ -307,7 +295,7 @@ def _statement(op: Operation, statement: Statement, raw: memoryview | None) -> D
     if "comment" in op.command:
         command["comment"] = op.command["comment"]
     entry: Document = {
-        "op": op_kind(op.name),
+        "op": declared(op.name).op,
         "ns": op.ns,
         "command": command,
         "keysExamined": statement.keys,

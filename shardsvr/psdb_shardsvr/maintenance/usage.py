@@ -13,16 +13,18 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_server.arguments.numbers import shortest
-from psdb_server.diagnostics.counters import WRITES, kind_of
+from psdb_server.declarations.table import WRITES, declared
+from psdb_server.diagnostics.counters import kind_of
 
-_TOP: Final = ("queries", "getmore", "insert", "update", "remove", "commands")
-_TOP_FIELD: Final = {
-    "delete": "remove",
-    "find": "queries",
-    "getMore": "getmore",
+_TOP: Final = {
+    "query": "queries",
+    "getmore": "getmore",
     "insert": "insert",
     "update": "update",
+    "remove": "remove",
+    "command": "commands",
 }
+"""The field of `top` for each type of operation."""
 _HALVED_FROM: Final = 2048
 _FRESH_MAX: Final = 64
 
@@ -69,10 +71,10 @@ class Usage:
     def top(self) -> Document:
         """Return the namespace's entry for `top`."""
         self._aggregate()
-        rows = {name: [0, 0] for name in ("total", "readLock", "writeLock", *_TOP)}
+        rows = {name: [0, 0] for name in ("total", "readLock", "writeLock", *_TOP.values())}
         for command, (count, micros) in self._totals.items():
             lock = "writeLock" if command in WRITES else "readLock"
-            for name in ("total", lock, _TOP_FIELD.get(command, "commands")):
+            for name in ("total", lock, _TOP[declared(command).op]):
                 rows[name][0] += micros
                 rows[name][1] += count
         return {

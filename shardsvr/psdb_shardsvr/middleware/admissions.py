@@ -12,7 +12,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
 from psdb_server.auth.grants import BYPASS_MAX_TIME
 from psdb_server.auth.resources import Privilege
-from psdb_server.diagnostics.counters import READS, WRITES
+from psdb_server.declarations.table import WRITES, names_where
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, Settings, default_concern
@@ -33,7 +33,7 @@ _SORT_MEMORY_BYTES_MIN: Final = 1024 * 1024
 """Far above what a lookup sorts. With a lower limit, a planned sort might spill or fail."""
 _LOOKUP_MICROS_MAX: Final = 4_000
 """A generous bound on the duration of a lookup."""
-_LOOKING_UP: Final = READS | WRITES | {"_shardsvrFindForWrite"}
+_LOOKING_UP: Final = names_where(lambda row: row.is_query) | WRITES | {"_shardsvrFindForWrite"}
 
 
 class Admissions:

@@ -20,6 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.auth.accounts import Account
 from psdb_server.auth.resources import CLUSTER, Resource, allows
+from psdb_server.declarations.model import Direct
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.replies import write_error
@@ -27,23 +28,6 @@ from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 
-_DDL: Final = frozenset(
-    {
-        "cloneCollectionAsCapped", "collMod", "convertToCapped", "create", "createIndexes",
-        "deleteIndexes", "drop", "dropDatabase", "dropIndexes", "reIndex", "renameCollection",
-    }
-)  # fmt: skip
-_GLOBAL_DDL: Final = frozenset({"applyOps", "setUserWriteBlockMode"})
-_ON_DATA: Final = frozenset(
-    {
-        "aggregate", "analyzeShardKey", "bulkWrite", "cleanupOrphaned", "collStats", "count",
-        "dataSize", "dbStats", "delete", "distinct", "explain", "filemd5", "find", "findAndModify",
-        "getShardVersion", "insert", "listCollections", "listDatabases", "listIndexes", "mapReduce",
-        "planCacheClear", "planCacheClearFilters", "planCacheListFilters", "planCacheSetFilter",
-        "setIndexCommitQuorum", "splitVector", "update", "validate", "validateDBMetadata",
-    }
-)  # fmt: skip
-RESTRICTED: Final = _DDL | _GLOBAL_DDL | _ON_DATA
 _CATALOG: Final = frozenset(
     {
         "changelog", "chunks", "collections", "databases", "mongos", "shards", "system.sessions",
@@ -80,8 +64,9 @@ class DirectAccess:
 
     async def _run_if_allowed(self, run: Run, request: Request) -> Reply:
         name, reply = request.command.name, None
-        is_ddl = name not in _ON_DATA or not self._identity.has_had_two_shards
-        if is_ddl and name in _ON_DATA:
+        on_data = request.command.direct is Direct.DATA
+        is_ddl = not on_data or not self._identity.has_had_two_shards
+        if is_ddl and on_data:
             targets = self._created_implicitly(request)
         elif name == "listDatabases":  # it opens only those databases whose sizes it reports
             reply = await run(request)
@@ -103,7 +88,7 @@ class DirectAccess:
     def _targets(self, request: Request) -> list[Resource]:
         """Return the databases and collections that authorization has found a command to open."""
         name, grants = request.command.name, request.op.grants
-        if name in _GLOBAL_DDL or grants is None:
+        if request.command.direct is Direct.REFUSED or grants is None:
             return [("", "")]
         if name == "validateDBMetadata" and "db" not in request.args:
             return [(db, "") for db in self._storage.engine.databases()]
@@ -130,16 +115,16 @@ def _is_shared(resource: Resource) -> bool:
 
 def _refuse(request: Request, ns: str, *, is_ddl: bool) -> Reply:
     """Raise the error, or return it for the commands that fail statement by statement."""
-    name = request.command.name
+    command = request.command
     reason = f"DDL operations are not allowed via direct shard connection. {_ADVICE}"
     if not is_ddl:
         reason = (
             "You are connecting to a sharded cluster improperly by connecting directly to a shard. "
-            f"{_ADVICE} Command: {name},"
+            f"{_ADVICE} Command: {command.name},"
         )
     error = MongoError(Code.UNAUTHORIZED, f"{reason} Namespace: {ns}")
-    if name not in ("delete", "update") or request.generic.autocommit is not None:
+    if not (command.statements and command.query_fields) or request.generic.autocommit is not None:
         raise error
-    count = 1 if request.args.get("ordered", True) else len(request.args[f"{name}s"])
+    count = 1 if request.args.get("ordered", True) else len(request.args[command.statements])
     errors = [write_error(index, error) for index in range(count)]
-    return {"n": 0, "writeErrors": errors, **({"nModified": 0} if name == "update" else {})}
+    return {"n": 0, "writeErrors": errors, **(command.empty_reply or {})}

@@ -28,15 +28,13 @@ from psdb_store.log.hard_state import LOCAL_LOG_END
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
-_USE_FILES: Final = ("compact", "validate")
-"""Commands that do not write, but work on the files of their collection's engine."""
 _LOG_BYTES: Final = 1024 * 1024
 """Log that is kept after a checkpoint. Nothing reads it."""
 
 
 def uses_engine(command: Command) -> bool:
     """Return whether a command must run on the engine that holds its collection."""
-    return command.writes or command.name in _USE_FILES
+    return command.writes or command.uses_files
 
 
 def _namespaces(request: Request) -> list[Any]:

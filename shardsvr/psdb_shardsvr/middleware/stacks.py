@@ -6,12 +6,12 @@ write concern.
 
 from __future__ import annotations
 
-from psdb_server.arguments.generic import WITH_RAW_DATA
+from psdb_server.declarations.model import Direct
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.middleware import Admission, AdmissionCheck, Middleware
 from psdb_server.sessions.transactions import ENDING
 from psdb_shardsvr.middleware.admissions import Admissions
-from psdb_shardsvr.middleware.direct_access import RESTRICTED, DirectAccess
+from psdb_shardsvr.middleware.direct_access import DirectAccess
 from psdb_shardsvr.middleware.local_database import LocalDatabase, uses_engine
 from psdb_shardsvr.middleware.no_op import (
     DeclaredAdmission,
@@ -41,7 +41,7 @@ def _reads_at_levels(command: Command) -> bool:
 
 
 def _takes_raw_data(command: Command) -> bool:
-    return command.name in WITH_RAW_DATA
+    return command.raw_data
 
 
 def _commits(command: Command) -> bool:
@@ -81,7 +81,7 @@ def _direct_steps(direct: DirectAccess | None) -> tuple[Middleware, ...]:
     step = DeclaredMiddleware(
         "direct access",
         direct.restricted,
-        lambda command: command.name in RESTRICTED,
+        lambda command: command.direct is not Direct.ALLOWED,
         no_op=NoOp(per_epoch=direct.allows),
     )
     return (step,)

@@ -14,12 +14,13 @@ from collections.abc import Awaitable
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import AdmissionCheck, Run
 from psdb_server.dispatch.replies import write_error
 from psdb_server.dispatch.templates import RequestTemplate
-from psdb_server.sessions.transactions import WRITES, not_supported
+from psdb_server.sessions.transactions import not_supported
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.role import ReplicationRole
@@ -138,7 +139,7 @@ class StatementSteps:
             )
             try:
                 await decided(self._storage.engine, request, transaction.work.view.at)
-                refusal = self._refusal(request) if request.command.name in WRITES else None
+                refusal = self._refusal(request) if request.command.kind is Kind.WRITE else None
                 if refusal is not None:
                     transaction.work.end()
                     return _refuse(request, refusal, is_routed=transaction.is_routed)
@@ -164,6 +165,8 @@ class StatementSteps:
     def _refusal(self, request: Request) -> MongoError | None:
         """Return the error for a write to a collection that transactions may not write."""
         db, name = request.db, request.target
+        if type(name) is not str:
+            return None
         if name.startswith("system."):
             return MongoError(
                 50791, f"Cannot write to system collection {db}.{name} within a transaction."

@@ -68,7 +68,7 @@ class WriteLayers:
             with LoggedCommand(_routed_name(request)):
                 reply: Reply = await run(request)
             op, engine = request.op, self._storage.engine
-            if request.command.name in replicated_writes.CATALOG_COMMANDS:
+            if request.command.commits_itself:
                 op.write_time = engine.catalog_time
             elif op.write_time is None or not request.command.retryable:
                 op.write_time = engine.state.last_at

@@ -30,6 +30,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
+from psdb_server.declarations.table import declared
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Kind, Phase, PrimaryOnlyService
 from psdb_shardsvr.core.storage import Storage
@@ -55,7 +56,6 @@ _RETRY_SECONDS: Final = 0.5
 _WRITERS_SECONDS: Final = 5.0
 """How long the critical section waits for running multi-document writes."""
 _ALTERATION_POLLS: Final = 100
-_ALTERING: Final = frozenset({"collMod", "createIndexes", "deleteIndexes", "dropIndexes"})
 
 
 _SessionRow: TypeAlias = tuple[SessionId, int, list[Run]]
@@ -353,7 +353,7 @@ class MigrationSource(SectionHolder):
         running = self.service.operations.running
         for _ in range(_ALTERATION_POLLS):
             if not part.collection.building and not any(
-                op.name in _ALTERING and op.ns == self.ns for op in running.values()
+                declared(op.name).delays_migration and op.ns == self.ns for op in running.values()
             ):
                 return
             await asyncio.sleep(_WRITERS_SECONDS / _ALTERATION_POLLS)

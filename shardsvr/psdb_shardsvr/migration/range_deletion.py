@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_server.declarations.table import names_where
 from psdb_server.dispatch.operations import Operations
 from psdb_server.parameters import Parameters
 from psdb_server.sessions.cursors import Cursors
@@ -30,24 +31,7 @@ from psdb_shardsvr.sharding.shard_filter import DELETED_MAX
 if TYPE_CHECKING:
     from psdb_store.records.collection import Collection
 
-_NON_READERS: Final = frozenset(
-    {
-        "_shardsvrMoveRange",
-        "_shardsvrReceiveStart",
-        "cleanupOrphaned",
-        "hello",
-        "isMaster",
-        "ismaster",
-        "moveChunk",
-        "moveCollection",
-        "movePrimary",
-        "moveRange",
-        "refineCollectionShardKey",
-        "reshardCollection",
-        "rewriteCollection",
-        "unshardCollection",
-    }
-)
+_NON_READERS: Final = names_where(lambda row: row.awaits_range_deletion or row.is_hello)
 """Commands that deletion does not wait for, as they may wait for it or for a topology change."""
 _DELETE_DOCUMENTS: Final = 512
 _BATCH_DOCUMENTS_DEFAULT: Final = 2**31 - 1

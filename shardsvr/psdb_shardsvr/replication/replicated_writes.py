@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_server.declarations.table import declared
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.operations import Operation
@@ -33,21 +34,6 @@ from psdb_shardsvr.replication.write_replies import answer, on_one_member, with_
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
-
-CATALOG_COMMANDS: Final = frozenset(
-    {
-        "collMod",
-        "create",
-        "createIndexes",
-        "drop",
-        "dropDatabase",
-        "dropIndexes",
-        "renameCollection",
-    }
-)
-"""They wait for their own commit, and read nothing that is newer than the last catalog change."""
-_MAY_BE_STALE: Final = frozenset({"_configsvrGetDatabase", "_configsvrGetRouting"})
-"""Routing lookups may return stale data, because shards reject requests with stale versions."""
 
 
 class CommitWait(Struct):
@@ -116,7 +102,7 @@ async def execute(
             reply = await run(request)
         else:
             wait.limit = limit
-            is_ddl = request.command.name in CATALOG_COMMANDS
+            is_ddl = request.command.commits_itself
             reply = await limit.run(replica_set.tasks, run(request), is_ddl=is_ddl)
     except MongoError as error:
         failed = error
@@ -127,7 +113,7 @@ async def execute(
         is_waiting = (
             replica_set is not None and storage.engine.commit_index < storage.engine.log_end
         )
-        if request.name not in _DEFERRED or not is_waiting:
+        if request.command.empty_reply is None or not is_waiting:
             raise
         cause = request.op.cause_of(canceled)
         return with_failure(_nothing_done(request), concerns.interrupted(concern, cause))
@@ -140,7 +126,7 @@ async def execute(
 
 def is_final(name: str) -> bool:
     """Return whether the sender treats this command's reply as authoritative."""
-    return name in ENDING or (name.startswith("_") and name not in _MAY_BE_STALE)
+    return name in ENDING or (name.startswith("_") and not declared(name).may_be_stale)
 
 
 async def _confirm_leadership(
@@ -182,7 +168,7 @@ def _nothing_done(request: Request) -> Document:
     if name == "aggregate":
         target = request.target if type(request.target) is str else "$cmd.aggregate"
         return {"cursor": _empty_cursor(f"{request.db}.{target}")}
-    return {key: copy(value) for key, value in _NOTHING_DONE.get(name, {}).items()}
+    return {key: copy(value) for key, value in (request.command.empty_reply or {}).items()}
 
 
 def _empty_cursor(ns: str) -> Document:
@@ -190,16 +176,6 @@ def _empty_cursor(ns: str) -> Document:
 
 
 _BULK_COUNTS: Final = ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted")
-_NOTHING_DONE: Final[dict[str, Document]] = {
-    "insert": {"n": 0},
-    "update": {"n": 0, "nModified": 0},
-    "delete": {"n": 0},
-    "findAndModify": {"lastErrorObject": {"n": 0, "updatedExisting": False}, "value": None},
-}
-_DEFERRED: Final = frozenset(
-    {*_NOTHING_DONE, "collMod", "create", "createIndexes", "drop", "dropIndexes"}
-)
-"""Commands that MongoDB runs before it waits for replication, but that here may wait midway."""
 
 
 def _with_both(error: MongoError, failure: Document) -> MongoError:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, code_name
 from psdb_server.arguments.fields import is_number
@@ -22,21 +20,14 @@ def with_failure(reply: Reply, failure: Document | None) -> Reply:
     return reply
 
 
-_UNACKNOWLEDGED: Final[dict[str, Document]] = {
-    "delete": {"n": 0},
-    "insert": {"n": 0},
-    "update": {"n": 0, "nModified": 0},
-}
-
-
 def answer(request: Request, reply: Reply, concern: Document) -> Reply:
     """Return a write's reply, omitting the counts and errors for `w: 0`."""
-    name = request.command.name
-    if concern.get("w") != 0 or name not in _UNACKNOWLEDGED:
+    command = request.command
+    if concern.get("w") != 0 or not command.statements or command.empty_reply is None:
         return reply
     if request.message.routed is not None or request.generic.routed is not None:
         return reply  # the router needs the real result
-    return dict(_UNACKNOWLEDGED[name])
+    return dict(command.empty_reply)
 
 
 def failure(code: int, message: str, concern: Document) -> Document:

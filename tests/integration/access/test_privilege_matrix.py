@@ -11,9 +11,8 @@ from integration.access.conftest import deployments, is_router
 from psdb_base.errors import Code
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_server.auth.builtin_roles import OF_ADMIN, OF_EVERY_DATABASE
-from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import INTERNAL, PUBLIC
-from psdb_server.dispatch.aliases import ALIASES
+from psdb_server.declarations.table import ALIASES
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from support.slices import long
 
@@ -68,8 +67,8 @@ def test_matrix_has_every_command(table):
         name
         for name, command in table.items()
         if command.run is not None
-        and rule_of(command) is not PUBLIC
-        and rule_of(command) is not INTERNAL
+        and command.rule is not PUBLIC
+        and command.rule is not INTERNAL
         and not (command.test_only or name.startswith("_psdb"))
     }
     # Two would end the recording; test_revocation.py and test_users.py cover them. MongoDB lacks

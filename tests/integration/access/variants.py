@@ -11,7 +11,7 @@ import bson
 from bson import Binary, Code, Decimal128, Int64, Regex
 
 from psdb_server.auth import client_login
-from psdb_server.dispatch.aliases import ALIASES
+from psdb_server.declarations.table import ALIASES
 from psdb_wire.frames import BODY_AT, build_op_msg
 
 VICTIMS = ("c", "d", "e", "x", "y", "x.c", "x.d", "y.c", "x.$cmd", "admin.system.users")

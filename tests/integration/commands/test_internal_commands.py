@@ -11,7 +11,6 @@ from bson.binary import Binary
 from bson.timestamp import Timestamp
 
 from psdb_configsvr.commands.table import CONFIG_COMMANDS
-from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import INTERNAL
 from psdb_shardsvr.commands.table import MEMBER_COMMANDS
 from support.servers import RawClient, Server
@@ -43,7 +42,7 @@ def internal(table: dict[str, Any]) -> list[dict[str, Any]]:
     """Return each internal command with all its fields, so that it would be run."""
     found = []
     for name, row in table.items():
-        if row.run is not None and rule_of(row) is INTERNAL:
+        if row.run is not None and row.rule is INTERNAL:
             fields = {field.name: SAMPLES[field.kind] for field in row.fields}
             found.append({name: SAMPLES[row.target], **fields, "$db": "admin"})
     return found

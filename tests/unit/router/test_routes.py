@@ -1,4 +1,4 @@
-"""The router's routes against the shard's command table, and the retry on stale routing."""
+"""The router's retry on stale routing."""
 
 from __future__ import annotations
 
@@ -10,16 +10,7 @@ import pytest
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.catalog.stale_retry import ATTEMPTS_MAX, retry_on_stale
-from psdb_router.commands.routes import ROUTES
-from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_server.peers.shards import StandaloneServer
-from psdb_shardsvr.commands.table import MEMBER_COMMANDS
-
-
-@pytest.mark.parametrize("name", ROUTES)
-def test_generic_arguments_are_those_of_the_member(name: str) -> None:
-    for field in ("read_concern", "write_concern", "api_v1", "retryable", "help"):
-        assert getattr(ROUTES[name], field) == getattr(MEMBER_COMMANDS[name], field), field
 
 
 def stale(ns: str = "db.c") -> MongoError:
@@ -65,9 +56,3 @@ def test_routing_that_stays_stale_raises_the_last_error() -> None:
     with pytest.raises(MongoError, match="stale"):
         asyncio.run(retry_on_stale(table(), "db.c", work))
     assert work.runs == ATTEMPTS_MAX
-
-
-def test_a_router_describes_each_user_command_as_a_member_does():
-    for table in (ROUTER_COMMANDS, MEMBER_COMMANDS):
-        assert table["createUser"].help == "Create a user."
-        assert table["rolesInfo"].help == "Describe roles."

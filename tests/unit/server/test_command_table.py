@@ -6,8 +6,9 @@ import subprocess
 import sys
 
 import pytest
+from msgspec.structs import replace
 
-from psdb_server.dispatch.command import Command
+from psdb_server.dispatch.command import bind
 from psdb_server.dispatch.command_table import CommandTable
 
 
@@ -15,7 +16,7 @@ def table_of(loaded: list[str], **parts: str) -> CommandTable:
     def part(label: str, names: str):
         def load():
             loaded.append(label)
-            return [Command(name, None, help=label) for name in names.split()]
+            return [replace(bind("ping", None), name=name, help=label) for name in names.split()]
 
         return load
 
@@ -47,7 +48,7 @@ def test_a_part_that_failed_to_load_is_tried_again() -> None:
     def load():
         if failures:
             raise failures.pop()
-        return [Command("a", None)]
+        return [replace(bind("ping", None), name="a")]
 
     table = CommandTable(load)
     with pytest.raises(OSError, match="Too many"):

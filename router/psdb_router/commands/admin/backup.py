@@ -17,6 +17,8 @@ import asyncio
 from collections.abc import Awaitable, Iterable
 from typing import Final
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import CONFIG_SHARD
@@ -24,11 +26,10 @@ from psdb_router.commands.admin.maintenance import all_servers
 from psdb_router.commands.admin.settings import command_of
 from psdb_router.server import Router
 from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Command, Handler, Reply, Request, bind
 from psdb_server.peers.messages import without_times
 from psdb_server.peers.shards import Shard
 
-_MEMBER = Field("member", "string", required=True)
 _ATTEMPTS: Final = 5
 _RELEASE_SECONDS: Final = 2.0
 
@@ -105,28 +106,14 @@ async def _release(servers: dict[str, Shard], pinned: dict[str, Document]) -> No
     )
 
 
+def _with_member(name: str, run: Handler, *, required: bool) -> Command:
+    """Bind a member's command, with the field that selects the member and is not passed on."""
+    command = bind(name, run)
+    return replace(command, fields=(Field("member", "string", required), *command.fields))
+
+
 COMMANDS = (
-    Command(
-        "_psdbBackupBegin",
-        begin,
-        (Field("member", "string"),),
-        admin_only=True,
-        help="Internal: begin a backup.",
-    ),
-    Command(
-        "_psdbBackupEnd",
-        run_on_member,
-        (_MEMBER,),
-        target="int",
-        admin_only=True,
-        help="Internal: end a backup.",
-    ),
-    Command(
-        "_psdbBackupRead",
-        run_on_member,
-        (_MEMBER, Field("file", "count", required=True), Field("offset", "count", required=True)),
-        target="int",
-        admin_only=True,
-        help="Internal: read part of a backup.",
-    ),
+    _with_member("_psdbBackupBegin", begin, required=False),
+    _with_member("_psdbBackupEnd", run_on_member, required=True),
+    _with_member("_psdbBackupRead", run_on_member, required=True),
 )

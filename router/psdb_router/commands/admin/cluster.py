@@ -6,6 +6,7 @@ from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
+from msgspec.structs import replace
 
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
@@ -19,7 +20,6 @@ from psdb_router.catalog.listing import cluster_catalog
 from psdb_router.commands.admin.sharding import data_distribution
 from psdb_router.pipelines.row_ports import run_over_rows
 from psdb_router.server import Router
-from psdb_server.arguments.fields import Field
 from psdb_server.auth.listings import may_list_database, own_rows
 from psdb_server.auth.rules import AUTHENTICATED
 from psdb_server.commands.operation_commands import (
@@ -30,7 +30,7 @@ from psdb_server.commands.operation_commands import (
 )
 from psdb_server.commands.session_commands import session_rows
 from psdb_server.dispatch import replies
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.replies import document_elements
 
 
@@ -208,29 +208,13 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    Command("currentOp", current_op, admin_only=True),
-    Command("isdbgrid", is_dbgrid, help="Confirm that this server is a router."),
-    Command("killOp", kill_op, admin_only=True),
-    Command(
-        "listDatabases",
-        list_databases,
-        (
-            Field("filter", "object"),
-            Field("nameOnly", "safe bool"),
-            Field("authorizedDatabases", "bool"),
-        ),
-        admin_only=True,
-        api_v1=True,
-        ends_on_disconnect=True,
-        help="List the databases of all shards.",
-    ),
-    Command("listShards", list_shards, admin_only=True, help="List the shards."),
-    Command(
-        "replSetGetStatus",
-        replica_set_status,
-        rule=AUTHENTICATED,
-        admin_only=True,
-        strict=False,
-        help="Not supported on a router.",
+    bind("currentOp", current_op),
+    bind("isdbgrid", is_dbgrid),
+    bind("killOp", kill_op),
+    bind("listDatabases", list_databases),
+    bind("listShards", list_shards),
+    # It only identifies a router, to any user and whatever the arguments.
+    replace(
+        bind("replSetGetStatus", replica_set_status), rule=AUTHENTICATED, fields=(), strict=False
     ),
 )

@@ -11,9 +11,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import describe_parts
 from psdb_router.server import Router
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import listing
 from psdb_server.sessions.cursors import batch_size_of
 
@@ -158,12 +157,4 @@ def differences(ns: str, uuid: Any, indexes: dict[str, list[Document]]) -> list[
     return rows
 
 
-COMMANDS = (
-    Command(
-        "checkMetadataConsistency",
-        check_metadata,
-        (Field("cursor", "object"), Field("checkIndexes", "safe bool")),
-        target="any",
-        help="List inconsistencies in the sharding metadata.",
-    ),
-)
+COMMANDS = (bind("checkMetadataConsistency", check_metadata),)

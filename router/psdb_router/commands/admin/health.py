@@ -17,12 +17,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import split_address
 from psdb_router.catalog import reachability
 from psdb_router.server import Router
-from psdb_server.arguments.fields import Field
 from psdb_server.commands import relay
 from psdb_server.diagnostics import findings, survey, verdict
 from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding, Kind
 from psdb_server.diagnostics.survey import HELLO_SECONDS, Answer
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.node_findings import of_server
 from psdb_server.peers.shards import Shard
 from psdb_wire.connectors import set_name
@@ -126,14 +125,4 @@ async def _relay(router: Router, address: str, command: Document) -> Document:
     raise relay.not_a_member(address)
 
 
-COMMANDS = (
-    Command(
-        "psdbHealth",
-        health,
-        (Field("check", "safe bool"),),
-        admin_only=True,
-        quiet=True,
-        help="Report the problems of the cluster's replica sets, with their remedies.",
-    ),
-    relay.command(_relay),
-)
+COMMANDS = (bind("psdbHealth", health), relay.command(_relay))

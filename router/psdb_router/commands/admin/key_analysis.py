@@ -17,7 +17,7 @@ from psdb_router.commands.admin.sharding import on_config
 from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import READS, WRITES
 from psdb_router.server import Router
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.peers.messages import STATEMENT_FIELDS
 
 
@@ -122,21 +122,4 @@ def _written(update: Any) -> list[str]:
     ]
 
 
-COMMANDS = (
-    Command(
-        "analyzeShardKey",
-        analyze,
-        target="string",
-        admin_only=True,
-        strict=False,
-        help="Evaluate a candidate shard key.",
-    ),
-    Command(
-        "configureQueryAnalyzer",
-        configure,
-        target="string",
-        admin_only=True,
-        strict=False,
-        help="Sample a collection's queries.",
-    ),
-)
+COMMANDS = (bind("analyzeShardKey", analyze), bind("configureQueryAnalyzer", configure))

@@ -7,9 +7,9 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.server import Router
-from psdb_server.arguments.fields import CHECKS, Field, sample_rate
-from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_ms
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.arguments.fields import CHECKS, sample_rate
+from psdb_server.commands.fsync import LOCKED_INFO, lock_timeout_ms
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.peers.shards import Shard
 
 CONFIG: str = "config"
@@ -115,30 +115,10 @@ async def append_oplog_note(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "appendOplogNote",
-        append_oplog_note,
-        strict=False,
-        admin_only=True,
-        write_concern=True,
-        help="Add a no-op entry to the oplog of every shard.",
-    ),
-    Command("compact", compact, strict=False, help="Not supported on a router."),
-    Command(
-        "fsync",
-        fsync,
-        FSYNC_FIELDS,
-        admin_only=True,
-        help="Flush every shard to its data files; with lock, also block writes.",
-    ),
-    Command(
-        "fsyncUnlock", fsync_unlock, strict=False, admin_only=True, help="Release an fsync lock."
-    ),
-    Command("lockInfo", lock_info, admin_only=True, help="List held and pending locks."),
-    Command(
-        "profile",
-        profile,
-        (Field("slowms", "int"), Field("sampleRate", "number"), Field("filter", "any")),
-        help="Configure the router's slow-operation log.",
-    ),
+    bind("appendOplogNote", append_oplog_note),
+    bind("compact", compact),
+    bind("fsync", fsync),
+    bind("fsyncUnlock", fsync_unlock),
+    bind("lockInfo", lock_info),
+    bind("profile", profile),
 )

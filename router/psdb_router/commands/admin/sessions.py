@@ -9,7 +9,7 @@ from bson.binary import Binary
 from psdb_base.documents.values import Document
 from psdb_router.server import Router
 from psdb_server.commands import session_commands
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 _KILLS: Final = {
     "killAllSessions": session_commands.kill_all_sessions,
@@ -39,13 +39,8 @@ async def kill(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    Command("endSessions", end_sessions, api_v1=True, help="End sessions."),
-    Command("killAllSessions", kill, strict=False, help="Kill users' sessions."),
-    Command(
-        "killAllSessionsByPattern",
-        kill,
-        strict=False,
-        help="Kill the sessions that match the given patterns.",
-    ),
-    Command("killSessions", kill, strict=False, help="Kill sessions' operations."),
+    bind("endSessions", end_sessions),
+    bind("killAllSessions", kill),
+    bind("killAllSessionsByPattern", kill),
+    bind("killSessions", kill),
 )

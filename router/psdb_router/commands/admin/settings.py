@@ -13,17 +13,8 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_router.server import Router
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.commands.settings_fields import (
-    DEFAULT_CONCERNS,
-    IN_MEMORY,
-    METADATA,
-    OMIT_IN_FTDC,
-    VERSION,
-    WRITE_BLOCK,
-)
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.peers.messages import without_times
 from psdb_server.peers.shards import Shard
 
@@ -96,73 +87,13 @@ async def validate_db_metadata(request: Request[Router]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "getClusterParameter",
-        run_on_config,
-        OMIT_IN_FTDC,
-        strict=False,
-        admin_only=True,
-        help="Return cluster parameters.",
-    ),
-    Command(
-        "getDefaultRWConcern",
-        run_on_config,
-        IN_MEMORY,
-        admin_only=True,
-        help="Return the default read and write concerns.",
-    ),
-    Command(
-        "removeQuerySettings",
-        run_everywhere,
-        admin_only=True,
-        write_concern=True,
-        help="Remove the settings of a query shape.",
-    ),
-    Command(
-        "setClusterParameter",
-        run_everywhere,
-        target="object",
-        strict=False,
-        admin_only=True,
-        help="Set a cluster parameter.",
-    ),
-    Command(
-        "setDefaultRWConcern",
-        run_everywhere,
-        DEFAULT_CONCERNS,
-        admin_only=True,
-        write_concern=True,
-        help="Set the default read and write concerns.",
-    ),
-    Command(
-        "setFeatureCompatibilityVersion",
-        run_everywhere,
-        VERSION,
-        target="text",
-        admin_only=True,
-        write_concern=True,
-        help="Set the feature compatibility version.",
-    ),
-    Command(
-        "setQuerySettings",
-        run_everywhere,
-        (Field("settings", "object", required=True),),
-        admin_only=True,
-        write_concern=True,
-        help="Set index hints or rejection for a query shape.",
-    ),
-    Command(
-        "setUserWriteBlockMode",
-        run_everywhere,
-        WRITE_BLOCK,
-        admin_only=True,
-        write_concern=True,
-        help="Block or unblock user writes.",
-    ),
-    Command(
-        "validateDBMetadata",
-        validate_db_metadata,
-        METADATA,
-        help="List metadata that is incompatible with the Stable API.",
-    ),
+    bind("getClusterParameter", run_on_config),
+    bind("getDefaultRWConcern", run_on_config),
+    bind("removeQuerySettings", run_everywhere),
+    bind("setClusterParameter", run_everywhere),
+    bind("setDefaultRWConcern", run_everywhere),
+    bind("setFeatureCompatibilityVersion", run_everywhere),
+    bind("setQuerySettings", run_everywhere),
+    bind("setUserWriteBlockMode", run_everywhere),
+    bind("validateDBMetadata", validate_db_metadata),
 )

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec.structs import replace
-
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -13,10 +11,9 @@ from psdb_router.commands.admin.settings import copy_settings_to
 from psdb_router.commands.write_block import check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
 from psdb_server.arguments.numbers import shortest
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.peers.messages import without_times
 
 
@@ -28,8 +25,7 @@ async def on_config(request: Request[Router]) -> Document:
     config = config_address(router)
     if f".{BUCKETS}" in str(request.target):
         command = await _without_buckets(router, command)
-    adds = request.command.name in ("addShard", "transitionFromDedicatedConfigServer")
-    if adds and config is not None:
+    if "configdb" in request.command.field_set.by_name and config is not None:
         command["configdb"] = config
     try:
         reply = await router.run_ddl(command)
@@ -136,82 +132,52 @@ async def data_distribution(router: Router) -> list[Document]:
     return [row for _, row in sorted(rows.items())]
 
 
-def _config(name: str, text: str, target: str = "string") -> Command:
-    # Not strict, because the config server runs the same command and checks its fields.
-    return Command(
-        name, on_config, target=target, admin_only=True, strict=False, write_concern=True, help=text
-    )
-
-
-def _ddl(name: str, text: str) -> Command:
-    """Declare a command of the config server that a user write block refuses."""
-
-    async def run(request: Request[Router]) -> Document:
-        await check_write_block(request, str(request.target).partition(".")[0])
-        return await on_config(request)
-
-    return replace(_config(name, text), run=run)
+async def _unless_blocked(request: Request[Router]) -> Document:
+    """Run a command of the config server that a user write block refuses."""
+    await check_write_block(request, str(request.target).partition(".")[0])
+    return await on_config(request)
 
 
 COMMANDS = (
-    _config("abortMoveCollection", "Abort a moveCollection."),
-    _config("abortReshardCollection", "Abort a reshardCollection."),
-    _config("abortRewriteCollection", "Abort a rewriteCollection."),
-    _config("abortUnshardCollection", "Abort an unshardCollection."),
-    _config("addShard", "Register a shard."),
-    _config("addShardToZone", "Add a shard to a zone."),
-    _config("balancerCollectionStatus", "Report whether a collection is balanced."),
-    _config("balancerStart", "Enable the balancer.", "any"),
-    _config("balancerStatus", "Report the state of the balancer.", "any"),
-    _config("balancerStop", "Disable the balancer.", "any"),
-    _config("cleanupReshardCollection", "Clean up after a failed resharding."),
-    _config("clearJumboFlag", "Clear the jumbo flag of a chunk."),
-    _config("commitReshardCollection", "Block writes and finish a resharding."),
-    _config("commitShardRemoval", "Remove a drained shard."),
-    _config("configureCollectionBalancing", "Configure the balancer for a collection."),
-    _ddl("enableSharding", "Create a database."),
-    Command(
-        "flushRouterConfig",
-        flush,
-        target="any",
-        admin_only=True,
-        help="Clear this router's routing cache.",
-    ),
-    Command(
-        "getShardMap",
-        shard_map,
-        target="any",
-        admin_only=True,
-        help="List the hosts of each shard.",
-    ),
-    Command(
-        "getShardVersion",
-        shard_version,
-        (Field("fullMetadata", "safe bool"),),
-        target="string",
-        admin_only=True,
-        help="Return the shard version of a collection.",
-    ),
-    _config("mergeAllChunksOnShard", "Merge a shard's chunks."),
-    _config("mergeChunks", "Merge adjacent chunks."),
-    _config("moveChunk", "Move a chunk to another shard."),
-    _ddl("moveCollection", "Move an unsharded collection."),
-    _config("movePrimary", "Move a database's primary shard."),
-    _config("moveRange", "Move a range to another shard."),
-    _config("psdbRecoverStranded", "Move stranded documents to the shards that own them."),
-    _ddl("refineCollectionShardKey", "Add fields to a shard key."),
-    _config("removeShard", "Drain and remove a shard."),
-    _config("removeShardFromZone", "Remove a shard from a zone."),
-    _ddl("reshardCollection", "Change the shard key of a collection."),
-    _ddl("rewriteCollection", "Copy a sharded collection, keeping its shard key."),
-    _config("setAllowMigrations", "Allow or forbid migrations of a collection."),
-    _ddl("shardCollection", "Shard a collection."),
-    _config("shardDrainingStatus", "Report what a shard still has."),
-    _config("split", "Split a chunk."),
-    _config("startShardDraining", "Start to drain a shard."),
-    _config("stopShardDraining", "Stop draining a shard."),
-    _config("transitionFromDedicatedConfigServer", "Make the config servers a shard.", "any"),
-    _config("transitionToDedicatedConfigServer", "Move user data off the config servers.", "any"),
-    _ddl("unshardCollection", "Move a sharded collection onto one shard."),
-    _config("updateZoneKeyRange", "Assign a range of keys to a zone."),
+    bind("abortMoveCollection", on_config),
+    bind("abortReshardCollection", on_config),
+    bind("abortRewriteCollection", on_config),
+    bind("abortUnshardCollection", on_config),
+    bind("addShard", on_config),
+    bind("addShardToZone", on_config),
+    bind("balancerCollectionStatus", on_config),
+    bind("balancerStart", on_config),
+    bind("balancerStatus", on_config),
+    bind("balancerStop", on_config),
+    bind("cleanupReshardCollection", on_config),
+    bind("clearJumboFlag", on_config),
+    bind("commitReshardCollection", on_config),
+    bind("commitShardRemoval", on_config),
+    bind("configureCollectionBalancing", on_config),
+    bind("enableSharding", _unless_blocked),
+    bind("flushRouterConfig", flush),
+    bind("getShardMap", shard_map),
+    bind("getShardVersion", shard_version),
+    bind("mergeAllChunksOnShard", on_config),
+    bind("mergeChunks", on_config),
+    bind("moveChunk", on_config),
+    bind("moveCollection", _unless_blocked),
+    bind("movePrimary", on_config),
+    bind("moveRange", on_config),
+    bind("psdbRecoverStranded", on_config),
+    bind("refineCollectionShardKey", _unless_blocked),
+    bind("removeShard", on_config),
+    bind("removeShardFromZone", on_config),
+    bind("reshardCollection", _unless_blocked),
+    bind("rewriteCollection", _unless_blocked),
+    bind("setAllowMigrations", on_config),
+    bind("shardCollection", _unless_blocked),
+    bind("shardDrainingStatus", on_config),
+    bind("split", on_config),
+    bind("startShardDraining", on_config),
+    bind("stopShardDraining", on_config),
+    bind("transitionFromDedicatedConfigServer", on_config),
+    bind("transitionToDedicatedConfigServer", on_config),
+    bind("unshardCollection", _unless_blocked),
+    bind("updateZoneKeyRange", on_config),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psdb_router.server import Router
 from psdb_server.commands import application_clock
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 
 
 async def clock(request: Request[Router]) -> Reply:
@@ -14,13 +14,4 @@ async def clock(request: Request[Router]) -> Reply:
     return reply
 
 
-COMMANDS = (
-    Command(
-        "_psdbClock",
-        clock,
-        application_clock.FIELDS,
-        admin_only=True,
-        test_only=True,
-        help=application_clock.HELP,
-    ),
-)
+COMMANDS = (bind("_psdbClock", clock),)

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from psdb_router.server import Router
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.peers.messages import without_times
 
 
@@ -20,25 +18,22 @@ async def on_config(request: Request[Router]) -> Reply:
         router.accounts.changed()
 
 
-_CHANGES: Final = (
-    "_mergeAuthzCollections",
-    "createRole",
-    "createUser",
-    "dropAllRolesFromDatabase",
-    "dropAllUsersFromDatabase",
-    "dropRole",
-    "dropUser",
-    "grantPrivilegesToRole",
-    "grantRolesToRole",
-    "grantRolesToUser",
-    "revokePrivilegesFromRole",
-    "revokeRolesFromRole",
-    "revokeRolesFromUser",
-    "updateRole",
-    "updateUser",
-)
-
 COMMANDS = (
-    *(Command(name, on_config, write_concern=True) for name in _CHANGES),
-    *(Command(name, on_config, read_concern=True) for name in ("rolesInfo", "usersInfo")),
+    bind("_mergeAuthzCollections", on_config),
+    bind("createRole", on_config),
+    bind("createUser", on_config),
+    bind("dropAllRolesFromDatabase", on_config),
+    bind("dropAllUsersFromDatabase", on_config),
+    bind("dropRole", on_config),
+    bind("dropUser", on_config),
+    bind("grantPrivilegesToRole", on_config),
+    bind("grantRolesToRole", on_config),
+    bind("grantRolesToUser", on_config),
+    bind("revokePrivilegesFromRole", on_config),
+    bind("revokeRolesFromRole", on_config),
+    bind("revokeRolesFromUser", on_config),
+    bind("rolesInfo", on_config),
+    bind("updateRole", on_config),
+    bind("updateUser", on_config),
+    bind("usersInfo", on_config),
 )

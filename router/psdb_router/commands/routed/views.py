@@ -51,8 +51,9 @@ def pipeline_for(request: Request[Router], error: MongoError) -> Request[Router]
 
 def answer_of(request: Request[Router], reply: Any) -> Any:
     """Convert the reply to the `aggregate` into a reply to the client's original command."""
-    name = request.command.name
-    return reply_from(name, _first_batch(reply)) if name in ("count", "distinct") else reply
+    command = request.command
+    has_one_result = command.is_query and not command.rule.opens_cursor
+    return reply_from(command.name, _first_batch(reply)) if has_one_result else reply
 
 
 def _first_batch(reply: Any) -> list[Document]:

@@ -10,7 +10,7 @@ from psdb_server.arguments.fields import CHECKS
 from psdb_server.auth.accounts import Name, read_name
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import read_privileges
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.auth.store import ROLES, USERS
 from psdb_shardsvr.member import Member
 
@@ -63,6 +63,4 @@ def _read(request: Request[Member], ns: str, word: str) -> dict[str, Document]:
     return found
 
 
-COMMANDS = (
-    Command("_mergeAuthzCollections", merge, admin_only=True, writes=True, write_concern=True),
-)
+COMMANDS = (bind("_mergeAuthzCollections", merge),)

@@ -18,7 +18,7 @@ from psdb_server.auth.builtin_roles import builtin_role, names_of
 from psdb_server.auth.resources import Privileges, merge
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import describe, read_privileges
-from psdb_server.dispatch.command import Command, Handler, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.auth.store import ROLES, USERS, AccountStore
 from psdb_shardsvr.commands.accounts.users import read_roles, store_of
 from psdb_shardsvr.member import Member
@@ -250,18 +250,14 @@ def _shown(store: AccountStore, role: Name, args: Document) -> Document | None:
     return row
 
 
-def _change(name: str, run: Handler) -> Command:
-    return Command(name, run, writes=True, write_concern=True)
-
-
 COMMANDS = (
-    _change("createRole", create_role),
-    _change("dropAllRolesFromDatabase", drop_all_roles),
-    _change("dropRole", drop_role),
-    _change("grantPrivilegesToRole", change_privileges),
-    _change("grantRolesToRole", change_roles),
-    _change("revokePrivilegesFromRole", change_privileges),
-    _change("revokeRolesFromRole", change_roles),
-    Command("rolesInfo", roles_info, read_concern=True),
-    _change("updateRole", update_role),
+    bind("createRole", create_role),
+    bind("dropAllRolesFromDatabase", drop_all_roles),
+    bind("dropRole", drop_role),
+    bind("grantPrivilegesToRole", change_privileges),
+    bind("grantRolesToRole", change_roles),
+    bind("revokePrivilegesFromRole", change_privileges),
+    bind("revokeRolesFromRole", change_roles),
+    bind("rolesInfo", roles_info),
+    bind("updateRole", update_role),
 )

@@ -22,7 +22,7 @@ from psdb_server.auth.accounts import (
 from psdb_server.auth.builtin_roles import builtin_role
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import describe
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.node import Node
 from psdb_shardsvr.auth.store import USERS, AccountStore
 from psdb_shardsvr.member import Member
@@ -265,11 +265,11 @@ async def _shown(store: AccountStore, document: Document, args: Document) -> Doc
 
 
 COMMANDS = (
-    Command("createUser", create_user, writes=True, write_concern=True),
-    Command("dropAllUsersFromDatabase", drop_all_users, writes=True, write_concern=True),
-    Command("dropUser", drop_user, writes=True, write_concern=True),
-    Command("grantRolesToUser", change_roles, writes=True, write_concern=True),
-    Command("revokeRolesFromUser", change_roles, writes=True, write_concern=True),
-    Command("updateUser", update_user, writes=True, write_concern=True),
-    Command("usersInfo", users_info, read_concern=True),
+    bind("createUser", create_user),
+    bind("dropAllUsersFromDatabase", drop_all_users),
+    bind("dropUser", drop_user),
+    bind("grantRolesToUser", change_roles),
+    bind("revokeRolesFromUser", change_roles),
+    bind("updateUser", update_user),
+    bind("usersInfo", users_info),
 )

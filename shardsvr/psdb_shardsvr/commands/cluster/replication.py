@@ -8,9 +8,9 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.filters.operands import is_true
 from psdb_query.numeric import clamp_to_long, to_double
-from psdb_server.arguments.fields import CHECKS, Field, is_number
+from psdb_server.arguments.fields import CHECKS, is_number
 from psdb_server.diagnostics.findings import documents
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import (
     force_guard,
@@ -271,154 +271,29 @@ def _refusal(name: str, why: str) -> Any:
 
 
 COMMANDS = (
-    Command(
-        "_replSetAdvance",
-        advance,
-        target="timestamp",
-        admin_only=True,
-        quiet=True,
-        help="Internal: advance the log to a cluster time.",
-    ),
-    Command(
-        "_replSetHeartbeat",
-        heartbeat,
-        admin_only=True,
-        strict=False,
-        quiet=True,
-        help="Internal: exchange member status.",
-    ),
-    Command(
-        "_replSetPart",
-        part,
-        (
-            Field("offset", "int", required=True),
-            Field("total", "int", required=True),
-            Field("data", required=True),
-        ),
-        target="int",
-        admin_only=True,
-        quiet=True,
-        help="Internal: deliver a fragment of a large Raft message.",
-    ),
-    Command(
-        "_replSetRaft",
-        raft,
-        admin_only=True,
-        strict=False,
-        quiet=True,
-        help="Internal: deliver a Raft message.",
-    ),
-    Command(
-        "_replSetSeed",
-        seed,
-        (Field("term", "int", required=True),),
-        target="object",
-        admin_only=True,
-        help="Internal: start a forced configuration from this member's log.",
-    ),
-    Command(
-        "_replSetSnapshot",
-        snapshot_piece,
-        (
-            Field("from", "string", required=True),
-            Field("file", "int", required=True),
-            Field("offset", "int", required=True),
-            Field("data", required=True),
-        ),
-        target="int",
-        admin_only=True,
-        quiet=True,
-        help="Internal: deliver a piece of a snapshot.",
-    ),
-    Command(
-        "_replSetSnapshotEnd",
-        snapshot_end,
-        (Field("from", "string", required=True), Field("m", "object", required=True)),
-        target="int",
-        admin_only=True,
-        quiet=True,
-        help="Internal: verify and install a transferred snapshot.",
-    ),
-    Command(
-        "_replSetWritesAfter",
-        writes_after,
-        (Field("term", "int", required=True),),
-        target="int",
-        admin_only=True,
-        help="Internal: report whether the log may have writes after a position.",
-    ),
-    Command(
+    bind("_replSetAdvance", advance),
+    bind("_replSetHeartbeat", heartbeat),
+    bind("_replSetPart", part),
+    bind("_replSetRaft", raft),
+    bind("_replSetSeed", seed),
+    bind("_replSetSnapshot", snapshot_piece),
+    bind("_replSetSnapshotEnd", snapshot_end),
+    bind("_replSetWritesAfter", writes_after),
+    bind(
         "replSetAbortPrimaryCatchUp",
         _refusal("replSetAbortPrimaryCatchUp", "a new primary has no catch-up phase"),
-        admin_only=True,
-        help="Not supported: a new primary has no catch-up phase.",
     ),
-    Command(
-        "_replSetTransferLeadership",
-        transfer_leadership,
-        target="string",
-        admin_only=True,
-        help="Internal: make another member the primary.",
-    ),
-    Command(
-        "replSetStepUp",
-        step_up,
-        (Field("skipDryRun", "bool"),),
-        admin_only=True,
-        help="Make this member the primary.",
-    ),
-    Command(
-        "replSetFreeze",
-        freeze,
-        admin_only=True,
-        help="Prevent this member from standing for election for a number of seconds.",
-    ),
-    Command(
-        "replSetGetConfig",
-        get_config,
-        (Field("commitmentStatus", "safe bool"),),
-        admin_only=True,
-        help="Return the replica set's configuration.",
-    ),
-    Command(
-        "replSetGetStatus",
-        get_status,
-        (Field("initialSync", "number"),),
-        admin_only=True,
-        help="Describe the replica set as this member sees it.",
-    ),
-    Command("replSetInitiate", initiate, admin_only=True, help="Initiate a replica set."),
-    Command(
-        "replSetMaintenance",
-        maintenance,
-        admin_only=True,
-        help="Enter or leave maintenance mode, in which a secondary serves no reads.",
-    ),
-    Command(
-        "replSetReconfig",
-        reconfigure,
-        (Field("force", "safe bool"), Field("maxTimeMS", "number")),
-        admin_only=True,
-        help="Change the replica set's configuration.",
-    ),
-    Command(
-        "replSetResizeOplog",
-        resize_oplog,
-        (Field("size", "number"), Field("minRetentionHours", "number")),
-        admin_only=True,
-        help="Change how much of the oplog this member keeps.",
-    ),
-    Command(
-        "replSetStepDown",
-        step_down,
-        (Field("force", "safe bool"), Field("secondaryCatchUpPeriodSecs", "count")),
-        admin_only=True,
-        help="Step down and remain a secondary for a number of seconds.",
-    ),
-    Command(
-        "replSetSyncFrom",
-        _refusal("replSetSyncFrom", "every member replicates from the primary"),
-        admin_only=True,
-        help="Not supported: every member replicates from the primary.",
+    bind("_replSetTransferLeadership", transfer_leadership),
+    bind("replSetStepUp", step_up),
+    bind("replSetFreeze", freeze),
+    bind("replSetGetConfig", get_config),
+    bind("replSetGetStatus", get_status),
+    bind("replSetInitiate", initiate),
+    bind("replSetMaintenance", maintenance),
+    bind("replSetReconfig", reconfigure),
+    bind("replSetResizeOplog", resize_oplog),
+    bind("replSetStepDown", step_down),
+    bind(
+        "replSetSyncFrom", _refusal("replSetSyncFrom", "every member replicates from the primary")
     ),
 )

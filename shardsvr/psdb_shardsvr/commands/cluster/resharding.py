@@ -10,9 +10,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.sharding.shard_keys import KeyPattern
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Handler, Reply, Request
-from psdb_shardsvr.commands.cluster.sharding import internal
+from psdb_server.dispatch.command import Handler, Reply, Request, bind
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.donor import session_parts
@@ -81,64 +79,13 @@ def _step(step: Callable[[Migrations, Document], Coroutine[Any, Any, None]]) -> 
     return run
 
 
-def _required(**kinds: str) -> tuple[Field, ...]:
-    return tuple(Field(name, kind, required=True) for name, kind in kinds.items())
-
-
 COMMANDS = (
-    internal(
-        "_shardsvrGiveSessions",
-        transfer_sessions,
-        _required(toHosts="array"),
-        "send retryable-write records to other shards",
-    ),
-    internal(
-        "_shardsvrReshardBegin",
-        _step(recipient.begin),
-        _required(id="uuid", ns="string", options="object", indexes="objects"),
-        "create the temporary collection for resharding",
-    ),
-    internal(
-        "_shardsvrReshardDiscard",
-        _step(recipient.discard),
-        _required(id="uuid", ns="string"),
-        "drop the temporary collection for resharding",
-    ),
-    internal(
-        "_shardsvrReshardFinish",
-        _step(recipient.finish),
-        _required(id="uuid"),
-        "finish cloning for resharding",
-    ),
-    internal(
-        "_shardsvrReshardRead",
-        read,
-        (*_required(ns="string", uuid="uuid", plan="object"), Field("position", "object")),
-        "read a batch of documents for resharding",
-    ),
-    internal(
-        "_shardsvrReshardTake",
-        _step(recipient.take),
-        _required(
-            id="uuid",
-            number="int",
-            donor="string",
-            changed="array",
-            origins="array",
-            documents="any",
-        ),
-        "apply a batch of documents for resharding",
-    ),
-    internal(
-        "_shardsvrSampleKeys",
-        sample_keys,
-        _required(ns="string", uuid="uuid", key="object", rate="number", after="int"),
-        "sample the values of a shard key",
-    ),
-    internal(
-        "_shardsvrTakeSessions",
-        _step(_take_sessions),
-        _required(sessions="objects"),
-        "store another shard's retryable-write records",
-    ),
+    bind("_shardsvrGiveSessions", transfer_sessions),
+    bind("_shardsvrReshardBegin", _step(recipient.begin)),
+    bind("_shardsvrReshardDiscard", _step(recipient.discard)),
+    bind("_shardsvrReshardFinish", _step(recipient.finish)),
+    bind("_shardsvrReshardRead", read),
+    bind("_shardsvrReshardTake", _step(recipient.take)),
+    bind("_shardsvrSampleKeys", sample_keys),
+    bind("_shardsvrTakeSessions", _step(_take_sessions)),
 )

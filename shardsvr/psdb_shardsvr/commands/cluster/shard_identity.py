@@ -8,8 +8,7 @@ from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.change_streams.events import changes_of
 from psdb_shardsvr.change_streams.feed import READ_ENTRIES
@@ -153,46 +152,10 @@ async def last_event(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "_shardsvrDataSize",
-        data_size,
-        admin_only=True,
-        help="Internal: return the size of this shard's data.",
-    ),
-    Command(
-        "_shardsvrLastEvent",
-        last_event,
-        admin_only=True,
-        help="Internal: return the resume token of this shard's last change event.",
-    ),
-    Command(
-        "_shardsvrClearIdentity",
-        clear_identity,
-        admin_only=True,
-        writes=True,
-        help="Internal: remove the shard identity and the sharding metadata.",
-    ),
-    Command(
-        "_shardsvrMayLeave",
-        may_leave,
-        admin_only=True,
-        writes=True,
-        help="Internal: report whether all migrations have finished.",
-    ),
-    Command(
-        "_shardsvrSetSecurity",
-        set_security,
-        (Field("twoShards", "bool", required=True), Field("timeKey", "bool", required=True)),
-        admin_only=True,
-        writes=True,
-        help="Internal: adopt the cluster's rule for direct access and its key for times.",
-    ),
-    Command(
-        "_shardsvrSetIdentity",
-        set_identity,
-        (Field("shardName", "string", required=True), Field("configsvrConnectionString", "string")),
-        admin_only=True,
-        writes=True,
-        help="Internal: set the shard's name and config servers.",
-    ),
+    bind("_shardsvrDataSize", data_size),
+    bind("_shardsvrLastEvent", last_event),
+    bind("_shardsvrClearIdentity", clear_identity),
+    bind("_shardsvrMayLeave", may_leave),
+    bind("_shardsvrSetSecurity", set_security),
+    bind("_shardsvrSetIdentity", set_identity),
 )

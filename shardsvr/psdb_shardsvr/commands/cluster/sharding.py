@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
-
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
 
@@ -12,9 +10,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import NO_EPOCH
 from psdb_query.numeric import to_double
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import dropped, not_on_view
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration import (
@@ -418,199 +415,29 @@ async def find_for_write(request: Request[Member]) -> Reply:
     return {"document": record.document(), "meta": execution.meta(record) if execution else {}}
 
 
-_UUID: Final = Field("uuid", "uuid", required=True)
-_NS: Final = Field("ns", "string", required=True)
-_ID: Final = Field("id", "uuid", required=True)
-_BOUNDS: Final = (
-    Field("keyPattern", "object", required=True),
-    Field("min", "object", required=True),
-    Field("max", "object", required=True),
-)
-
-
-def internal(name: str, run: Any, fields: tuple[Field, ...], text: str) -> Command:
-    """Declare an internal command that other servers send to a shard's primary."""
-    return Command(
-        name, run, fields, target="any", admin_only=True, writes=True, help=f"Internal: {text}."
-    )
-
-
 COMMANDS = (
-    internal(
-        "_shardsvrAutoSplit",
-        auto_split,
-        (_NS, *_BOUNDS, Field("bytesMax", "int", required=True), Field("limit", "int")),
-        "compute split points for a range",
-    ),
-    internal(
-        "_shardsvrArrive",
-        arrive,
-        (
-            _ID,
-            Field("database", "string", required=True),
-            Field("step", "string", required=True),
-            Field("sharded", "array"),
-        ),
-        "begin or end the transfer of a database to this shard",
-    ),
-    internal("_shardsvrBlock", block, (_ID, _NS), "enter a critical section"),
-    internal(
-        "_shardsvrCloneDatabase",
-        clone_database,
-        (
-            _ID,
-            Field("database", "string", required=True),
-            Field("toHost", "string", required=True),
-            Field("sharded", "array", required=True),
-        ),
-        "copy a database to its new primary shard",
-    ),
-    internal(
-        "_shardsvrDescribePart",
-        describe_part,
-        (_NS, Field("settled", "bool")),
-        "describe the local part of a collection",
-    ),
-    internal(
-        "_shardsvrDropDatabasePart",
-        drop_database_part,
-        (_ID, Field("database", "string", required=True)),
-        "drop the local part of a database",
-    ),
-    internal(
-        "_shardsvrDropPart",
-        drop_part,
-        (_NS, Field("uuid", "uuid")),
-        "drop the local part of a collection",
-    ),
-    Command(
-        "_shardsvrFindForWrite",
-        find_for_write,
-        (
-            Field("filter", "object", required=True),
-            Field("sort", "object"),
-            Field("collation", "object"),
-            Field("hint", "hint"),
-            Field("let", "object"),
-        ),
-        writes=True,
-        retryable=True,
-        help="Internal: find the target of a write without a shard key.",
-    ),
-    internal(
-        "_shardsvrMakePart",
-        make_part,
-        (
-            _NS,
-            _UUID,
-            Field("options", "object", required=True),
-            Field("indexes", "objects", required=True),
-            Field("id", "uuid"),
-        ),
-        "create the local part of a collection",
-    ),
-    internal("_shardsvrMedian", median, (_NS, *_BOUNDS), "find the median key of a range"),
-    internal(
-        "_shardsvrMoveRange",
-        move_range,
-        (
-            _ID,
-            _NS,
-            _UUID,
-            Field("range", "object", required=True),
-            Field("keyPattern", "object", required=True),
-            Field("toShard", "string", required=True),
-            Field("toHost", "string", required=True),
-            Field("bytesMax", "int"),
-            Field("forceJumbo", "bool"),
-            Field("waitForDelete", "bool"),
-        ),
-        "move a range to another shard",
-    ),
-    internal("_shardsvrOrphans", orphans, (), "count owned and orphaned documents"),
-    internal(
-        "_shardsvrPassTime",
-        pass_time,
-        (Field("time", "timestamp", required=True),),
-        "advance the log past a cluster time",
-    ),
-    internal(
-        "_shardsvrRangeSize",
-        range_size,
-        (_NS, *_BOUNDS, Field("enough", "int")),
-        "measure the size of a range",
-    ),
-    internal(
-        "_shardsvrReceiveBatch",
-        receive_batch,
-        (
-            _ID,
-            Field("documents", "any", required=True),
-            Field("removed", "objects", required=True),
-            Field("sessions", "objects", required=True),
-            Field("origins", "array"),
-        ),
-        "apply a batch of a chunk migration",
-    ),
-    internal(
-        "_shardsvrReceiveEnd",
-        receive_end,
-        (_ID, _NS, Field("committed", "bool", required=True)),
-        "apply the outcome of a chunk migration",
-    ),
-    internal(
-        "_shardsvrReceiveStart",
-        receive_start,
-        (
-            _ID,
-            _NS,
-            _UUID,
-            Field("options", "object", required=True),
-            Field("indexes", "objects", required=True),
-            Field("key", "object", required=True),
-            Field("range", "object", required=True),
-            Field("fromShard", "string", required=True),
-            Field("epoch", "any", required=True),
-            Field("timestamp", "timestamp", required=True),
-        ),
-        "start receiving a chunk migration",
-    ),
-    internal(
-        "_shardsvrRefresh",
-        refresh,
-        (Field("namespaces", "array", required=True),),
-        "refresh metadata from the config server",
-    ),
-    internal(
-        "_shardsvrTakeCopies",
-        take_copies,
-        (_ID, _NS, Field("documents", "any"), Field("sessions", "objects")),
-        "apply a batch of a database transfer",
-    ),
-    internal("_shardsvrUnblock", unblock, (_ID, _NS), "leave a critical section"),
-    Command(
-        "cleanupOrphaned",
-        cleanup_orphaned,
-        (Field("startingFromKey", "object"),),
-        target="string",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Delete a collection's orphaned documents now.",
-    ),
-    Command(
-        "getShardVersion",
-        get_shard_version,
-        (Field("fullMetadata", "bool"),),
-        target="string",
-        admin_only=True,
-        help="Return the shard's version of a collection.",
-    ),
-    Command(
-        "shardingState",
-        sharding_state,
-        admin_only=True,
-        help="Report the shard's identity and collection versions.",
-    ),
-    Command("splitVector", split_vector),
+    bind("_shardsvrAutoSplit", auto_split),
+    bind("_shardsvrArrive", arrive),
+    bind("_shardsvrBlock", block),
+    bind("_shardsvrCloneDatabase", clone_database),
+    bind("_shardsvrDescribePart", describe_part),
+    bind("_shardsvrDropDatabasePart", drop_database_part),
+    bind("_shardsvrDropPart", drop_part),
+    bind("_shardsvrFindForWrite", find_for_write),
+    bind("_shardsvrMakePart", make_part),
+    bind("_shardsvrMedian", median),
+    bind("_shardsvrMoveRange", move_range),
+    bind("_shardsvrOrphans", orphans),
+    bind("_shardsvrPassTime", pass_time),
+    bind("_shardsvrRangeSize", range_size),
+    bind("_shardsvrReceiveBatch", receive_batch),
+    bind("_shardsvrReceiveEnd", receive_end),
+    bind("_shardsvrReceiveStart", receive_start),
+    bind("_shardsvrRefresh", refresh),
+    bind("_shardsvrTakeCopies", take_copies),
+    bind("_shardsvrUnblock", unblock),
+    bind("cleanupOrphaned", cleanup_orphaned),
+    bind("getShardVersion", get_shard_version),
+    bind("shardingState", sharding_state),
+    bind("splitVector", split_vector),
 )

@@ -10,17 +10,14 @@ from bson.int64 import Int64
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
-from psdb_server.dispatch.command import Reply, Request
-from psdb_shardsvr.commands.cluster.sharding import internal
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.migration.orphans import delete_orphans
 from psdb_shardsvr.migration.stranded import set_hidden, stranded_records
 
 _BATCH_DOCUMENTS: Final = 1000
 _BATCH_BYTES: Final = 2**20
-_NS: Final = Field("ns", "string", required=True)
 
 
 async def count(request: Request[Member]) -> Reply:
@@ -70,12 +67,7 @@ async def release(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    internal("_shardsvrCountStranded", count, (_NS,), "count stranded documents"),
-    internal("_shardsvrReadStranded", read, (_NS,), "read a batch of stranded documents"),
-    internal(
-        "_shardsvrReleaseStranded",
-        release,
-        (_NS, Field("rids", "array", required=True), Field("documents", "any", required=True)),
-        "delete stranded documents that have been recovered",
-    ),
+    bind("_shardsvrCountStranded", count),
+    bind("_shardsvrReadStranded", read),
+    bind("_shardsvrReleaseStranded", release),
 )

@@ -15,10 +15,9 @@ from psdb_base.limits import NAMESPACE_BYTES_MAX
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.namespaces import foreign_names
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import OUT_PREFIX, check_new_collection_name
 from psdb_server.auth.listings import may_list_database
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import listing
 from psdb_server.sessions.cursors import batch_size_of
 from psdb_shardsvr.catalog import timeseries
@@ -389,39 +388,12 @@ async def list_databases(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "_shardsvrRenameIfUnchanged",
-        rename_collection,
-        (
-            Field("to", "string", required=True),
-            Field("dropTarget", "bool"),
-            Field("targetDefinition", "object", required=True),
-        ),
-        target="string",
-        admin_only=True,
-        writes=True,
-        help="Internal: replace the target of $out, if it has kept its options and indexes.",
-    ),
-    Command("collMod", coll_mod, writes=True, write_concern=True, api_v1=True),
-    Command("create", create, writes=True, write_concern=True, api_v1=True),
-    Command("drop", drop, writes=True, write_concern=True, api_v1=True),
-    Command("dropDatabase", drop_database, writes=True, write_concern=True, api_v1=True),
-    Command("listCollections", list_collections, api_v1=True, secondary_ok=False),
-    Command(
-        "listDatabases",
-        list_databases,
-        (
-            Field("filter", "object"),
-            Field("nameOnly", "safe bool"),
-            Field("authorizedDatabases", "bool"),
-        ),
-        admin_only=True,
-        api_v1=True,
-        secondary_ok=False,
-        ends_on_disconnect=True,
-        help="List databases.",
-    ),
-    Command(
-        "renameCollection", rename_collection, admin_only=True, writes=True, write_concern=True
-    ),
+    bind("_shardsvrRenameIfUnchanged", rename_collection),
+    bind("collMod", coll_mod),
+    bind("create", create),
+    bind("drop", drop),
+    bind("dropDatabase", drop_database),
+    bind("listCollections", list_collections),
+    bind("listDatabases", list_databases),
+    bind("renameCollection", rename_collection),
 )

@@ -10,10 +10,10 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former, Restriction
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long, to_double
-from psdb_server.arguments.fields import Field, is_number, type_name
+from psdb_server.arguments.fields import is_number, type_name
 from psdb_server.arguments.numbers import is_nan
 from psdb_server.auth.grants import Access
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.commands.ddl import in_transactions
@@ -402,16 +402,9 @@ async def rollback_indexes(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "_shardsvrTakeBackIndexes",
-        rollback_indexes,
-        (Field("indexes", "array", required=True),),
-        target="string",
-        writes=True,
-        help="Internal: drop indexes that another shard refused.",
-    ),
-    Command("createIndexes", create_indexes, writes=True, write_concern=True, api_v1=True),
-    Command("deleteIndexes", drop_indexes, writes=True, write_concern=True),
-    Command("dropIndexes", drop_indexes, writes=True, write_concern=True, api_v1=True),
-    Command("listIndexes", list_indexes, api_v1=True, secondary_ok=False),
+    bind("_shardsvrTakeBackIndexes", rollback_indexes),
+    bind("createIndexes", create_indexes),
+    bind("deleteIndexes", drop_indexes),
+    bind("dropIndexes", drop_indexes),
+    bind("listIndexes", list_indexes),
 )

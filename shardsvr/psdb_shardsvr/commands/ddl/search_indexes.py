@@ -11,8 +11,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.engines import parse_definition
 from psdb_query.search.model import search_error
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.ddl.collections import cursor_reply
 from psdb_shardsvr.commands.targets import find_collection
@@ -190,16 +189,9 @@ def _selected(collection: Collection, specs: list[Document], selector: Document)
 
 
 COMMANDS = (
-    Command(
-        "_shardsvrAdoptSearchIndexes",
-        adopt_search_indexes,
-        (Field("searchIndexes", "object", required=True),),
-        target="string",
-        writes=True,
-        help="Internal: adopt the search index definitions of the primary shard.",
-    ),
-    Command("createSearchIndexes", create_search_indexes, writes=True),
-    Command("dropSearchIndex", drop_search_index, writes=True),
-    Command("listSearchIndexes", list_search_indexes, secondary_ok=False),
-    Command("updateSearchIndex", update_search_index, writes=True),
+    bind("_shardsvrAdoptSearchIndexes", adopt_search_indexes),
+    bind("createSearchIndexes", create_search_indexes),
+    bind("dropSearchIndex", drop_search_index),
+    bind("listSearchIndexes", list_search_indexes),
+    bind("updateSearchIndex", update_search_index),
 )

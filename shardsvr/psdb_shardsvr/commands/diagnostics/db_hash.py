@@ -15,8 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import pausable
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.member import Member
@@ -95,13 +94,4 @@ async def db_hash(request: Request[Member]) -> Reply:
     return reply
 
 
-COMMANDS = (
-    Command(
-        "dbHash",
-        db_hash,
-        (Field("collections"),),
-        strict=False,
-        read_concern=True,
-        help="Hash a database's collections.",
-    ),
-)
+COMMANDS = (bind("dbHash", db_hash),)

@@ -10,10 +10,9 @@ import msgspec
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_server.arguments.fields import Field
 from psdb_server.commands import relay
 from psdb_server.diagnostics.findings import CHECK_SECONDS, ERROR, Finding, Kind, documents
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.settings import default_concern
 from psdb_shardsvr.member import Member
 
@@ -79,14 +78,4 @@ async def _relay(member: Member, address: str, command: Document) -> Document:
     return await replica_set.transport.peers.request(address, command, relay.SECONDS)
 
 
-COMMANDS = (
-    Command(
-        "psdbHealth",
-        health,
-        (Field("check", "safe bool"),),
-        admin_only=True,
-        quiet=True,
-        help="Report the problems of this server and its replica set, with their remedies.",
-    ),
-    relay.command(_relay),
-)
+COMMANDS = (bind("psdbHealth", health), relay.command(_relay))

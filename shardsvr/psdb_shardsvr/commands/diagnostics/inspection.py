@@ -16,8 +16,7 @@ from psdb_query.sorting import compile_sort
 from psdb_server.arguments.fields import Field, FieldSet, is_number, type_name
 from psdb_server.arguments.namespaces import check_collection_name
 from psdb_server.arguments.numbers import truncated
-from psdb_server.commands.settings_fields import METADATA
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.execution.gridfs import CHUNK_ORDER, chunks_collection, digest_of
 from psdb_shardsvr.commands.ddl.indexes import check_quorum
 from psdb_shardsvr.commands.targets import existing_collection
@@ -213,15 +212,8 @@ async def set_index_commit_quorum(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command("filemd5", file_md5),
-    Command(
-        "lockInfo", lock_info, admin_only=True, help="Report held locks and waiting operations."
-    ),
-    Command("setIndexCommitQuorum", set_index_commit_quorum),
-    Command(
-        "validateDBMetadata",
-        validate_db_metadata,
-        METADATA,
-        help="Check stored metadata for compatibility with the Stable API.",
-    ),
+    bind("filemd5", file_md5),
+    bind("lockInfo", lock_info),
+    bind("setIndexCommitQuorum", set_index_commit_quorum),
+    bind("validateDBMetadata", validate_db_metadata),
 )

@@ -7,8 +7,8 @@ from typing import Any
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.filters import compile_filter
-from psdb_server.arguments.fields import CHECKS, Field, sample_rate
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.arguments.fields import CHECKS, sample_rate
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.maintenance.profiler import SIZE_BYTES, Level
 from psdb_shardsvr.member import Member
@@ -69,19 +69,4 @@ async def top(request: Request[Member]) -> Reply:
     return {"totals": totals}
 
 
-COMMANDS = (
-    Command(
-        "profile",
-        profile,
-        target="int",
-        fields=(Field("slowms", "int"), Field("sampleRate", "number"), Field("filter", "any")),
-        help="Set a database's profiling level.",
-    ),
-    Command(
-        "top",
-        top,
-        strict=False,
-        admin_only=True,
-        help="Report usage statistics for each collection.",
-    ),
-)
+COMMANDS = (bind("profile", profile), bind("top", top))

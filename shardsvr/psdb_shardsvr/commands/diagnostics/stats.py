@@ -12,7 +12,7 @@ from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.sharding.shard_keys import check_pattern
 from psdb_server.arguments import numbers
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
@@ -216,8 +216,4 @@ async def _size_of_range(request: Request[Member], collection: Collection) -> tu
     return await size_of(collection, pattern, low, high, request.op.yield_point)
 
 
-COMMANDS = (
-    Command("collStats", coll_stats, secondary_ok=False),
-    Command("dataSize", data_size, secondary_ok=False),
-    Command("dbStats", db_stats, secondary_ok=False),
-)
+COMMANDS = (bind("collStats", coll_stats), bind("dataSize", data_size), bind("dbStats", db_stats))

@@ -11,8 +11,7 @@ from bson.binary import Binary
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.maintenance.backups import Backup
 from psdb_shardsvr.member import Member
 from psdb_store.files import snapshot
@@ -74,22 +73,8 @@ async def end(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command("_psdbBackupBegin", begin, admin_only=True, help="Internal: begin a backup."),
-    Command(
-        "_psdbBackupCut",
-        cut,
-        (Field("time", "timestamp", required=True),),
-        target="int",
-        admin_only=True,
-        help="Internal: end a backup's log at a cluster time.",
-    ),
-    Command("_psdbBackupEnd", end, target="int", admin_only=True, help="Internal: end a backup."),
-    Command(
-        "_psdbBackupRead",
-        read,
-        (Field("file", "count", required=True), Field("offset", "count", required=True)),
-        target="int",
-        admin_only=True,
-        help="Internal: read a piece of a backup.",
-    ),
+    bind("_psdbBackupBegin", begin),
+    bind("_psdbBackupCut", cut),
+    bind("_psdbBackupEnd", end),
+    bind("_psdbBackupRead", read),
 )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bson.int64 import Int64
 
-from psdb_server.commands.fsync import FSYNC_FIELDS, LOCKED_INFO, lock_timeout_ms
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.commands.fsync import LOCKED_INFO, lock_timeout_ms
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.member import Member
 from psdb_store.engine import Engine
 from psdb_store.files.snapshot import WITH_LOG
@@ -64,19 +64,4 @@ def _engines(member: Member) -> list[Engine]:
     return [one.engine for one in (member.storage, member.storage.unreplicated) if one is not None]
 
 
-COMMANDS = (
-    Command(
-        "fsync",
-        fsync,
-        FSYNC_FIELDS,
-        admin_only=True,
-        help="Flush all data to the data files and optionally block writes.",
-    ),
-    Command(
-        "fsyncUnlock",
-        fsync_unlock,
-        strict=False,
-        admin_only=True,
-        help="Release a lock taken by fsync.",
-    ),
-)
+COMMANDS = (bind("fsync", fsync), bind("fsyncUnlock", fsync_unlock))

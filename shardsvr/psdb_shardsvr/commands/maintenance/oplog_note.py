@@ -6,8 +6,7 @@ The latest note is stored as a document, and the oplog shows that write as a no-
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.fields import Field
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.member import Member
 
@@ -26,14 +25,4 @@ async def append_oplog_note(request: Request[Member]) -> Reply:
     return {}
 
 
-COMMANDS = (
-    Command(
-        "appendOplogNote",
-        append_oplog_note,
-        (Field("data", "object", required=True), Field("maxClusterTime", "timestamp")),
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Add a no-op entry to the oplog.",
-    ),
-)
+COMMANDS = (bind("appendOplogNote", append_oplog_note),)

@@ -9,12 +9,12 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.numeric import clamp_to_long
 from psdb_server.arguments.collection_options import CAPPED_BYTES_MAX
-from psdb_server.arguments.fields import Field, is_number
+from psdb_server.arguments.fields import is_number
 from psdb_server.arguments.kinds import within
 from psdb_server.arguments.namespaces import check_collection_name, check_new_collection_name
 from psdb_server.arguments.numbers import shortest
 from psdb_server.auth.grants import Access
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.capped import capped_options
 from psdb_shardsvr.catalog.collections import dropped, not_on_view
 from psdb_shardsvr.commands.ddl.indexes import describe_index
@@ -179,28 +179,8 @@ async def clone_as_capped(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "cloneCollectionAsCapped",
-        clone_as_capped,
-        (Field("toCollection"), Field("size")),
-        strict=False,
-        writes=True,
-        write_concern=True,
-        help="Copy a collection into a new capped one.",
-    ),
-    Command(
-        "compact",
-        compact,
-        (Field("dryRun", "bool"), Field("force", "bool"), Field("freeSpaceTargetMB", "count")),
-        target="collection",
-        help="Rewrite a collection's data file to reclaim space.",
-    ),
-    Command("convertToCapped", convert_to_capped, writes=True, write_concern=True),
-    Command(
-        "reIndex",
-        re_index,
-        target="collection",
-        writes=True,
-        help="Rebuild a collection's indexes.",
-    ),
+    bind("cloneCollectionAsCapped", clone_as_capped),
+    bind("compact", compact),
+    bind("convertToCapped", convert_to_capped),
+    bind("reIndex", re_index),
 )

@@ -8,9 +8,8 @@ from typing import Final
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
-from psdb_server.arguments.fields import Field
 from psdb_server.commands import application_clock
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.member import Member
 from psdb_store.log.entry import Effect
 
@@ -69,23 +68,4 @@ def _note(effect: Effect, changed: dict[str, Document]) -> None:
         changed[change["to"]]["redefined"] = True
 
 
-COMMANDS = (
-    Command(
-        "_psdbChanges",
-        changes,
-        (Field("after", "count"),),
-        admin_only=True,
-        writes=True,
-        test_only=True,
-        help="List the collections and documents that changed since a log index (tests only).",
-    ),
-    Command(
-        "_psdbClock",
-        clock,
-        application_clock.FIELDS,
-        admin_only=True,
-        writes=True,
-        test_only=True,
-        help=application_clock.HELP,
-    ),
-)
+COMMANDS = (bind("_psdbChanges", changes), bind("_psdbClock", clock))

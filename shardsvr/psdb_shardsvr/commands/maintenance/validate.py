@@ -26,7 +26,7 @@ from psdb_base.scheduling.pausing import (
     pausable,
     raise_if_interrupted,
 )
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.diagnostics.stats import as_number
 from psdb_shardsvr.commands.maintenance.key_checksums import KeyChecksums
 from psdb_shardsvr.commands.maintenance.rebuild import rebuild_indexes
@@ -396,4 +396,4 @@ async def validate(request: Request[Member]) -> Reply:
     return validation.reply() | {"repairMode": "FixErrors" if args.get("repair") else mode}
 
 
-COMMANDS = (Command("validate", validate),)
+COMMANDS = (bind("validate", validate),)

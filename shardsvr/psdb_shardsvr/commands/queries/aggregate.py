@@ -14,7 +14,7 @@ from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.output import check_output_read_concern
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.arguments.fields import is_number
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.sessions.cursors import batch_size_of
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries.aggregation import Aggregation, PipelineSource
@@ -134,13 +134,4 @@ def _collection_name(request: Request[Member]) -> str | None:
     return name_of(request)
 
 
-COMMANDS = (
-    Command(
-        "aggregate",
-        aggregate,
-        read_concern=True,
-        write_concern=True,
-        api_v1=True,
-        secondary_ok=False,
-    ),
-)
+COMMANDS = (bind("aggregate", aggregate),)

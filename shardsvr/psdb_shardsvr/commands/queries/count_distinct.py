@@ -19,7 +19,7 @@ from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.model import NOTHING
 from psdb_server.arguments.natural_order import natural_direction
 from psdb_server.arguments.numbers import count_limit
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements
 from psdb_shardsvr.catalog.collections import check_no_text
@@ -170,7 +170,4 @@ def _collect(
             found.setdefault(order.key(item, collation), item)
 
 
-COMMANDS = (
-    Command("count", count, read_concern=True, api_v1=True, secondary_ok=False),
-    Command("distinct", distinct, read_concern=True, secondary_ok=False),
-)
+COMMANDS = (bind("count", count), bind("distinct", distinct))

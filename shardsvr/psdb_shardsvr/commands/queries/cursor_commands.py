@@ -8,7 +8,7 @@ from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.namespaces import check_collection_name
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.replies import cursor_elements
 from psdb_server.sessions.cursors import AwaitSource, Cursor
 from psdb_shardsvr.change_streams.stream import ChangeStreamSource
@@ -103,7 +103,4 @@ async def kill_cursors(request: Request[Member]) -> Reply:
     }
 
 
-COMMANDS = (
-    Command("getMore", get_more, api_v1=True),
-    Command("killCursors", kill_cursors, api_v1=True),
-)
+COMMANDS = (bind("getMore", get_more), bind("killCursors", kill_cursors))

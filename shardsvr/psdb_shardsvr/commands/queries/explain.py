@@ -18,10 +18,10 @@ from psdb_query.stages.output import MergeStage
 from psdb_query.stages.search import SearchStage
 from psdb_query.stages.statistics import Report
 from psdb_server.arguments.numbers import count_limit
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.dispatch.nested import explained_request
 from psdb_server.execution.view_reads import as_aggregate
-from psdb_shardsvr.catalog.query_settings import KINDS, apply_query_settings
+from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
 from psdb_shardsvr.commands.queries.explain_pipeline import plan_stage, with_stages
@@ -53,7 +53,7 @@ async def explain(request: Request[Member]) -> Reply:
         )
     nested = request.once(explained_request)
     request.op.ns = f"{request.db}.{nested.target}"
-    if command.name in KINDS:
+    if command.query_settings:
         apply_query_settings(nested.node.settings, nested, explain=True)
     if command.name == "aggregate":
         return await explain_aggregate(nested, nested.args, verbosity)
@@ -118,7 +118,7 @@ def _finish(request: Request[Member], document: Document) -> Document:
         name: value for name, value in request.body.items() if name not in ("lsid", "$clusterTime")
     }
     sort_memory = request.node.parameters[find.SORT_MEMORY]
-    if request.command.name in KINDS:
+    if request.command.query_settings:
         shape_command = {request.command.name: request.target, **request.args}
         whole = request.args.get(ORIGINAL_SHAPE_HASH)
         document["queryShapeHash"] = whole or hash_of(shape_of_command(shape_command, request.db))
@@ -235,4 +235,4 @@ _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
     "update": explain_writes.plan_update,
 }
 
-COMMANDS = (Command("explain", explain, api_v1=True, secondary_ok=False),)
+COMMANDS = (bind("explain", explain),)

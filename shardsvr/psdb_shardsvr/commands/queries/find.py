@@ -12,7 +12,7 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import CompileContext
 from psdb_query.filters.restricted import reject_near
 from psdb_server.arguments.natural_order import split_natural
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import open_cursor
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import check_no_text
@@ -315,4 +315,4 @@ async def first_batch(
     return first_reply(op, cursor.id, batch)
 
 
-COMMANDS = (Command("find", find, read_concern=True, api_v1=True, secondary_ok=False),)
+COMMANDS = (bind("find", find),)

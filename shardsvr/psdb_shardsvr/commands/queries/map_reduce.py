@@ -7,7 +7,7 @@ from functools import partial
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_server.arguments.namespaces import check_collection_name
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
@@ -49,4 +49,4 @@ async def _write(source: Aggregation, job: Job, output: Output) -> Reply:
     return await write_results(job, output, source.ports, source.env)
 
 
-COMMANDS = (Command("mapReduce", map_reduce, read_concern=True, write_concern=True),)
+COMMANDS = (bind("mapReduce", map_reduce),)

@@ -13,8 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.describe import type_name
 from psdb_server.arguments.fields import Field, FieldSet, is_number
 from psdb_server.arguments.numbers import truncated
-from psdb_server.commands.settings_fields import OMIT_IN_FTDC
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.settings import PARAMETERS
 from psdb_shardsvr.member import Member
 
@@ -155,21 +154,6 @@ async def set_cluster_parameter(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "getClusterParameter",
-        get_cluster_parameter,
-        OMIT_IN_FTDC,
-        strict=False,
-        admin_only=True,
-        help="Return cluster parameters.",
-    ),
-    Command(
-        "setClusterParameter",
-        set_cluster_parameter,
-        target="object",
-        strict=False,
-        admin_only=True,
-        writes=True,
-        help="Set a cluster parameter.",
-    ),
+    bind("getClusterParameter", get_cluster_parameter),
+    bind("setClusterParameter", set_cluster_parameter),
 )

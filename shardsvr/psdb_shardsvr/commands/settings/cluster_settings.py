@@ -11,9 +11,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.generic import READ_CONCERN_LEVELS
 from psdb_server.arguments.write_concerns import parse_write_concern
-from psdb_server.commands.settings_fields import DEFAULT_CONCERNS, IN_MEMORY, VERSION
-from psdb_server.commands.settings_fields import WRITE_BLOCK as WRITE_BLOCK_FIELDS
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.catalog.settings import CONCERNS, WRITE_BLOCK
 from psdb_shardsvr.core.shard_identity import VERSION_COLLECTION
@@ -223,39 +221,8 @@ async def set_feature_compatibility_version(request: Request[Member]) -> Reply:
 
 
 COMMANDS = (
-    Command(
-        "getDefaultRWConcern",
-        get_default_rw_concern,
-        IN_MEMORY,
-        admin_only=True,
-        help="Return the default read and write concerns.",
-    ),
-    Command(
-        "setDefaultRWConcern",
-        set_default_rw_concern,
-        DEFAULT_CONCERNS,
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Set the default read and write concerns.",
-    ),
-    Command(
-        "setFeatureCompatibilityVersion",
-        set_feature_compatibility_version,
-        VERSION,
-        target="text",
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Set the feature compatibility version.",
-    ),
-    Command(
-        "setUserWriteBlockMode",
-        set_user_write_block_mode,
-        WRITE_BLOCK_FIELDS,
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Block or allow user writes.",
-    ),
+    bind("getDefaultRWConcern", get_default_rw_concern),
+    bind("setDefaultRWConcern", set_default_rw_concern),
+    bind("setFeatureCompatibilityVersion", set_feature_compatibility_version),
+    bind("setUserWriteBlockMode", set_user_write_block_mode),
 )

@@ -11,7 +11,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.filters import compile_filter
 from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
@@ -156,8 +156,8 @@ def describe_cache(collection: Collection) -> list[Document]:
 # These commands declare no fields because MongoDB ignores unknown ones here.
 
 COMMANDS = (
-    Command("planCacheClear", clear),
-    Command("planCacheClearFilters", clear_filter),
-    Command("planCacheListFilters", list_filters),
-    Command("planCacheSetFilter", set_filters),
+    bind("planCacheClear", clear),
+    bind("planCacheClearFilters", clear_filter),
+    bind("planCacheListFilters", list_filters),
+    bind("planCacheSetFilter", set_filters),
 )

@@ -12,10 +12,10 @@ from psdb_query.query_shapes import hash_of, shape_of_command
 from psdb_server.arguments.fields import CHECKS, Field
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.arguments.kinds import struct
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.declarations.table import declared
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.query_settings import (
     INTERNAL_DATABASES,
-    KINDS,
     NEVER_REJECTED,
     QUERY_SETTINGS,
     namespace_of,
@@ -47,7 +47,7 @@ def _shape_hash(request: Request[Member]) -> tuple[str, Document | None]:
             "'[string, object]'",
         )
     kind = next(iter(target), "")
-    if kind not in KINDS:
+    if not declared(kind).query_settings:
         raise MongoError(7746402, f"QueryShape can not be computed for command: {kind}")
     db = target.get("$db")
     if type(db) is not str:
@@ -141,8 +141,8 @@ def _is_non_default(value: Any) -> bool:
 async def set_query_settings(request: Request[Member]) -> Reply:
     """Add settings for a query shape, or merge them into its existing settings."""
     member = request.node
+    given = _SETTINGS(request.args["settings"], "setQuerySettings.settings")
     shape_hash, query = _shape_hash(request)
-    given = request.args["settings"]
     if not given:
         raise MongoError(8727502, "settings field in setQuerySettings command cannot be empty")
     rows = member.settings.query_settings()
@@ -208,21 +208,6 @@ def describe_settings(request_rows: dict[str, Document], *, debug: bool) -> list
 
 
 COMMANDS = (
-    Command(
-        "removeQuerySettings",
-        remove_query_settings,
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Remove the settings of a query shape.",
-    ),
-    Command(
-        "setQuerySettings",
-        set_query_settings,
-        (Field("settings", _SETTINGS, required=True),),
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        help="Set index hints or rejection for a query shape.",
-    ),
+    bind("removeQuerySettings", remove_query_settings),
+    bind("setQuerySettings", set_query_settings),
 )

@@ -10,18 +10,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of, type_name
-from psdb_server.arguments.fields import CHECKS, Field
+from psdb_server.arguments.fields import CHECKS
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.grants import Access
 from psdb_server.auth.resources import ANY_ACTION, ANY_RESOURCE, CLUSTER
-from psdb_server.auth.rule_table import rule_of
 from psdb_server.auth.rules import Check, Rule, namespace_of
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.dispatch.nested import nested_request
 from psdb_shardsvr.auth.store import ROLES, USERS
 from psdb_shardsvr.member import Member
@@ -127,7 +128,7 @@ def _require_privileges(request: Request[Member], check: Check) -> None:
             nested = nested_request(request, *_command_of(entry))
             if "ui" in entry and nested.command.name == "create":
                 check.require(CLUSTER, "forceUUID")
-            rule_of(nested.command).requires(nested, check)
+            nested.command.rule.requires(nested, check)
             continue
         found = None if "ui" not in entry else request.node.engine.catalog.by_uuid.get(_uuid(entry))
         collection = namespace_of(entry["ns"] if found is None else found.ns)
@@ -385,22 +386,5 @@ _APPLY: Final[dict[str, Callable[[Request[Member], Document], Any]]] = {
     "u": _update,
 }
 
-COMMANDS = (
-    Command(
-        "applyOps",
-        apply_ops,
-        (
-            Field("allowAtomic", "bool"),
-            Field("alwaysUpsert", "bool"),
-            Field(_BYPASS, "safe bool"),
-            Field("oplogApplicationMode", "string"),
-            Field("preCondition", "array"),
-        ),
-        rule=Rule(_require_privileges),
-        strict=False,
-        writes=True,
-        write_concern=True,
-        passes_lock=True,
-        help="Apply oplog entries.",
-    ),
-)
+# The rule extends the declared one, because an entry may name its collection by a catalog UUID.
+COMMANDS = (replace(bind("applyOps", apply_ops), rule=Rule(_require_privileges)),)

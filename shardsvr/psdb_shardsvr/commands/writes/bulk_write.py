@@ -15,7 +15,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_server.arguments.writes import BulkNamespace, bulk_write_of, check_batch_size
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import listing
 from psdb_server.dispatch.replies import document_elements, error_document
 from psdb_server.sessions.cursors import batch_size_of
@@ -173,14 +173,4 @@ async def _reply(bulk: _Bulk) -> RawReply:
     return RawReply(elements + document_elements(dict(bulk.counts)))
 
 
-COMMANDS = (
-    Command(
-        "bulkWrite",
-        bulk_write,
-        admin_only=True,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        retryable=True,
-    ),
-)
+COMMANDS = (bind("bulkWrite", bulk_write),)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_server.arguments.writes import DELETE_STATEMENT, check_batch_size
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.profiling import profile
 from psdb_shardsvr.member import Member
@@ -22,6 +22,4 @@ async def delete(request: Request[Member]) -> Reply:
     return write_reply(results, is_update=False) | writer.retried()
 
 
-COMMANDS = (
-    Command("delete", delete, writes=True, write_concern=True, api_v1=True, retryable=True),
-)
+COMMANDS = (bind("delete", delete),)

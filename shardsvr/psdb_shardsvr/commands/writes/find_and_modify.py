@@ -7,7 +7,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters.shapes import parameterize_simple
-from psdb_server.dispatch.command import Command, RawReply, Reply, Request
+from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
@@ -56,13 +56,4 @@ def _check_retry(earlier: Document, *, removes: bool) -> None:
         )
 
 
-COMMANDS = (
-    Command(
-        "findAndModify",
-        find_and_modify,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        retryable=True,
-    ),
-)
+COMMANDS = (bind("findAndModify", find_and_modify),)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from psdb_server.arguments.writes import check_batch_size, raw_documents
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.reads import buckets
@@ -44,6 +44,4 @@ async def _insert_buckets(request: Request[Member], collection: Collection) -> R
     return {"n": len(raws)}
 
 
-COMMANDS = (
-    Command("insert", insert, writes=True, write_concern=True, api_v1=True, retryable=True),
-)
+COMMANDS = (bind("insert", insert),)

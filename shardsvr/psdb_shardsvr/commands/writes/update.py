@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from psdb_base.scheduling.pausing import pausable
 from psdb_server.arguments.writes import check_batch_size, update_statements
-from psdb_server.dispatch.command import Command, Reply, Request
+from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.profiling import profile
 from psdb_shardsvr.member import Member
@@ -25,14 +25,4 @@ async def update(request: Request[Member]) -> Reply:
     return write_reply(results, is_update=True) | writer.retried()
 
 
-COMMANDS = (
-    Command(
-        "update",
-        update,
-        writes=True,
-        write_concern=True,
-        api_v1=True,
-        retryable=True,
-        defers_replacements=True,
-    ),
-)
+COMMANDS = (bind("update", update),)

@@ -1,0 +1,1 @@
+"""The declarations of all commands, by family. `model` defines them and `table` finds them."""
