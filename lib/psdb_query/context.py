@@ -6,7 +6,7 @@ caller creates one context per command and one environment per execution.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
@@ -110,6 +110,7 @@ class CompileContext(Struct, frozen=True):
         vectorized: Whether scans of large collections may use columns.
         disabled: The optimizations that are switched off; see `psdb_query.switches`.
         note_use: Counts one use of an optimization.
+        report: Receives the names that compiled parts read; see `psdb_query.dependencies`.
     """
 
     collation: Collation | None = None
@@ -130,6 +131,7 @@ class CompileContext(Struct, frozen=True):
     vectorized: bool = True
     disabled: tuple[str, ...] = ()
     note_use: Callable[[str], None] = lambda _name: None
+    report: Callable[[Iterable[str]], None] = lambda _names: None
 
     def uses(self, name: str) -> bool:
         """Return whether an optimization that applies is switched on, and if so count its use."""

@@ -29,9 +29,8 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import cannot_fail
 from psdb_query.expressions.core import compile_expression
 from psdb_query.expressions.logic.boolean import conjuncts_of, only_compares
-from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_query.filters import tree
-from psdb_query.filters.filter import compile_filter, walk
+from psdb_query.filters.filter import Filter, compile_filter, walk
 from psdb_query.numeric import fits_long
 from psdb_query.projection import compile_add_fields
 from psdb_query.projections.tree import Compute
@@ -178,7 +177,7 @@ def _rewrite_for_input(
     """Rewrite a conjunct for evaluation before the stage, or return None if it cannot move."""
     filter_ = compile_filter(conjunct, context.expressions)
     nodes = list(walk(filter_.tree))
-    if not all(_is_movable(node) for node in nodes) or "" in filter_.paths:
+    if not _is_movable(filter_) or "" in filter_.paths:
         return None
     if isinstance(stage, GroupStage):
         if stage.partial or stage.merging or not _is_constant_per_group(nodes, context):
@@ -232,14 +231,14 @@ def _before_array_index(path: str) -> str:
     return path
 
 
-def _is_movable(node: tree.Node) -> bool:
-    """Return whether a node is deterministic and can be evaluated anywhere in a pipeline."""
-    if isinstance(node, tree.ExprNode):
-        return not is_nondeterministic(node.spec)
-    return not isinstance(node, _IMMOVABLE)
+def _is_movable(filter_: Filter) -> bool:
+    """Return whether a filter is deterministic and can be evaluated anywhere in a pipeline."""
+    if filter_.dependencies.is_volatile:
+        return False
+    return not any(isinstance(node, _IMMOVABLE) for node in walk(filter_.tree))
 
 
-_IMMOVABLE: Final = (tree.Guard, tree.JsonSchema, tree.Near, tree.SampleRate, tree.Text, tree.Where)
+_IMMOVABLE: Final = (tree.Guard, tree.JsonSchema, tree.Near, tree.Text)
 _GROUP_SAFE: Final = (tree.And, tree.Compare, tree.In, tree.Nor, tree.Not, tree.Or)
 
 
@@ -297,7 +296,7 @@ def _match_into_union(
     union: UnionWithStage, match: MatchStage, context: StageContext
 ) -> list[Stage] | None:
     """Apply the filter to both inputs of a `$unionWith`."""
-    if not all(_is_movable(node) for node in walk(match.filter.tree)):
+    if not _is_movable(match.filter):
         return None
     pipeline = context.compile(
         [*union.pipeline.spec, {"$match": match.spec}],

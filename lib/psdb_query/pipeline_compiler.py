@@ -18,8 +18,8 @@ from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import paced
 from psdb_query import older_versions
 from psdb_query.context import CompileContext
+from psdb_query.dependencies import SEARCH_META, Dependencies
 from psdb_query.sizes import GUARDED_STAGES
-from psdb_query.stages.meta import SEARCH_META, asks_for
 from psdb_query.stages.model import (
     SELECTING_STAGES,
     SUB_PIPELINE_DEPTH_MAX,
@@ -29,7 +29,7 @@ from psdb_query.stages.model import (
 )
 from psdb_query.stages.namespaces import has_valid_namespaces
 from psdb_query.stages.pipeline import Pipeline, needed_paths
-from psdb_query.stages.table import STAGES, UNKNOWN, find_stage, stage_name
+from psdb_query.stages.table import STAGES, UNKNOWN, find_stage, stage_name, sub_pipelines
 
 if TYPE_CHECKING:
     from psdb_query.stages.grouping.facet import FacetStage
@@ -93,9 +93,12 @@ def compile_pipeline(
             f"Maximum number of nested sub-pipelines exceeded. Limit is {SUB_PIPELINE_DEPTH_MAX}",
         )
     elements = _elements(spec)
-    ctx = _scope_search_meta(ctx, elements, place)
-    context = StageContext(ctx, database, collection, place, depth, compile_pipeline)
-    stages = _parse_stages(elements, context)
+    reported: set[str] = set()
+    own = replace(_scope_search_meta(ctx, elements, place), report=reported.update)
+    context = StageContext(own, database, collection, place, depth, compile_pipeline)
+    stages, of_stages = _parse_stages(elements, context, reported)
+    dependencies = Dependencies.of([each.names for each in of_stages])
+    ctx.report(dependencies.inherited_by(place))
     _check_places(elements, context)
     _check_text(stages)
     if optimize:
@@ -108,16 +111,17 @@ def compile_pipeline(
             sbe.emulate(stages)
     _check_near(stages)
     if stages and STAGES[stages[0].name].searches:
-        cast("SearchStage", stages[0]).precede(stages[1:], elements[1:])
+        cast("SearchStage", stages[0]).precede(stages[1:], elements[1:], of_stages[1:])
     _enable_expansion_checks(stages, depth)
-    _enable_metadata(stages, elements)
+    _enable_metadata(stages, dependencies.metadata)
     if len(stages) > 1:
         from psdb_query.stages.emulation import field_order
 
         field_order.emulate(stages)
     if len(stages) > _SHALLOW_STAGES_MAX:  # each stage calls the previous one
         sys.setrecursionlimit(max(sys.getrecursionlimit(), 1000 + _STAGE_FRAMES * len(stages)))
-    return retain(Pipeline(tuple(stages), tuple(elements), needed_paths(stages), context))
+    paths = needed_paths(stages)
+    return retain(Pipeline(tuple(stages), tuple(elements), paths, context, dependencies, of_stages))
 
 
 def _scope_search_meta(ctx: CompileContext, elements: list[Document], place: str) -> CompileContext:
@@ -140,11 +144,10 @@ def _enable_expansion_checks(stages: list[Stage], depth: int) -> None:
         cast("FacetStage", first).checks_expansion = False
 
 
-def _enable_metadata(stages: list[Stage], elements: list[Document]) -> None:
+def _enable_metadata(stages: list[Stage], wanted: frozenset[str]) -> None:
     """Make `$sort` and `$sample` record their keys if the pipeline reads them with `$meta`."""
     for stage in stages:
-        keywords = _METADATA_OF.get(stage.name, ())
-        stage.sets_metadata = any(asks_for(elements, keyword) for keyword in keywords)
+        stage.sets_metadata = not wanted.isdisjoint(_METADATA_OF.get(stage.name, ()))
 
 
 def _elements(spec: Any) -> list[Document]:
@@ -162,16 +165,20 @@ def _elements(spec: Any) -> list[Document]:
     return spec
 
 
-def _parse_stages(elements: list[Any], context: StageContext) -> list[Stage]:
-    """Parse all stages.
+def _parse_stages(
+    elements: list[Any], context: StageContext, reported: set[str]
+) -> tuple[list[Stage], tuple[Dependencies, ...]]:
+    """Parse all stages, and return what each element has added to `reported`.
 
     As in MongoDB, an unknown stage or a malformed reference to a collection is reported first,
     then other syntax errors, and then the errors of constant folding.
     """
+    stages, dependencies = [], []
     try:
-        return [
-            stage for element in paced(elements, 100) for stage in _parse_stage(element, context)
-        ]
+        for element in paced(elements, 100):
+            stages += _parse_stage(element, context)
+            dependencies.append(Dependencies(frozenset(reported)))
+            reported.clear()
     except MongoError:
         if not context.depth:
             for element in elements:
@@ -179,8 +186,9 @@ def _parse_stages(elements: list[Any], context: StageContext) -> list[Stage]:
                     _parse_stage(element, context)
         if context.expressions.fold_raises and not context.depth:
             deferring = replace(context.expressions, fold_raises=False)
-            _parse_stages(elements, replace(context, expressions=deferring))
+            _parse_stages(elements, replace(context, expressions=deferring), reported)
         raise
+    return stages, tuple(dependencies)
 
 
 def _parse_stage(element: Document, context: StageContext) -> list[Stage]:
@@ -233,7 +241,7 @@ def _check_places(elements: list[Document], context: StageContext) -> None:
         return
     for at, name in enumerate(names):
         if not _allowed(name, place) or (
-            place == "$facet" and _contains_non_facet_stage(elements[at][name])
+            place == "$facet" and _contains_non_facet_stage(elements[at])
         ):
             code, message = _PLACE_ERRORS[place]
             raise MongoError(code, message.format(name=name, at=at))
@@ -251,15 +259,12 @@ def _check_places(elements: list[Document], context: StageContext) -> None:
         raise _collectionless_error(names[0])
 
 
-def _contains_non_facet_stage(spec: Any) -> bool:
+def _contains_non_facet_stage(element: Document) -> bool:
     """Return whether a stage's sub-pipeline contains a stage that `$facet` does not allow."""
-    inner = spec.get("pipeline") if type(spec) is dict else None
-    if type(inner) is not list:
-        return False
     return any(
-        not STAGES[name].in_facet or _contains_non_facet_stage(value)
-        for element in inner
-        for name, value in element.items()
+        not STAGES[stage_name(inner)].in_facet or _contains_non_facet_stage(inner)
+        for pipeline in sub_pipelines(element)
+        for inner in pipeline or ()
     )
 
 

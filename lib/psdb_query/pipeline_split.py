@@ -39,9 +39,9 @@ from psdb_query.stages.grouping.facet import FacetStage
 from psdb_query.stages.grouping.facet_split import split_facet
 from psdb_query.stages.grouping.group import GroupKey, GroupStage, make_group
 from psdb_query.stages.joins.lookup import LookupStage
-from psdb_query.stages.meta import SCORE_FIELD, asks_for, asks_for_score
+from psdb_query.stages.meta import SCORE_FIELD
 from psdb_query.stages.model import Stage, Transform, close
-from psdb_query.stages.pipeline import Pipeline, pipeline_of
+from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.search import SearchStage
 from psdb_query.stages.search_merge import MERGE_ORDER, split_search
@@ -129,7 +129,7 @@ def _with_stages(split: SplitPipeline, replacements: dict[int, Stage]) -> SplitP
             stages[at], specs[at] = new, new.wire()
     if replacements:
         replaced = [replacements.get(id(each), each) for each in merger.stages]
-        merger = pipeline_of(replaced, merger.context)
+        merger = merger.part(replaced)
     return SplitPipeline(tuple(stages), merger, split.sort, tuple(specs), split.is_plain)
 
 
@@ -159,7 +159,7 @@ def _split(pipeline: Pipeline, shard_key: tuple[str, ...], *excluded: str) -> Sp
             order = {".".join(stage.distance_parts): 1}
             sorter = compile_sort(order, context)
             rest = stages[at + 1 :]
-            if asks_for(pipeline.spec, "geoNearDistance"):
+            if "geoNearDistance" in pipeline.dependencies.metadata:
                 rest.insert(0, RestoreDistanceStage(stage.distance_parts))
             return _make_split(pipeline, stages[: at + 1], rest, sorter)
     return _make_split(pipeline, stages, [], None)
@@ -199,13 +199,13 @@ def split_join(merger: Pipeline) -> tuple[Pipeline, Pipeline] | None:
 
 
 def _split_join(merger: Pipeline) -> tuple[Pipeline, Pipeline] | None:
-    stages = merger.stages
-    if not stages or not stages[0].foreign or merger.may_read_meta or merger.calls_scripts:
+    stages, needs = merger.stages, merger.dependencies
+    if not stages or not stages[0].foreign or needs.metadata or needs.calls_scripts:
         return None
     for at, stage in enumerate(stages):
         if type(stage) is GroupStage:
             split = _split_in_two(merger, at, stage)
-            return pipeline_of(split.shard_stages, merger.context), split.merger
+            return merger.part(split.shard_stages), split.merger
         is_join = type(stage) is LookupStage and _reads_only_matches(stage)
         if not (is_join or (isinstance(stage, Transform) and STAGES[stage.name].on_shard)):
             return None
@@ -283,7 +283,11 @@ def _first_of_each_group(pipeline: Pipeline, sort: SortStage, rest: list[Stage])
 
 def _needs_scores(pipeline: Pipeline) -> bool:
     """Return whether the pipeline reads text scores, which only the shards can compute."""
-    return pipeline.match is not None and pipeline.match.is_text and asks_for_score(pipeline.spec)
+    return (
+        pipeline.match is not None
+        and pipeline.match.is_text
+        and pipeline.dependencies.reads_text_score
+    )
 
 
 def _plain_split(
@@ -300,7 +304,7 @@ def _make_split(
     pipeline: Pipeline, shard: Sequence[Stage], merge: Sequence[Stage], sort: Sorter | None
 ) -> SplitPipeline:
     sbe.revert(merge)
-    return SplitPipeline(tuple(shard), pipeline_of(merge, pipeline.context), sort)
+    return SplitPipeline(tuple(shard), pipeline.part(merge), sort)
 
 
 async def merge_streams(

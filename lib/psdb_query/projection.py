@@ -12,6 +12,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
+from psdb_query.dependencies import Dependencies
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import split_path
 from psdb_query.filters import Filter
@@ -29,6 +30,7 @@ class Projection:
         apply: A function of a document and an environment that returns the projected document.
         kind: `inclusion`, `exclusion` or `addition`.
         paths: The dotted paths that it reads, or None if it needs the whole document.
+        dependencies: What its expressions read, other than `paths`.
         needs_meta: The names of the metadata that it reads with `$meta`, such as `textScore`.
         needs_position: Whether it uses the positional operator `$`, which reevaluates the filter.
         is_identity: Whether it leaves every document unchanged.
@@ -41,6 +43,7 @@ class Projection:
     __slots__ = (
         "added",
         "apply",
+        "dependencies",
         "is_identity",
         "kind",
         "leaves",
@@ -58,20 +61,22 @@ class Projection:
         self.tree = parsed.root
         self.spec = spec
         self.kind = parsed.kind
-        self.needs_meta = parsed.meta
         self.leaves = leaves = _leaves(parsed.root, "")
         self.is_identity = parsed.kind == "exclusion" and not leaves
         self.needs_position = False
-        added, removed = [], []
+        added, removed, names = [], [], []
         for path, leaf in paced(leaves):
             if isinstance(leaf, tree.Compute):
                 added.append(path)
+                names.append(leaf.expression.variables)
             elif isinstance(leaf, tree.Drop):
                 removed.append(path)
             elif isinstance(leaf, tree.Positional):
                 self.needs_position = True
         self.added, self.removed = frozenset(added), frozenset(removed)
-        self.paths = _dependencies(parsed.kind, leaves, filter_ if self.needs_position else None)
+        self.dependencies = Dependencies.of(names)
+        self.needs_meta = self.dependencies.metadata
+        self.paths = _paths_read(parsed.kind, leaves, filter_ if self.needs_position else None)
         locate = None if filter_ is None else filter_.match_position
         self.apply: Apply = compile_parsed(parsed, ctx, locate)
 
@@ -145,9 +150,7 @@ def compile_unset(spec: Any, ctx: CompileContext, stage: str = "$unset") -> Proj
         root = tree.Fields()
         for name in paced(names, 5):
             add_at(root, split_path(name), tree.Drop())
-        return Projection(
-            dict.fromkeys(names, 0), tree.Parsed(root, "exclusion", frozenset()), ctx, None
-        )
+        return Projection(dict.fromkeys(names, 0), tree.Parsed(root, "exclusion"), ctx, None)
 
     return _prefixed(stage, build)
 
@@ -171,7 +174,7 @@ def _leaves(fields: tree.Fields, prefix: str) -> list[tuple[str, tree.Leaf]]:
     return found
 
 
-def _dependencies(
+def _paths_read(
     kind: tree.Kind, leaves: list[tuple[str, tree.Leaf]], filter_: Filter | None
 ) -> frozenset[str] | None:
     if kind != "inclusion":

@@ -153,7 +153,7 @@ def _references(spec: Any) -> Iterator[str]:
     while pending:
         pace(1)
         part = pending.pop()
-        if type(part) is dict:
+        if type(part) is dict and "$literal" not in part:
             pending += part.values()
         elif type(part) is list:
             pending += part

@@ -29,6 +29,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import INDEX_FIELDS_MAX
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Collation, CompileContext, Env
+from psdb_query.dependencies import META, METADATA_PREFIX, Dependencies
 from psdb_query.describe import text_of
 from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.numeric import clamp_to_long, is_number
@@ -141,6 +142,10 @@ class Sorter:
         self.needs_meta = any(part.meta is not None for part in parts)
         plain = len(parts) == 1 and len(parts[0].parts) == 1
         self.single: str | None = parts[0].path if plain else None
+
+    @property
+    def dependencies(self) -> Dependencies:
+        return Dependencies.of((META, METADATA_PREFIX + p.meta) for p in self.parts if p.meta)
 
     def key(self, doc: Document, env: Env = _NO_ENV) -> bytes:
         """Return the binary sort key of a document.

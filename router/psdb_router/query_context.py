@@ -9,12 +9,14 @@ from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import MISSING, Document
+from psdb_base.errors import MongoError, is_interruption
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, Env, make_env
+from psdb_query.dependencies import Dependencies
+from psdb_query.expressions.core import compile_expression
 from psdb_query.expressions.variables import evaluate_let
-from psdb_query.expressions.volatility import is_nondeterministic
 from psdb_server.dispatch.operations import Operation, user_roles
 from psdb_server.optimizations import Optimizations
 from psdb_world.ports import Random
@@ -73,9 +75,20 @@ class QueryContexts:
     @pausable
     def with_fixed_variables(self, body: Document, op: Operation) -> Document:
         """Return a command whose `let` has the same values on every shard."""
-        if type(let := body.get("let")) is not dict or not is_nondeterministic(let):
+        if type(let := body.get("let")) is not dict or not self._is_volatile(let):
             return body
         return {**body, "let": as_literals(let, self.for_command(body, op)[1])}
+
+    @pausable
+    def _is_volatile(self, let: Document) -> bool:
+        context = self.for_command({})[0].binding(*let)
+        names = (compile_expression(value, context).variables for value in let.values())
+        try:
+            return Dependencies.of(names).is_volatile
+        except MongoError as error:
+            if is_interruption(error):
+                raise
+            return False  # the command reports it, in its own form
 
 
 def as_literals(names: Iterable[str], env: Env) -> Document:

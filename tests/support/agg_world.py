@@ -52,8 +52,8 @@ class MemoryForeign:
         self.world.foreign_runs += 1
         return pipeline.run(batches(self.docs, 3), run)
 
-    async def view_stages(self) -> list[Any]:
-        return []
+    async def view(self) -> None:
+        return None
 
     async def index_entries(self, path: str, values: list[Any], collation: Any) -> int | None:
         """Overestimate for a single value, so that tests reach the planned subqueries too."""

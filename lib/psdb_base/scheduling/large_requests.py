@@ -1,4 +1,4 @@
-"""Slicing of two costs of a large request that no loop of ours contains: `repr` and deallocation.
+"""Slicing of a cost of a large request that no loop of ours contains: deallocation.
 
 Dropping the last reference to a compiled filter with a million conditions frees ten million objects
 in one step. The dispatcher therefore takes over such objects, and dismantles them after the reply.
@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
-
-from psdb_base.scheduling.pausing import CHUNK, chunks, pace
 
 T = TypeVar("T")
 
@@ -53,20 +51,3 @@ def take_retained() -> list[Any]:
     values = _RETAINED.get() or []
     taken, values[:] = list(values), []
     return taken
-
-
-def paced_repr(value: Any) -> str:
-    """Return `repr(value)` for searching; in a large request, commas and brackets may differ."""
-    return repr(value) if _RETAINED.get() is None else _sliced_repr(value)
-
-
-def _sliced_repr(value: Any) -> str:
-    pace(1)
-    if isinstance(value, dict):
-        if len(value) > CHUNK:
-            return "".join([repr(dict(part)) for part in chunks(value.items())])
-        return "{" + ", ".join([f"{name!r}: {_sliced_repr(v)}" for name, v in value.items()]) + "}"
-    if isinstance(value, list | tuple):
-        parts = map(repr, chunks(value)) if len(value) > CHUNK else map(_sliced_repr, value)
-        return "".join(parts)
-    return repr(value)

@@ -13,6 +13,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_query.accumulators.core import Accumulator, Column, Values, values_of
 from psdb_query.context import CompileContext, Env
+from psdb_query.dependencies import JAVASCRIPT
 from psdb_query.describe import type_name, value_text
 from psdb_query.expressions.core import Expr, compile_expression, constant
 from psdb_query.sizes import size_of
@@ -141,6 +142,7 @@ def _compile(argument: Any, ctx: CompileContext) -> Accumulator:
         raise MongoError(
             31264, "Cannot run server-side javascript without the javascript engine enabled"
         )
+    ctx.report((JAVASCRIPT,))
     engine = ctx.javascript
     functions = _Functions(
         engine.compile_function(sources["init"]),

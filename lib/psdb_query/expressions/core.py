@@ -37,6 +37,7 @@ from psdb_base.scheduling.pausing import (
 )
 from psdb_query import older_versions, steps
 from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env, Evaluate
+from psdb_query.dependencies import RANDOM
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
 from psdb_query.sizes import check_expanded, checked_text, repeats
@@ -100,6 +101,7 @@ class Operator(Struct, frozen=True):
     Args:
         compile: `(argument, context) -> Expr`. Sets `is_constant` if all operands are constant.
         folds: Whether the operator may be constant-folded.
+        depends_on: If it may not, the reason; see `psdb_query.dependencies`.
         api_v1: Whether the operator is part of Stable API version 1.
         since: The first of the supported versions of MongoDB that has it.
     """
@@ -108,6 +110,7 @@ class Operator(Struct, frozen=True):
     folds: bool = True
     api_v1: bool = True
     since: Version = OLDEST
+    depends_on: str = RANDOM
 
 
 def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
@@ -134,7 +137,8 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
                         version=ctx.version,
                     )
                 if not operator.folds:
-                    expr = replace(expr, variables=expr.variables | {VOLATILE})
+                    expr = replace(expr, variables=expr.variables | {VOLATILE, operator.depends_on})
+                    ctx.report(expr.variables)
                 return _folded(expr, ctx, folds=operator.folds) if expr.is_constant else expr
             break
         return _compile_object(spec, ctx)
@@ -441,6 +445,7 @@ def _compile_variable(text: str, ctx: CompileContext) -> Expr:
         return _root_path(parts, ctx)
     if name == "REMOVE":
         return constant(MISSING)
+    ctx.report((name,))
     if name in ctx.variables:
         return _variable_path(name, parts)
     return _system_variable(name, parts)

@@ -12,6 +12,7 @@ from psdb_base.documents.values import MISSING, raw_bytes
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
 from psdb_query.context import SCRIPT, CompileContext, Env
+from psdb_query.dependencies import JAVASCRIPT, META, METADATA_PREFIX
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import (
     Expr,
@@ -83,10 +84,10 @@ def _compile_meta(spec: Any, _ctx: CompileContext) -> Expr:
     fallback = "textScore" if spec == "score" else spec
 
     def evaluate(_doc: Any, env: Env) -> Any:
-        metadata = env.get("META", {})
+        metadata = env.get(META, {})
         return metadata.get(spec, metadata.get(fallback, MISSING))
 
-    return Expr(evaluate, variables=frozenset(("META",)))
+    return Expr(evaluate, variables=frozenset((METADATA_PREFIX + spec,)))
 
 
 # $function
@@ -137,7 +138,7 @@ def _compile_function(spec: Any, ctx: CompileContext) -> Expr:
 OPERATORS: Final[dict[str, Operator]] = {
     "$binarySize": unary("$binarySize", _binary_size),
     "$bsonSize": unary("$bsonSize", _bson_size),
-    "$function": Operator(_compile_function, folds=False),
-    "$meta": Operator(_compile_meta, folds=False),
+    "$function": Operator(_compile_function, folds=False, depends_on=JAVASCRIPT),
+    "$meta": Operator(_compile_meta, folds=False, depends_on=META),
     "$sampleRate": Operator(_reject_sample_rate, folds=False),
 }

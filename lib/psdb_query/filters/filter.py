@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from copy import copy
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query import geo, regex
 from psdb_query.context import SCRIPT, CompileContext, Env
+from psdb_query.dependencies import INDEPENDENT, JAVASCRIPT, RANDOM, Dependencies
 from psdb_query.filters import tree
 from psdb_query.filters.build import Match, compile_match, is_leaf
 from psdb_query.filters.normalization import normalize_filter
@@ -43,6 +44,7 @@ class Filter:
         is_scripted: Whether it should be evaluated off the event loop, because it is costly or
             loops over arrays and a script engine is available.
         has_expression: Whether it contains an `$expr`, which may read variables or fail.
+        dependencies: What it reads, other than `paths`.
         is_trivial: Whether every document matches.
         is_costly: Whether one document may take long, as with JavaScript or a backtracking regular
             expression. A scan should then yield frequently.
@@ -62,6 +64,7 @@ class Filter:
         "_position",
         "_unguarded",
         "cached_bytes",
+        "dependencies",
         "guard",
         "has_expression",
         "is_costly",
@@ -87,6 +90,7 @@ class Filter:
         self.is_trivial = _is_trivial(node)
         self.is_costly = self.is_scripted = False
         self.cached_bytes = 0
+        self.dependencies = INDEPENDENT
         self.guard: tree.GuardRule | None = None
         self.near: Near | None = None
         self.text: tree.Text | None = None
@@ -102,6 +106,8 @@ class Filter:
 
     def _note_special(self, nodes: list[tree.Node]) -> None:
         """Set the attributes that depend on costly conditions, the guard, `$near` and `$text`."""
+        self.dependencies = Dependencies.of(map(_names_read, nodes))
+        self._ctx.report(self.dependencies.names)
         self.is_costly = any(map(is_costly, paced(nodes)))
         self.is_scripted = self._ctx.javascript is not None and (
             self.is_costly or any(map(_is_scripted, paced(nodes)))
@@ -300,6 +306,14 @@ def is_costly(node: tree.Node) -> bool:
     if isinstance(node, tree.Regex):
         return not regex.engine.compile_regex(node.pattern, node.options).is_bounded
     return isinstance(node, tree.In) and any(map(is_costly, node.regexes))
+
+
+def _names_read(node: tree.Node) -> Iterable[str]:
+    if type(node) is tree.ExprNode:
+        return node.expression.variables
+    if type(node) is tree.Where:
+        return (JAVASCRIPT,)
+    return (RANDOM,) if type(node) is tree.SampleRate else ()
 
 
 def _is_scripted(node: tree.Node) -> bool:

@@ -10,7 +10,7 @@ from psdb_query.context import CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import Filter, compile_filter, walk
 
-_NEAR: Final = ("$geoNear", "$near", "$nearSphere")
+NEAR_OPERATORS: Final = ("$geoNear", "$near", "$nearSphere")
 
 
 def has_operator(spec: Any, *names: str) -> bool:
@@ -27,7 +27,7 @@ def has_operator(spec: Any, *names: str) -> bool:
 
 def reject_near(spec: Any) -> None:
     """Raise error 5626500 if a filter contains a `$near` variant, even a malformed one."""
-    if has_operator(spec, *_NEAR):
+    if has_operator(spec, *NEAR_OPERATORS):
         raise _near_error()
 
 

@@ -21,7 +21,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
-from psdb_query.expressions.core import Expr, compile_expression, find_operator, split_path
+from psdb_query.expressions.core import compile_expression, find_operator, split_path
 from psdb_query.filters.parse import Scope, parse_elem_match
 from psdb_query.filters.restricted import has_operator, reject_near
 from psdb_query.filters.tree import ElemMatchObject, ElemMatchValue
@@ -55,7 +55,6 @@ class _Parser(Struct):
     elem_match: bool = False
     slice: bool = False
     has_meta: bool = False
-    meta: list[str] = field(default_factory=list)
 
     @property
     def additions_only(self) -> bool:
@@ -70,7 +69,7 @@ class _Parser(Struct):
             add_at(self.root, ("_id",), tree.Keep())
         if kind == "exclusion" and self.id_kept:
             del self.root.children["_id"]
-        return tree.Parsed(self.root, kind, frozenset(self.meta))
+        return tree.Parsed(self.root, kind)
 
     def ambiguous_kind(self) -> tree.Kind:
         """Choose the kind of a projection with only `_id`, `$slice`, `$elemMatch` or `$meta`."""
@@ -144,7 +143,6 @@ class _Parser(Struct):
     def literal(self, name: str, value: Any, parent: tree.Fields) -> None:
         expression = compile_expression(value, self.ctx)
         add_at(parent, split_path(name), tree.Compute(expression))
-        self.note_meta(expression, value)
         if self.additions_only:
             return
         if self.kind not in (None, "inclusion"):
@@ -202,12 +200,6 @@ class _Parser(Struct):
         expression = compile_expression(value, self.ctx)
         add_at(parent, parts, tree.Compute(expression))
         self.has_meta = self.has_meta or is_meta
-        self.note_meta(expression, value)
-
-    def note_meta(self, expression: Expr, value: Any) -> None:
-        """Record the metadata that an expression reads."""
-        if "META" in expression.variables:
-            self.meta.extend(_meta_names(value))
 
     def find_slice(self, parts: Parts, value: Document, parent: tree.Fields) -> None:
         """Parse `$slice` as a `find` projection operator or, failing that, as an expression."""
@@ -268,18 +260,6 @@ def _is_true(value: Any) -> bool:
     if value.__class__ is Decimal128:
         return not value.to_decimal().is_zero()
     return bool(value != 0)
-
-
-def _meta_names(value: Any) -> Iterator[str]:
-    if isinstance(value, list):
-        for item in value:
-            yield from _meta_names(item)
-    elif isinstance(value, dict):
-        for name, item in value.items():
-            if name == "$meta" and isinstance(item, str):
-                yield item
-            else:
-                yield from _meta_names(item)
 
 
 def _is_field_path(name: str) -> bool:

@@ -55,8 +55,7 @@ class Fields(Struct):
 
 
 class Parsed(Struct, frozen=True):
-    """A parsed projection, with the names of the metadata that it reads."""
+    """A parsed projection."""
 
     root: Fields
     kind: Kind
-    meta: frozenset[str]

@@ -14,15 +14,8 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
-from psdb_base.scheduling.large_requests import paced_repr
-from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
-
-META: Final = "META"
-"""The environment key for the current document's metadata, such as `{"textScore": 1.5}`."""
-
-SEARCH_META: Final = "SEARCH_META"
-"""The variable that holds the counts and facets of a leading `$search`."""
+from psdb_query.dependencies import META
 
 SCORE_FIELD: Final = "__psdbTextScore"
 """The temporary field in which a shard sends a document's text score to the router."""
@@ -85,16 +78,6 @@ def with_scores(batch: list[Document]) -> list[Document]:
     return MetaBatch(batch, metas)
 
 
-def asks_for_score(spec: Any) -> bool:
-    """Return whether a specification may read the text score, as `textScore` or `score`."""
-    return asks_for(spec, "textScore") or asks_for(spec, "score")
-
-
-def asks_for(spec: Any, keyword: str) -> bool:
-    """Return whether a specification may read the metadata `keyword`."""
-    return repr({"$meta": keyword}) in paced_repr(spec)
-
-
 def check_score_details(wanted: frozenset[str], elements: Iterable[Document]) -> None:
     """Raise error 40218 if a pipeline reads score details that none of its stages produces."""
     if "scoreDetails" in wanted and not has_score_details(elements):
@@ -109,24 +92,3 @@ def has_score_details(elements: Iterable[Document]) -> bool:
         for name, spec in element.items()
         if name in ("$rankFusion", "$score", "$scoreFusion", "$search")
     )
-
-
-def wanted_meta(spec: Any) -> frozenset[str]:
-    """Return the kinds of metadata that a pipeline requests, excluding its sub-pipelines."""
-    if isinstance(spec, dict):
-        kinds = {spec["$meta"]} if type(spec.get("$meta")) is str else set()
-        inner = (value for name, value in spec.items() if name not in _OTHER_DOCUMENTS)
-        return frozenset(kinds).union(*map(wanted_meta, inner))
-    if isinstance(spec, (list, tuple)):
-        return frozenset().union(*map(wanted_meta, paced(spec)))
-    return frozenset()
-
-
-_OTHER_DOCUMENTS: Final = (
-    "$const",
-    "$literal",
-    "$lookup",
-    "$rankFusion",
-    "$scoreFusion",
-    "$unionWith",
-)

@@ -82,14 +82,14 @@ def _uses_of_stages(
         elif name in _JOINS:
             other_db, other, pipeline = _JOINS[name](spec, db)
             yield from stage_uses(pipeline, other_db, other, is_foreign=True)
-        elif row.foreign or name == "$facet":
+        elif row.pipelines:
             for branch in _branches(name, spec):
                 yield from _uses_of_stages(_stages(branch), db, collection, is_foreign=is_foreign)
 
 
 def _branches(name: str, spec: Any) -> list[Any]:
     """Return the pipelines of a stage that runs several over the same input."""
-    for field in _BRANCH_PATHS[name]:
+    for field in find_stage(name).pipelines[:-1]:
         spec = spec.get(field) if type(spec) is dict else None
     if type(spec) is not dict:
         raise foreign.parse_error(f"the pipelines of {name} must be specified in an object")
@@ -105,9 +105,4 @@ _JOINS = {
     "$graphLookup": _graph_lookup,
     "$lookup": foreign.lookup_source,
     "$unionWith": foreign.union_source,
-}
-_BRANCH_PATHS = {
-    "$facet": (),
-    "$rankFusion": ("input", "pipelines"),
-    "$scoreFusion": ("input", "pipelines"),
 }

@@ -11,7 +11,6 @@ from typing import Any, Final
 from psdb_base.documents.values import SCALAR_TYPES
 from psdb_query.context import Env
 
-_PREFIX: Final = "parameter_"
 _ASSOCIATIVE: Final = frozenset(("$add", "$concat", "$max", "$min", "$multiply"))
 _ORDERED: Final = frozenset(
     ("$cmp", "$divide", "$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$subtract")
@@ -22,18 +21,22 @@ _SETTING: Final = ("$addFields", "$set")
 _COMPUTING: Final = ("$group", "$project", "$replaceRoot", "$replaceWith")
 
 
+class _Parameters(dict[str, Any]):
+    prefix = "parameter_"
+
+
 def parameterize_stages(specs: list[Any], source: bytes) -> tuple[list[Any], Env]:
     """Return equivalent stages, which need not be valid, and the values of their new variables.
 
     `source` is BSON that contains the stages.
     """
-    values: Env = {}
-    if _PREFIX.encode() in source:
-        return specs, values
-    return [_stage(stage, values) for stage in specs], values
+    values = _Parameters()
+    while values.prefix.encode() in source:  # the client's variables must have other names
+        values.prefix *= 2
+    return [_stage(stage, values) for stage in specs], dict(values)
 
 
-def _stage(stage: Any, values: Env) -> Any:
+def _stage(stage: Any, values: _Parameters) -> Any:
     if type(stage) is not dict or len(stage) != 1:
         return stage
     ((name, spec),) = stage.items()
@@ -42,7 +45,7 @@ def _stage(stage: Any, values: Env) -> Any:
     return {name: _expression(spec, values)} if name in _COMPUTING else stage
 
 
-def _operand(spec: Any, values: Env) -> Any:
+def _operand(spec: Any, values: _Parameters) -> Any:
     """Parameterize an expression that may itself be replaced, if it is a constant."""
     if type(spec) is dict and len(spec) == 1 and "$literal" in spec:
         value = spec["$literal"]
@@ -50,11 +53,11 @@ def _operand(spec: Any, values: Env) -> Any:
         value = spec
     else:
         return _expression(spec, values)
-    values[name := f"{_PREFIX}{len(values)}"] = value
+    values[name := f"{values.prefix}{len(values)}"] = value
     return f"$${name}"
 
 
-def _expression(spec: Any, values: Env) -> Any:
+def _expression(spec: Any, values: _Parameters) -> Any:
     if type(spec) is list:
         return [_expression(item, values) for item in spec]
     if type(spec) is not dict or "$literal" in spec or "$const" in spec:

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
-from psdb_base.scheduling.large_requests import paced_repr
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.dependencies import INDEPENDENT, Dependencies
 from psdb_query.sizes import check_results, may_multiply
 from psdb_query.stages.model import Run, Stage, StageContext, close
 from psdb_query.stages.ports import Batch, EncodedBatch
@@ -26,6 +26,8 @@ class Pipeline(Struct, frozen=True):
         spec: The specification as the client sent it.
         paths: The dotted paths that it reads from its input, or None for whole documents.
         context: The context in which it was compiled.
+        dependencies: What it reads, other than `paths`.
+        stage_dependencies: The same for each element of `spec`, unless it is a `part`.
         derived: What other modules have computed from its shape, such as its split for shards.
             Copies with other constants in their `$match` stages share it.
     """
@@ -34,6 +36,8 @@ class Pipeline(Struct, frozen=True):
     spec: tuple[Document, ...]
     paths: frozenset[str] | None
     context: StageContext
+    dependencies: Dependencies = INDEPENDENT
+    stage_dependencies: tuple[Dependencies, ...] = ()
     derived: dict[str, Any] = field(default_factory=dict)
 
     @property
@@ -65,26 +69,9 @@ class Pipeline(Struct, frozen=True):
         return is_text or any(STAGES[stage.name].needs_index for stage in self.stages)
 
     @property
-    def calls_scripts(self) -> bool:
-        """Whether it or a sub-pipeline may call JavaScript."""
-        text = paced_repr(self.spec)
-        return any(name in text for name in ("$accumulator", "$function", "$where"))
-
-    @property
     def is_search(self) -> bool:
         """Whether the first stage reads a search index."""
         return bool(self.stages) and STAGES[self.stages[0].name].searches
-
-    @property
-    @pausable
-    def may_read_meta(self) -> bool:
-        """False if no stage uses `$meta`. A leading filter, which may be long, is not searched."""
-        if (known := self.derived.get("reads_meta")) is None:
-            match = self.match
-            is_plain = match is not None and not match.filter.has_expression
-            searched = self.spec[1:] if is_plain and "$match" in self.spec[0] else self.spec
-            known = self.derived["reads_meta"] = "$meta" in paced_repr(searched)
-        return bool(known)
 
     @property
     @pausable
@@ -130,11 +117,10 @@ class Pipeline(Struct, frozen=True):
         """Return the specification to send to another server, for use with place `internal`."""
         return [spec for stage in self.stages for spec in stage.wire()]
 
-
-def pipeline_of(stages: Sequence[Stage], context: StageContext) -> Pipeline:
-    """Return the pipeline that consists of some compiled stages."""
-    spec = tuple(spec for stage in stages for spec in stage.wire())
-    return Pipeline(tuple(stages), spec, needed_paths(stages), context)
+    def part(self, stages: Sequence[Stage]) -> Pipeline:
+        """Return a pipeline of stages that do a part of this one's work, with its dependencies."""
+        spec = tuple(spec for stage in stages for spec in stage.wire())
+        return Pipeline(tuple(stages), spec, needed_paths(stages), self.context, self.dependencies)
 
 
 def wants_bson(stages: Sequence[Stage]) -> bool:

@@ -51,8 +51,8 @@ class ForeignSource(Protocol):
         """Run a `Pipeline` over the collection, with the `Run` of the calling stage."""
         ...
 
-    async def view_stages(self) -> list[Document]:
-        """Return the stages of a view, or none for a collection."""
+    async def view(self) -> Any:
+        """Return the `Pipeline` that defines a view on its collection, or None for a collection."""
         ...
 
     async def lookup(

@@ -6,7 +6,7 @@ rest when the stage runs on an existing collection.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import closing
 from functools import cached_property
 from itertools import islice
@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_query.dependencies import SEARCH_META, Dependencies
 from psdb_query.describe import type_name
 from psdb_query.numeric import clamp_to_long, is_number
 from psdb_query.search.engines import INDEX_TYPES, parse_query
@@ -29,8 +30,7 @@ from psdb_query.search.model import (
 )
 from psdb_query.search.options import Options
 from psdb_query.search.synonyms import uses_synonyms
-from psdb_query.stages.joins.lookup_plans import references_variable
-from psdb_query.stages.meta import SEARCH_META, MetaBatch, check_score_details, wanted_meta
+from psdb_query.stages.meta import MetaBatch, check_score_details
 from psdb_query.stages.model import (
     REPLACED,
     ModifiedPaths,
@@ -86,26 +86,26 @@ class SearchStage(Stage):
     def query(self) -> Query:
         return parse_query(self.name, self.spec)
 
-    def precede(self, stages: list[Stage], elements: list[Document]) -> None:
+    def precede(
+        self, stages: list[Stage], elements: list[Document], dependencies: Sequence[Dependencies]
+    ) -> None:
         """Note what the rest of the pipeline reads, and reject what this stage does not provide."""
         if stages and isinstance(stages[0], LimitStage):
             self.limit = stages[0].count
-        self._check_metadata(elements)
+        self._check_metadata(
+            elements, Dependencies.of(each.names for each in dependencies).metadata
+        )
         after_sub_pipeline = False
-        for element in elements:
-            ((name, spec),) = element.items()
-            has_sub_pipeline = name in ("$lookup", "$unionWith")
-            own = spec.get("let") if has_sub_pipeline and type(spec) is dict else spec
-            if references_variable(own, {SEARCH_META: None}):
+        for element, own in zip(elements, dependencies, strict=True):
+            if SEARCH_META in own.names:
                 if after_sub_pipeline:
                     raise MongoError(
                         6347901, "Can't access $$SEARCH_META after a stage with a sub-pipeline"
                     )
                 self.needs_summary = True
-            after_sub_pipeline |= has_sub_pipeline
+            after_sub_pipeline |= "$lookup" in element or "$unionWith" in element
 
-    def _check_metadata(self, elements: list[Document]) -> None:
-        wanted = wanted_meta(elements)
+    def _check_metadata(self, elements: list[Document], wanted: frozenset[str]) -> None:
         check_score_details(wanted, [self.serialize(), *elements])
         missing = {
             "geoNearDistance": "$geoNear distance",

@@ -11,8 +11,9 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from psdb_base.documents.values import Document
+from psdb_query.dependencies import SEARCH_META
 from psdb_query.numeric import clamp_to_long
-from psdb_query.stages.meta import SEARCH_META, MetaBatch
+from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import EVERYTHING, Run, Stage, empty, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.search import PARTIAL, SearchStage

@@ -11,9 +11,10 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.limits import EXPANDED_BYTES_MAX
 from psdb_query.context import Env
+from psdb_query.dependencies import META
 from psdb_query.sizes import check_results, sizes_of
 from psdb_query.sorting import Sorter, TopK, compile_sort
-from psdb_query.stages.meta import META, MetaBatch, envs
+from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.spilling import Record, SortedRuns, memory_limit_error

@@ -7,7 +7,7 @@ imported when one of its stages is first compiled; its `PARSERS` maps the stage'
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -36,6 +36,7 @@ class StageDefinition(Struct, frozen=True):
         searches: Is a source that reads the collection's documents through a search index.
         writes: Writes to a collection.
         foreign: Reads or writes other collections.
+        pipelines: The path of the sub-pipelines in its specification; `*` is every field.
         needs_index: Reads the collection through an index, so only its shards can run it.
         of_cluster: Reports on the whole cluster, so a router generates its documents.
         of_servers: The same, but only in the `admin` and `config` databases.
@@ -70,6 +71,7 @@ class StageDefinition(Struct, frozen=True):
     searches: bool = False
     writes: bool = False
     foreign: bool = False
+    pipelines: tuple[str, ...] = ()
     needs_index: bool = False
     of_cluster: bool = False
     of_servers: bool = False
@@ -141,6 +143,7 @@ _FUSION: Final = StageDefinition(
     first_only=True,
     not_first_code=10170100,
     foreign=True,
+    pipelines=("input", "pipelines", "*"),
     in_facet=False,
     in_view=False,
     api_v1=False,
@@ -171,7 +174,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     ),
     "$facet": StageDefinition(
         "grouping.facet", on_shard=False, in_facet=False, vectorized="facet", selects=True,
-        blocks=True,
+        blocks=True, pipelines=("*",),
     ),
     "$fill": StageDefinition("series.fill", on_shard=False),
     "$geoNear": StageDefinition("geo_near", in_facet=False, needs_index=True),
@@ -190,6 +193,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$listSessions": _server("diagnostics", in_view=False),
     "$lookup": StageDefinition(
         "joins.lookup", on_shard=False, foreign=True, vectorized="lookup", passes_filters=True,
+        pipelines=("pipeline",),
     ),
     "$match": StageDefinition("streaming.match", vectorized="selection", selects=True),
     "$merge": StageDefinition(
@@ -228,7 +232,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
     ),
     "$sortByCount": _grouping("grouping.group"),
     "$unionWith": StageDefinition("joins.union_with", on_shard=False, foreign=True,
-        in_transaction=False),
+        in_transaction=False, pipelines=("pipeline",)),
     "$unset": _PROJECTION,
     "$unwind": StageDefinition("streaming.unwind", vectorized="unwind", passes_filters=True),
     "$vectorSearch": _search(in_lookup=False),
@@ -248,6 +252,19 @@ def row_of(element: object) -> StageDefinition:
     """Return the row of an element that is not yet validated. An invalid one has the defaults."""
     name = next(iter(element), "") if type(element) is dict else ""
     return STAGES.get(name) or StageDefinition(None)
+
+
+def sub_pipelines(element: Any) -> list[Any]:
+    """Return the sub-pipelines of an element. Neither it nor they are validated."""
+    path = row_of(element).pipelines
+    found = [*element.values()] if path else []
+    for name in path:
+        parents = [each for each in found if type(each) is dict]
+        if name == "*":
+            found = [child for parent in parents for child in parent.values()]
+        else:
+            found = [parent[name] for parent in parents if name in parent]
+    return found
 
 
 def has_output_stage(pipeline: object) -> bool:

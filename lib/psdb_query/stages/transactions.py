@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from psdb_base.errors import Code, MongoError
-from psdb_query.stages.table import STAGES
+from psdb_query.stages.table import STAGES, sub_pipelines
 
 
 def check_in_transaction(specs: Any) -> None:
@@ -14,13 +14,11 @@ def check_in_transaction(specs: Any) -> None:
     Subpipelines are checked too. Malformed stages are left to the parser.
     """
     for spec in specs if type(specs) is list else ():
-        for name, argument in spec.items() if type(spec) is dict else ():
+        for name in spec if type(spec) is dict else ():
             if name in STAGES and not STAGES[name].in_transaction:
                 message = f"Stage not supported inside of a multi-document transaction: {name}"
                 if name in ("$merge", "$out"):
                     message = f"{name} cannot be used in a transaction"
                 raise MongoError(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message)
-            if name in ("$facet", "$lookup") and type(argument) is dict:
-                nested = argument.values() if name == "$facet" else [argument.get("pipeline")]
-                for pipeline in nested:
-                    check_in_transaction(pipeline)
+        for pipeline in sub_pipelines(spec):
+            check_in_transaction(pipeline)

@@ -27,6 +27,7 @@ from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.table import sub_pipelines
 from psdb_query.updates import Update, compile_update
 from psdb_query.updates.templates import UpdateTemplate, shape_of_update
 from psdb_query.updates.update import PipelineUpdate
@@ -198,7 +199,8 @@ class Compiler:
             # Imported lazily, like the optimizer: it needs many stage modules.
             from psdb_query.stages.emulation.sbe import supports_filter  # noqa: PLC0415
 
-            shapes = {0: (leading.paths, supports_filter(leading.spec, leading.tree)), **shapes}
+            is_slot_based = supports_filter(leading.spec, leading.tree)
+            shapes = {0: (leading.paths, leading.dependencies, is_slot_based), **shapes}
         # The optimizer may merge or split a `$match`. The earlier ones can still have parameters.
         while shapes:
             rest = bson_codec.encode({"": [s for at, s in enumerate(spec) if at not in shapes]})
@@ -263,10 +265,7 @@ def _are_shared(stages: Any, depth: int = 0) -> bool:
     for stage in stages:
         if type(stage) is not dict or not _SHARED_STAGES.issuperset(stage):
             return False
-        if type(facet := stage.get("$facet")) is dict:
-            nested += facet.values()
-        elif type(join := stage.get("$lookup") or stage.get("$unionWith")) is dict:
-            nested.append(join.get("pipeline", []))
+        nested += sub_pipelines(stage)
     return all(_are_shared(each, depth + 1) for each in paced(nested, 8))
 
 

@@ -13,20 +13,19 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.numpy_support import has_numpy
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query import columnar
 from psdb_query.collation.spec import Collation as Compiled
 from psdb_query.context import Collation, CompileContext, Env
-from psdb_query.expressions.volatility import is_nondeterministic
+from psdb_query.dependencies import SEARCH_META
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
 from psdb_query.stages.joins.subqueries import equals_any, may_serve
-from psdb_query.stages.meta import SEARCH_META
 from psdb_query.stages.model import Run, empty
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
@@ -91,7 +90,7 @@ class RouterPorts(RowPorts):
         self.contexts = contexts
         self.memory_bytes = memory_bytes
         self.indexes = IndexCache(routing)
-        self.views: dict[tuple[str, str], list[Document]] = {}
+        self.views: dict[tuple[str, str], Pipeline | None] = {}
         self.scripts: Scripts | None = None
         self._disk = world.disk
         self._output = PipelineOutput(passthrough, routing, writer, self.indexes, world.random)
@@ -104,7 +103,7 @@ class RouterPorts(RowPorts):
     def start(self, pipeline: Pipeline, env: Env) -> Run:
         """Return the context for the router's part of a pipeline."""
         engine = pipeline.context.expressions.javascript
-        if isinstance(engine, Scripts) and engine.used and pipeline.calls_scripts:
+        if isinstance(engine, Scripts) and engine.used and pipeline.dependencies.calls_scripts:
             self.scripts = self.scripts or engine
         may_spill = bool(self.passthrough.body.get("allowDiskUse", True))
         return Run(self, env, may_spill, self.memory_bytes, scripted=self.scripts is not None)
@@ -163,22 +162,34 @@ class RouterForeign:
         if await self._may_split(pipeline):
             batches = _run_split(self._ports, await self._command(pipeline, run.env), pipeline, run)
         else:
-            spec = {} if pipeline.match is None else pipeline.match.spec
-            spec = {} if "$$" in repr(spec) or is_nondeterministic(spec) else spec
+            match = pipeline.match
+            spec = {} if match is None or match.filter.dependencies.names else match.spec
             batches = pipeline.run(read_all(self._ports, self._db, self._name, spec, run.work), run)
         async for batch in batches:
             yield batch
 
-    async def view_stages(self) -> list[Document]:
-        if await self._is_collection():
-            return []
+    async def view(self) -> Pipeline | None:
+        views, ns = self._ports.views, (self._db, self._name)
+        if ns not in views:
+            views[ns] = None if await self._is_collection() else await self._compile_view()
+        return views[ns]
+
+    async def _compile_view(self) -> Pipeline | None:
         ports, ns = self._ports, (self._db, self._name)
-        if ns not in ports.views:
-            options = await options_of(await ports.routing.find(*ns), *ns, ports.passthrough.body)
-            ports.views[ns] = options.get("pipeline", [])
-            if "viewOn" in options:
-                ports.views[ns][:0] = await ports.foreign(self._db, options["viewOn"]).view_stages()
-        return ports.views[ns]
+        options = await options_of(await ports.routing.find(*ns), *ns, ports.passthrough.body)
+        if "viewOn" not in options:
+            return None
+        name, stages = options["viewOn"], options.get("pipeline", [])
+        if (inner := await ports.foreign(self._db, name).view()) is not None:
+            name, stages = inner.context.collection, [*inner.spec, *stages]
+        context, _ = ports.contexts.for_command(options, ports.op)
+        body = {"aggregate": name, "pipeline": stages, "$db": self._db}
+        try:
+            return compile_request(ports.contexts, ports.routing, context, body)
+        except MongoError as error:
+            if is_interruption(error):
+                raise
+            return None  # a shard of another engine may support its stages
 
     async def _may_split(self, pipeline: Pipeline) -> bool:
         if pipeline.source_stage is not None:

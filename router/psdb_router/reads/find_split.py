@@ -11,9 +11,11 @@ from psdb_base.encoding import bson_codec
 from psdb_base.encoding.raw_fields import FieldSelector
 from psdb_base.limits import FIRST_BATCH_COUNT
 from psdb_query.context import CompileContext, Env
+from psdb_query.dependencies import META
 from psdb_query.filters import compile_filter
+from psdb_query.filters.restricted import NEAR_OPERATORS, has_operator
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
-from psdb_query.stages.meta import META, SCORE_FIELD, asks_for_score
+from psdb_query.stages.meta import SCORE_FIELD
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough
 from psdb_router.query_context import QueryContexts
@@ -52,7 +54,7 @@ def split_find(
     elif skip and "batchSize" in command:
         command["batchSize"] = sum_of(command["batchSize"], skip)
     sort, spec = body.get("sort"), body.get("projection")
-    if not sort and not _may_be_near(body.get("filter", {})):
+    if not sort and not has_operator(body.get("filter"), *NEAR_OPERATORS):
         return None, None, command
     context, env = contexts.for_command(body)
     compiler = Compiler(contexts.optimizations, chunk_map.statements, context)
@@ -69,7 +71,7 @@ def split_find(
         return None, None, command
     # The shards return whole documents, because the merge reads the fields of the sort.
     command.pop("projection", None)
-    wanted = {"textScore"} if asks_for_score((sort, spec)) else set()
+    wanted = {"textScore"} if sorter and sorter.dependencies.reads_text_score else set()
     shape: Callable[[Document], Document] | None = _stored if wanted else None
     if command.pop("returnKey", False):
         wanted.add("indexKey")
@@ -78,6 +80,8 @@ def split_find(
         matcher = None if has_only_fields(spec) else compile_filter(body.get("filter", {}), context)
         projection = compiler.projection(spec, matcher)
         wanted |= projection.needs_meta & _OF_SHARDS.keys()
+        if projection.dependencies.reads_text_score:
+            wanted.add("textScore")
         shape = partial(
             _projected, projection, sorter, None if matcher is None else matcher.near, env
         )
@@ -168,10 +172,6 @@ def _stored(document: Document) -> Document:
     if document.keys().isdisjoint(_HIDDEN):
         return document
     return {name: value for name, value in document.items() if name not in _HIDDEN}
-
-
-def _may_be_near(spec: Document) -> bool:
-    return any("near" in str(value) for value in spec.values())
 
 
 def _near_key(spec: Document, context: CompileContext) -> _DocumentKey | None:

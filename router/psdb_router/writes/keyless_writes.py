@@ -26,15 +26,14 @@ from psdb_base.documents import order
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
-from psdb_base.scheduling.large_requests import paced_repr
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.context import CompileContext
+from psdb_query.dependencies import META
 from psdb_query.filters import compile_filter, tree
-from psdb_query.filters.restricted import reject_special
+from psdb_query.filters.restricted import NEAR_OPERATORS, has_operator, reject_special
 from psdb_query.projection import compile_projection
 from psdb_query.sorting import compile_sort
-from psdb_query.stages.meta import META
 from psdb_query.updates import Update, compile_update
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -53,7 +52,6 @@ _BY_ID: Final = KeyPattern({"_id": 1})
 _FLAGS: Final = frozenset((bool, int))
 """The types of projection values that only include or exclude a field."""
 _ALLOWED_OPERATORS: Final = (tree.ExprNode, tree.JsonSchema, tree.Text)
-_REJECTED: Final = ("$geoNear", "$near", "$where")
 
 
 class KeylessWriter(Struct, frozen=True):
@@ -118,8 +116,7 @@ class WriteAttempt:
     def reject_special(self) -> None:
         """Reject `$where` and `$near`, as mongos's first phase does."""
         spec = self._statement["filter"]
-        text = paced_repr(spec)
-        if any(name in text for name in _REJECTED):  # targeting has compiled it once already
+        if has_operator(spec, "$where", *NEAR_OPERATORS):  # targeting has compiled it once already
             context, _env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
             reject_special(compile_filter(spec, context).tree, _ALLOWED_OPERATORS)
 

@@ -33,6 +33,7 @@ from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_shardsvr.planning import scan_report
 from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
 from psdb_shardsvr.planning.lookup_plans import KEYS_MAX
+from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.geo_near import geo_index
@@ -265,10 +266,15 @@ class Foreign:
     def _collection(self) -> Collection | None:
         return self._ports.runner.collections.get(self._ports.op, self._db, self._name)
 
-    async def view_stages(self) -> list[Document]:
+    @pausable
+    async def view(self) -> Pipeline | None:
         if (view := self._collection) is None or not view.is_view:
-            return []
-        return self._ports.runner.collections.resolve_view(self._ports.op, view)[1]
+            return None
+        runner = self._ports.runner
+        name, stages, collation = runner.collections.resolve_view(self._ports.op, view)
+        context = runner.contexts.context(collation, scripts=True)
+        compiler = compiler_for(runner.contexts.optimizations, view, context)
+        return compiler.pipeline(stages, self._db, name, "internal")
 
     def index_for(self, path: str, values: list[Any], collation: Collation | None) -> Index | None:
         indexes = () if (collection := self._collection) is None else ready_indexes(collection)

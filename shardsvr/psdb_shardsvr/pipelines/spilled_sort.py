@@ -13,7 +13,7 @@ from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_query.stages.meta import META
+from psdb_query.dependencies import META
 from psdb_query.stages.model import Run
 from psdb_query.stages.spilling import ExternalSort
 from psdb_server.dispatch.operations import Operation

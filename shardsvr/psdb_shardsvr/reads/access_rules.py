@@ -13,7 +13,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.stages.meta import wanted_meta
 from psdb_query.stages.model import NOTHING
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, sort_order
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
@@ -61,10 +60,10 @@ def _scan(source: Source, read: Read) -> ReadPlan:
 
 @pausable
 def _metadata(source: Source, read: Read) -> ReadPlan | None:
-    if read.pipeline is None or not read.pipeline.may_read_meta:
+    if read.pipeline is None:
         return None
     available = _WITH_TEXT if read.filter and read.filter.text else _OF_RECORDS
-    if not (wanted := wanted_meta(read.pipeline.spec) & available):
+    if not (wanted := read.pipeline.dependencies.metadata & available):
         return None
     return ReadPlan(source, read, source.plan(read, meta=True), read.after_filter, metadata=wanted)
 
@@ -81,7 +80,7 @@ def _stored_count(source: Source, read: Read) -> ReadPlan | None:
 def _cached_lookup(source: Source, read: Read) -> ReadPlan | None:
     """Run a lookup at once. It gives up if the matches are many, and the next rules then apply."""
     pipeline, collation = read.pipeline, read.context.collation
-    if pipeline is not None and (not read.after_filter or pipeline.may_read_meta):
+    if pipeline is not None and (not read.after_filter or pipeline.dependencies.metadata):
         return None
     if read.skip > KEYS_MAX or group_scans.may_read_keys(source, read):
         return None

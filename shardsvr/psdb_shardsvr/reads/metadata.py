@@ -12,10 +12,10 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
+from psdb_query.dependencies import META
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_query.sorting import Sorter
-from psdb_query.stages.meta import META
 from psdb_shardsvr.planning import Plan, Query
 from psdb_shardsvr.planning.access_paths import required_index
 from psdb_shardsvr.planning.execution import Execution

@@ -19,15 +19,15 @@ from psdb_base.errors import MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, YIELD_BYTES
 from psdb_base.scheduling.pausing import LARGE_BYTES, PAUSE_STEPS, TooLongError
 from psdb_query import steps
-from psdb_query.context import DEFAULT_CONTEXT, Collation
+from psdb_query.context import Collation
 from psdb_query.filters.shapes import id_key
-from psdb_query.projection import compile_project
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.stages.emulation.sbe import supports_filter
+from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import has_only_fields, plain_projection
 from psdb_shardsvr.core.query_contexts import QueryContexts
-from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key
+from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key, sort_order
 from psdb_shardsvr.planning.lookups import Lookup, order_of
 from psdb_shardsvr.planning.statement_cache import cache_of
 from psdb_shardsvr.reads.prepared_stages import (
@@ -36,6 +36,7 @@ from psdb_shardsvr.reads.prepared_stages import (
     PreparedStages,
     prepare_pipeline,
     prepare_projection,
+    stages_after_selection,
 )
 from psdb_shardsvr.reads.projector import Projector
 from psdb_shardsvr.reads.source import Source
@@ -257,39 +258,34 @@ def _read_of_stages(
     contexts: QueryContexts, collection: Collection, specs: list[Any], source: bytes, place: str
 ) -> PreparedRead:
     """Return what the stages after a `$match` do. Raises ValueError if that is unsupported."""
-    stages, read = list(map(stage_of, specs)), PreparedRead(collection.collation)
-    if not SUPPORTED_STAGES.issuperset([name for name, _ in stages]):
+    names = [stage_of(spec)[0] for spec in specs]
+    if not SUPPORTED_STAGES.issuperset(names):
         raise ValueError
-    _take_selection(stages, read, place)
-    if stages:
-        read.stages = prepare_pipeline(contexts, collection, specs[-len(stages) :], source, place)
+    selection = prepare_pipeline(contexts, collection, specs, source, place)
+    read = PreparedRead(
+        collection.collation, sort_order(selection.sort), selection.skip, selection.limit
+    )
+    if not selection.stages:
+        return read
+    first, *later = selection.stages
+    is_last = first.name == "$group" and {"$limit", "$skip"}.issuperset(names[:-1])
+    if is_last and (counted := _count_result(*stage_of(specs[-1]), place)):
+        read.order, read.needed, (read.others, read.counted) = COUNT, frozenset(), counted
+    elif not later and type(first) is ProjectionStage and _only_selects_fields(first):
+        read.projector, read.needed = Projector(first.projection, {}), first.projection.paths
+    else:
+        read.stages = stages_after_selection(selection)
         read.needed = read.stages.needed
     return read
+
+
+def _only_selects_fields(stage: ProjectionStage) -> bool:
+    return stage.name == "$project" and has_only_fields(stage.spec)
 
 
 def stage_of(stage: Any) -> tuple[str, Any]:
     """Return the name and the argument of a stage; the name is empty if it is malformed."""
     return next(iter(stage.items())) if type(stage) is dict and len(stage) == 1 else ("", None)
-
-
-def _take_selection(stages: list[tuple[str, Any]], read: PreparedRead, place: str) -> None:
-    """Remove the leading stages that need no compilation, and add their effect to a read."""
-
-    def is_next(name: str) -> bool:
-        return bool(stages) and stages[0][0] == name
-
-    if is_next("$sort") and stages[0][1]:
-        read.order = order_of(stages.pop(0)[1])
-    if is_next("$skip"):
-        read.skip = _amount(stages.pop(0)[1], 0)
-    if is_next("$limit"):
-        read.limit = _amount(stages.pop(0)[1], 1)
-    if is_next("$project") and len(stages) == 1 and has_only_fields(stages[0][1]):
-        read.projector = Projector(compile_project(stages.pop(0)[1], DEFAULT_CONTEXT), {})
-        read.needed = read.projector.projection.paths
-    elif not read.order and len(stages) == 1 and (counted := _count_result(*stages[0], place)):
-        read.order, read.needed, (read.others, read.counted) = COUNT, frozenset(), counted
-        stages.clear()
 
 
 def _count_result(name: str, spec: Any, place: str) -> tuple[Document, str] | None:

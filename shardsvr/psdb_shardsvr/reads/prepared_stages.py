@@ -27,6 +27,7 @@ from psdb_shardsvr.core.query_contexts import QueryContexts, runs_quickly
 from psdb_shardsvr.planning.cheap_filters import cheap_filter
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.projector import Projector
+from psdb_shardsvr.reads.read import Read, read_of
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, documents_of
 
@@ -113,13 +114,10 @@ def prepare_pipeline(
     specs: list[Document],
     source: bytes,
     place: str,
-) -> PreparedStages:
-    """Prepare the `SUPPORTED_STAGES` after a selection. Raises ValueError if that is impossible."""
+) -> Read:
+    """Compile the stages after a `$match`. Raises ValueError if they need a running pipeline."""
     names = [name for stage in specs for name in stage]
-    if (
-        _needs_operation(source)
-        or sum([name not in SELECTING_STAGES for name in names]) > GUARDED_STAGES
-    ):
+    if sum([name not in SELECTING_STAGES for name in names]) > GUARDED_STAGES:
         raise ValueError
     for spec in [stage["$match"] for stage in specs if "$match" in stage]:
         if not (parameterize_simple(spec) or (type(spec) is dict and cheap_filter(spec, None))):
@@ -127,20 +125,27 @@ def prepare_pipeline(
     specs, values = parameterize_stages(specs, source)
     context = contexts.prepared(collection.collation).binding(*values)
     compiler = compiler_for(contexts.optimizations, collection, context)
-    stages = (pipeline := compiler.pipeline(specs, collection.db, collection.name, place)).stages
-    # The planner could do better with a leading selection, or with a group that only has keys.
-    if (
-        not stages
-        or stages[0].name in SELECTING_STAGES
-        or getattr(stages[0], "accumulators", 1) == {}
-    ):
+    pipeline = compiler.pipeline(specs, collection.db, collection.name, place)
+    if pipeline.match is not None or pipeline.dependencies.needs_operation:
         raise ValueError
-    if not runs_quickly(context):
+    return read_of(pipeline, values)
+
+
+def stages_after_selection(read: Read) -> PreparedStages:
+    """Prepare the remaining stages of a read. Raises ValueError if that is impossible."""
+    stages, pipeline = read.stages, read.pipeline
+    assert pipeline is not None
+    # The planner could do better with a further selection, or with a group that only has keys.
+    if stages[0].name in SELECTING_STAGES or getattr(stages[0], "accumulators", 1) == {}:
+        raise ValueError
+    if not runs_quickly(read.context):
         raise ValueError
     is_slot_based = any(getattr(stage, "slot_based", False) for stage in stages)
     is_one_to_one = all(stage.one_to_one for stage in stages)
     needed = needed_paths(stages)
-    return PreparedStages(stages, values, needed, is_one_to_one, is_slot_based, pipeline.multiplies)
+    return PreparedStages(
+        stages, read.env, needed, is_one_to_one, is_slot_based, pipeline.multiplies
+    )
 
 
 def prepare_projection(
@@ -149,22 +154,19 @@ def prepare_projection(
     """Prepare the projection of a `find` that has operators. Raises ValueError if unsupported."""
     if type(spec) is not dict or len(source := bson_codec.encode(spec)) > SOURCE_BYTES_MAX:
         raise ValueError
-    if _needs_operation(source):
+    matching = [value for value in spec.values() if type(value) is dict and "$elemMatch" in value]
+    if not all(cheap_filter({"_": value}, None) for value in matching):
         raise ValueError
-    for value in spec.values():
-        if type(value) is dict and "$elemMatch" in value and not cheap_filter({"_": value}, None):
-            raise ValueError
     values: Env = {}
-    if b"$elemMatch" not in source:  # its operand is not an expression
+    if not matching:  # the operand of `$elemMatch` is not an expression
         (stage,), values = parameterize_stages([{"$project": spec}], source)
         spec = stage["$project"]
     context = contexts.prepared(collation).binding(*values)
     projection = compiler_for(contexts.optimizations, collection, context).projection(spec, None)
-    if projection.needs_position or not runs_quickly(context):
+    if (
+        projection.needs_position
+        or projection.dependencies.needs_operation
+        or not runs_quickly(context)
+    ):
         raise ValueError
     return Projector(projection, values)
-
-
-def _needs_operation(source: bytes) -> bool:
-    """Return whether expressions may read metadata or system variables."""
-    return any(name in source for name in (b"$meta", b"$$CLUSTER_TIME", b"$$NOW", b"$$USER_ROLES"))

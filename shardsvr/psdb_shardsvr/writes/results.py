@@ -7,8 +7,8 @@ from typing import Final, TypeAlias
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.dependencies import META
 from psdb_query.stages.encoding import encode_result
-from psdb_query.stages.meta import META
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import document_elements, write_error

@@ -14,7 +14,7 @@ import pytest
 from psdb_base.documents.diff import diff
 from psdb_base.errors import MongoError
 from psdb_base.scheduling import pausing
-from psdb_base.scheduling.large_requests import as_large_request, paced_repr, retain
+from psdb_base.scheduling.large_requests import as_large_request, retain
 from psdb_base.scheduling.pausing import CHECK, Pause, hosted, pausable
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
@@ -90,22 +90,6 @@ async def test_the_first_pause_lasts_two_iterations() -> None:
 def test_a_small_request_retains_nothing() -> None:
     leaf = weakref.ref(retain(Leaf()))
     assert leaf() is None
-
-
-@on_loop
-async def test_the_text_of_a_large_specification(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pausing, "PAUSE_STEPS", 1000)
-    wanted = {"$meta": "score"}
-
-    @pausable
-    async def request(spec: Any) -> str:
-        return paced_repr(spec)
-
-    for spec in ([{"a": [*range(9000), wanted]}], {**dict.fromkeys(range(9000)), "z": wanted}):
-        before = Pause.count
-        assert repr(wanted) in await hosted(as_large_request(request(spec), list.clear))
-        assert Pause.count - before >= 8
-    assert repr(wanted) in await as_large_request(request([{"a": wanted}]), list.clear)
 
 
 @pytest.mark.parametrize("is_killed", [False, True])

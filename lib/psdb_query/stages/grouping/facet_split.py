@@ -10,11 +10,10 @@ from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final
 
-from psdb_base.scheduling.large_requests import paced_repr
 from psdb_query.stages.grouping.facet import FacetStage
 from psdb_query.stages.grouping.group import GroupStage, make_group
 from psdb_query.stages.model import Stage, StageContext
-from psdb_query.stages.pipeline import Pipeline, pipeline_of
+from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.shard_fields import projection_for
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.streaming.match import MatchStage, make_match
@@ -31,11 +30,13 @@ def split_facet(
     facet: FacetStage, order: SortStage | None, context: StageContext
 ) -> tuple[list[Stage], FacetStage] | None:
     """Return the shards' stages and the router's, for input that is sorted by `order`, if any."""
-    if len(facet.pipelines) > _PIPELINES_MAX or "$meta" in paced_repr(facet.wire()):
+    if len(facet.pipelines) > _PIPELINES_MAX:
         return None
     on_shards: dict[str, Pipeline] = {}
     merging: dict[str, Pipeline] = {}
     for number, (name, pipeline) in enumerate(facet.pipelines.items()):
+        if pipeline.dependencies.metadata:
+            return None
         own, label = pipeline.context, str(number)
         filters = list(takewhile(lambda stage: type(stage) is MatchStage, pipeline.stages))
         rest = pipeline.stages[len(filters) :]
@@ -43,8 +44,8 @@ def split_facet(
             return None
         selection = [make_match({"r.k": label}, own), *PROJECTIONS["$replaceWith"]("$r.v", own)]
         kept = [] if merge.reads_exhaustive else projection_for([merge, *rest[1:]], own)
-        on_shards[label] = pipeline_of([*filters, *kept, rest[0]], own)
-        merging[name] = pipeline_of([*selection, merge, *rest[1:]], own)
+        on_shards[label] = pipeline.part([*filters, *kept, rest[0]])
+        merging[name] = pipeline.part([*selection, merge, *rest[1:]])
     merger = FacetStage(merging)
     merger.checks_expansion = facet.checks_expansion
     return [FacetStage(on_shards), *_labeling(context)], merger

@@ -34,9 +34,9 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
+from psdb_query.dependencies import Dependencies
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.expressions.logic.boolean import conjuncts_of
-from psdb_query.expressions.volatility import is_nondeterministic, is_random
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.joins.hash_join import (
     HashTable,
@@ -91,7 +91,9 @@ class Join:
         self._collation = self._context.collation
         self._pipeline = stage.pipeline or self._full_scan
         # Loops over arrays have pause points, and a thread for each document would cost more.
-        self._run = replace(run, scripted=run.scripted and self._pipeline.calls_scripts)
+        self._run = replace(
+            run, scripted=run.scripted and self._pipeline.dependencies.calls_scripts
+        )
         if stage.collection:
             self._foreign = run.ports.foreign(stage.database, stage.collection)
         self._results: dict[bytes, Batch] = {}
@@ -146,8 +148,8 @@ class Join:
     @cached_property
     def _variables(self) -> list[str] | None:
         """The variables that determine the result of a subquery, or None if it is random."""
-        spec = list(self._pipeline.spec)
-        return None if is_nondeterministic(spec) else [*variables_in(spec) & self._stage.let.keys()]
+        needs = self._pipeline.dependencies
+        return None if needs.is_volatile else sorted(needs.names & self._stage.let.keys())
 
 
 class RandomViewJoin(Join):
@@ -158,14 +160,14 @@ class RandomViewJoin(Join):
 
 async def plan_join(stage: JoinStage, run: Run) -> Join:
     if stage.collection:
-        if any(
-            map(is_random, await run.ports.foreign(stage.database, stage.collection).view_stages())
-        ):
+        view = await run.ports.foreign(stage.database, stage.collection).view()
+        if view is not None and view.dependencies.is_random:
             return RandomViewJoin(stage, run)
     pipeline, uses = stage.pipeline, stage.context.expressions.uses
     is_search = pipeline is not None and pipeline.is_search
     if pipeline is not None and stage.equality is None:
-        at = next((at for at, each in enumerate(pipeline.spec) if _varies(each, stage)), None)
+        written = enumerate(pipeline.stage_dependencies)
+        at = next((at for at, each in written if _varies(each, stage)), None)
         if at is None and uses("uncorrelatedCache"):
             return UncorrelatedJoin(stage, run)
         return Join(stage, run) if at is None or is_search else CorrelatedJoin(stage, run, at)
@@ -176,21 +178,9 @@ async def plan_join(stage: JoinStage, run: Run) -> Join:
     return (EqualityPipelineJoin if pipeline and pipeline.stages else EqualityJoin)(stage, run)
 
 
-def _varies(spec: Document, stage: JoinStage) -> bool:
+def _varies(needs: Dependencies, stage: JoinStage) -> bool:
     """Return whether a stage of the sub-pipeline must run again for each local document."""
-    return references_variable(spec, stage.let) or is_random(spec)
-
-
-def references_variable(spec: Any, names: dict[str, Any]) -> bool:
-    """Return whether a specification may reference one of the variables."""
-    return not variables_in(spec).isdisjoint(names)
-
-
-def variables_in(spec: Any) -> set[str]:
-    if type(spec) is str:
-        return {spec[2:].partition(".")[0]} if spec.startswith("$$") else set()
-    parts = spec.values() if type(spec) is dict else spec if type(spec) is list else ()
-    return {name for part in paced(parts) for name in variables_in(part)}
+    return needs.reads_any(stage.let) or needs.is_random
 
 
 def compile_slice(stage: JoinStage, spec: list[Document]) -> Pipeline:
@@ -317,7 +307,7 @@ class DocumentsJoin(Join):
         spec = list(self._pipeline.spec)
         self._generator = compile_slice(stage, spec[:1])
         self._rest = compile_slice(stage, spec[1:])
-        self._is_correlated = _varies(spec[0], stage)
+        self._is_correlated = _varies(self._generator.dependencies, stage)
         self._generated: HashTable | None = None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
@@ -368,7 +358,7 @@ class CorrelatedJoin(Join):
         self._cache: _CachedInput | None = None
         # Cached documents have neither an index nor metadata.
         self._may_cache = not (
-            self._pipeline.needs_index and (not at or self._pipeline.may_read_meta)
+            self._pipeline.needs_index and (not at or self._pipeline.dependencies.metadata)
         )
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
@@ -405,8 +395,8 @@ class CorrelatedJoin(Join):
         ranges = [
             each.path
             for conjunct in _expr_conjuncts(self._match)
-            if references_variable(conjunct, self._stage.let)
-            for each in comparisons(compile_expression(conjunct, ctx), env)
+            if (expr := compile_expression(conjunct, ctx)).variables & self._stage.let.keys()
+            for each in comparisons(expr, env)
             if each.has_range
         ]
         for path in ranges:
@@ -494,10 +484,11 @@ def find_equalities(match: Any, stage: JoinStage, operator: str = "$eq") -> list
         if type(operands) is not list or len(operands) != 2:
             continue
         for first, second in (operands,) if is_list else (operands, operands[::-1]):
-            if not (_is_path(first) and references_variable(second, stage.let)):
+            if not _is_path(first):
                 continue
             local = compile_expression(second, ctx)
-            if not local.paths and not is_nondeterministic(second):
+            needs = Dependencies(local.variables)
+            if not local.paths and needs.reads_any(stage.let) and not needs.is_volatile:
                 foreign = compile_expression(first, ctx)
                 found.append(EqualityKey(foreign, local, ctx.collation, is_list=is_list))
     return found

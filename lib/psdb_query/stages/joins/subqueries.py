@@ -17,6 +17,7 @@ from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.scheduling.pausing import paced
 from psdb_query.collation import spec as collations
 from psdb_query.context import COLLATABLE_TYPES, Collation
+from psdb_query.dependencies import INDEPENDENT
 from psdb_query.filters.operands import is_regex
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import ForeignSource
@@ -93,6 +94,7 @@ def restricted(pipeline: Pipeline, path: str, values: list[Any]) -> Pipeline:
         pipeline,
         stages=(match, *pipeline.stages[leading is not None :]),
         spec=({"$match": condition}, *pipeline.spec),
+        stage_dependencies=(INDEPENDENT, *pipeline.stage_dependencies),
         paths=None if pipeline.paths is None else pipeline.paths | match.reads,
         derived=pipeline.derived.setdefault("restricted", {}),
     )

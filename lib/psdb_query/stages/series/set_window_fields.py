@@ -13,12 +13,13 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Values
 from psdb_query.accumulators.keys import key_of
 from psdb_query.context import CompileContext, Env
+from psdb_query.dependencies import META
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.projections.placeholders import may_be_missing
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, SortPart, compile_sort
-from psdb_query.stages.meta import META, MetaBatch, envs
+from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.sort import SortStage

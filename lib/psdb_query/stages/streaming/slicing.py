@@ -11,6 +11,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_query.dependencies import RANDOM
 from psdb_query.describe import text_of
 from psdb_query.numeric import (
     as_integer,
@@ -194,6 +195,7 @@ def _parse_sample(spec: Any, context: StageContext) -> list[Stage]:
     count = clamp_to_long(size)
     if count < 1:
         raise MongoError(28747, "size argument to $sample must be a positive integer")
+    context.expressions.report((RANDOM,))
     partial, merging = marks["$willBeMerged"], marks["$doingMerge"]
     return [SampleStage(int(bson_integer(count)), partial=partial, merging=merging)]
 

@@ -12,7 +12,7 @@ from psdb_query.context import Collation, Env
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import accepts_fragments, fragments_of
-from psdb_query.stages.meta import check_score_details, wanted_meta
+from psdb_query.stages.meta import check_score_details
 from psdb_query.stages.model import close
 from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.pipeline import Pipeline
@@ -184,9 +184,9 @@ def _check_local(
 @pausable
 def _check_score(pipeline: Pipeline) -> None:
     """Reject `$meta` scores, distances and sort keys that no earlier stage produces."""
-    if pipeline.source_stage is not None or not pipeline.may_read_meta:
+    if pipeline.source_stage is not None or not pipeline.dependencies.metadata:
         return
-    wanted, names = wanted_meta(pipeline.spec), {stage.name for stage in pipeline.stages}
+    wanted, names = pipeline.dependencies.metadata, {stage.name for stage in pipeline.stages}
     match = pipeline.match
     if "$_internalUnwrapScore" in names:
         check_score_details(wanted, pipeline.spec)

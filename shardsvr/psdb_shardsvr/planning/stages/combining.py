@@ -16,8 +16,8 @@ from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.bounds.keys import component_ends
 from psdb_query.context import Env
+from psdb_query.dependencies import META
 from psdb_query.sorting import Sorter
-from psdb_query.stages.meta import META
 from psdb_query.stages.spilling import memory_limit_error
 from psdb_shardsvr.planning.stages.scanning import (
     IndexScan,
