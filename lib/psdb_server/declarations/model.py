@@ -112,6 +112,8 @@ class Declaration(_Named, frozen=True, kw_only=True):
     # Arguments
     target: str = "any"
     """The type of the first field, a key of `CHECKS`."""
+    names_collection: bool = False
+    """The first field names a collection of the request's database, as a string or a symbol."""
     target_path: str = ""
     """MongoDB's name for the first field in errors, if the handler validates that field."""
     strict: bool = True

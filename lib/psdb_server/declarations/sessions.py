@@ -76,6 +76,7 @@ COMMANDS: Final = (
         "Close cursors.",
         (Field("cursors", "longs", required=True),),
         rule=derived("server_rules", "require_kill_cursors"),
+        names_collection=True,
         api_v1=True,
         in_transaction=InTransaction.STATEMENT,
         start_refusal=(

@@ -1,14 +1,23 @@
-"""Command aliases: the lowercase spellings that some drivers and shells send."""
+"""Alternative spellings of a command's first field: a lowercase name, or a symbol as its value."""
 
 from __future__ import annotations
 
-from psdb_base.documents.values import Document
-from psdb_server.declarations.table import ALIASES
+from psdb_base.documents.values import Document, Symbol
+from psdb_server.declarations.table import ALIASES, declared
 
 
-def with_canonical_name(name: str, body: Document) -> Document:
-    """Return the command body with an alias replaced by the canonical command name."""
-    canonical = ALIASES.get(name, name)
-    if canonical == name:
-        return body
-    return {canonical if key == name else key: value for key, value in body.items()}
+def canonical(body: Document) -> Document:
+    """Return a body with the command's declared name, and a string as the collection's name.
+
+    No later layer sees another spelling. The Ruby driver sends `:people` as a BSON symbol.
+    """
+    given = next(iter(body), "")
+    name = ALIASES.get(given, given)
+    if name != given:
+        body = {name if key == given else key: value for key, value in body.items()}
+    target = body.get(name)
+    if type(target) is Symbol and declared(name).names_collection:
+        return body | {name: target.name}
+    if name == "explain" and type(target) is dict and "explain" not in target:
+        return body | {name: canonical(target)}
+    return body

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.generic import GENERIC_FIELDS
-from psdb_server.dispatch.aliases import with_canonical_name
+from psdb_server.dispatch.aliases import canonical
 
 if TYPE_CHECKING:
     from psdb_server.dispatch.command import Request
@@ -21,7 +21,7 @@ def nested_request(outer: RequestT, db: str, body: Document) -> RequestT:
     """Parse a command that runs within the operation of `outer`."""
     name = next(iter(body), "")
     command = outer.node.parser.find_command(name)
-    body = with_canonical_name(name, body)
+    body = canonical(body)
     args = command.field_set.parse(body, GENERIC_FIELDS)
     return replace(
         outer,

@@ -115,6 +115,8 @@ def check_fields(request: Request) -> None:
     if (body := _clients_command(request)) is None:
         return
     name, version = next(iter(body)), request.node.parameters.version
+    if version < V8_0 and request.message.body.startswith(b"\x0eaggregate\0", 4):
+        raise unavailable(Code.TYPE_MISMATCH, "aggregate with a symbol as name", V8_0, version)
     for row in (*ADDITIONS.get(name, ()), *GENERIC):
         if row.since > version and row.encoded_name.lstrip(_NULL) in request.message.raw:
             path = (row.path or name).split(".")

@@ -19,7 +19,7 @@ from psdb_server.auth.authorization import check_authenticated
 from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.session_ownership import bind_sessions
 from psdb_server.declarations.table import ALIASES
-from psdb_server.dispatch.aliases import with_canonical_name
+from psdb_server.dispatch.aliases import canonical
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.parameters import Parameters
@@ -115,8 +115,8 @@ class CommandParser:
         account = connection.account
         if is_authorized_here and account is None:
             check_authenticated(self._parameters, self._localhost, connection, command)
-        if name in ALIASES:
-            body = with_canonical_name(name, body)
+        if name in ALIASES or type(body[name]) is not str:
+            body = canonical(body)
         overrides = None
         if account is not None and not from_server and message.overrides is None:
             body, overrides = bind_sessions(command, body, account.digest)
