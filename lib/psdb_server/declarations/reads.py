@@ -16,6 +16,11 @@ def _ends_with_output(body: Document) -> bool:
     return has_output_stage(body.get("pipeline"))
 
 
+def _is_not_inline(body: Document) -> bool:
+    out = body.get("out")
+    return type(out) is not dict or "inline" not in out
+
+
 COMMANDS: Final = (
     read(
         "aggregate",
@@ -317,7 +322,7 @@ COMMANDS: Final = (
         lowercase=True,
         has_expressions=True,
         secondary_ok=True,
-        read_preference=False,
+        has_output=_is_not_inline,
         read_concern=True,
         write_concern=True,
         resend=Resend.NEVER,
