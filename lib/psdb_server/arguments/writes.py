@@ -140,15 +140,21 @@ class BulkWrite(NamedTuple):
     namespaces: list[BulkNamespace]
 
 
+def bulk_namespaces(request: Request) -> list[BulkNamespace]:
+    """Validate `nsInfo`, which is absent once `release_payload` has run."""
+    namespaces = []
+    for row in map(_NAMESPACE.parse, request.args.get("nsInfo", ())):
+        db, name = split_namespace(row["ns"])
+        check_collection_name(db, name)
+        namespaces.append(BulkNamespace(db, name, row.get("collectionUUID")))
+    return namespaces
+
+
 @pausable
 def bulk_write_of(request: Request) -> BulkWrite:
     """Validate the operations and namespaces. A malformed one fails the whole command."""
     operations = [_parse_operation(operation) for operation in paced(request.args["ops"], 3)]
-    namespaces = []
-    for row in map(_NAMESPACE.parse, request.args["nsInfo"]):
-        db, name = split_namespace(row["ns"])
-        check_collection_name(db, name)
-        namespaces.append(BulkNamespace(db, name, row.get("collectionUUID")))
+    namespaces = request.once(bulk_namespaces)
     for index in dict.fromkeys(next(iter(operation.values())) for operation in operations):
         if not 0 <= index < len(namespaces):
             raise MongoError(

@@ -1,39 +1,85 @@
-"""The namespaces that a request writes, as its privilege rule derives them.
+"""Request targets: the namespaces that a request uses, each with its kind of access.
 
 `request.db` and `request.target` do not show what `$out`, `bulkWrite` or `renameCollection` writes.
-The rule does, so it is evaluated for a user who has every privilege, also without authentication.
+The privilege rule does, so it is also evaluated without a user, and what it demands is recorded.
+Write blocks, transactions, the `local` database and the profiler thereby agree with authorization.
+
+Targets are computed on first use. A router that only forwards a request never asks for them.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final, NamedTuple
 
+from psdb_base.errors import MongoError
+from psdb_server.arguments.writes import bulk_namespaces
 from psdb_server.auth.accounts import Account, EffectiveRoles, Name
-from psdb_server.auth.resources import Resource
-from psdb_server.auth.rules import INTERNAL, Check
+from psdb_server.auth.grants import Access
+from psdb_server.auth.resources import CLUSTER, Privilege, Resource
+from psdb_server.auth.rules import Check
+from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Request
 
-_WRITE_ACTIONS: Final = frozenset(
-    {
-        "analyze", "collMod", "convertToCapped", "createCollection", "createIndex",
-        "createSearchIndexes", "dropCollection", "dropDatabase", "dropIndex", "dropSearchIndex",
-        "insert", "reIndex", "remove", "renameCollectionSameDB", "update", "updateSearchIndex",
-    }
-)  # fmt: skip
+_ACCESS: Final = {
+    "find": Access.READ,
+    "insert": Access.WRITE,
+    "remove": Access.WRITE,
+    "update": Access.WRITE,
+}
 _ANONYMOUS: Final = Account(Name("", ""), [], EffectiveRoles([], {}, []))
 
 
-class _Unrestricted(Check):
-    def has(self, resource: Resource, *actions: str) -> bool:  # noqa: ARG002
-        return True
+class Target(NamedTuple):
+    """A collection, or a whole database if `name` is empty."""
+
+    db: str
+    name: str
+    access: Access
+
+
+class _Recorder(Check):
+    """Grants every demand. Its user has no privileges, so no rule takes a shortcut."""
 
     def require(self, resource: Resource, *actions: str) -> None:
         self.grants.required += [(resource, action) for action in actions]
 
 
+def targets_of(request: Request) -> list[Target]:
+    """Return a request's targets, up to its first invalid argument, which the handler reports."""
+    return request.once(_derive)
+
+
 def written_namespaces(request: Request) -> list[Resource]:
-    """Return the collections and databases whose documents or definitions a client changes."""
-    rule, check = request.command.rule, _Unrestricted(request, _ANONYMOUS)
-    if rule is not INTERNAL:
-        rule.requires(request, check)
-    return [resource for resource, action in check.grants.required if action in _WRITE_ACTIONS]
+    """Return the collections and databases whose documents or definitions a request changes."""
+    return [(db, name) for db, name, access in targets_of(request) if access is Access.WRITE]
+
+
+def targets_in(privileges: Iterable[Privilege], kind: Kind) -> list[Target]:
+    """Return the targets of a command that has demanded these privileges."""
+    other = Access.WRITE if kind is Kind.DDL else Access.METADATA
+    targets = (Target(*resource, _ACCESS.get(action, other)) for resource, action in privileges)
+    return [target for target in dict.fromkeys(targets) if target.db != CLUSTER[0]]
+
+
+def _derive(request: Request) -> list[Target]:
+    command = request.command
+    if command.kind is Kind.WRITE:
+        return _of_write(request)
+    if command.uses_cursor or (command.kind is Kind.CONTROL and not command.names_collection):
+        return []
+    check = _Recorder(request, _ANONYMOUS)
+    with suppress(MongoError):
+        command.rule.requires(request, check)
+    return targets_in(check.grants.required, command.kind)
+
+
+def _of_write(request: Request) -> list[Target]:
+    """Skip the rule, which reads every statement only to distinguish the write privileges."""
+    if request.command.names_collection:
+        name = request.target
+        return [Target(request.db, name, Access.WRITE)] if type(name) is str else []
+    with suppress(MongoError):
+        return [Target(db, name, Access.WRITE) for db, name, _ in request.once(bulk_namespaces)]
+    return []

@@ -55,6 +55,7 @@ COMMANDS: Final = (
             Field("preCondition", "array"),
         ),
         rule=on_cluster("applyOps"),
+        checks_write_block=True,
         direct=Direct.REFUSED,
         strict=False,
         passes_lock=True,
@@ -94,6 +95,7 @@ COMMANDS: Final = (
         "Create a collection or a view.",
         CREATE,
         rule=derived("data_rules", "require_create"),
+        checks_write_block=True,
         names_collection=True,
         api_v1=True,
         unstable=(
@@ -153,6 +155,7 @@ COMMANDS: Final = (
         "Drop a collection.",
         (Field("collectionUUID", "uuid"),),
         rule=on_collection("dropCollection"),
+        checks_write_block=True,
         names_collection=True,
         api_v1=True,
         commits_itself=True,

@@ -142,6 +142,8 @@ class Declaration(_Named, frozen=True, kw_only=True):
     """Finds whether a read stores its result. It receives the body before validation."""
     passes_lock: bool = False
     """Is not blocked by the `fsync` lock despite `writes`: it only reads, or checks the lock."""
+    checks_write_block: bool = False
+    """Its handler applies a user write block, so that it succeeds if it changes nothing."""
     commits_itself: bool = False
     """Waits for its own commit, and reads nothing that is newer than the last catalog change."""
     may_be_stale: bool = False
@@ -219,6 +221,7 @@ write: Final = partial(
     direct=Direct.DATA,
     raw_data=True,
     writes=True,
+    checks_write_block=True,
     write_concern=True,
     in_transaction=InTransaction.STATEMENT,
     retryable=True,

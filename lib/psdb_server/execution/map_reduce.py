@@ -48,7 +48,7 @@ class Output(Struct, frozen=True):
 def parse_output(spec: Any, db: str) -> Output:
     """Parse the `out` field. Raises MongoDB's error for an invalid or forbidden destination."""
     if type(spec) is str:
-        return Output("replace", db, check_collection_name(db, spec))
+        return Output("replace", db, _output_name(db, spec))
     if type(spec) is not dict:
         raise MongoError(13606, "'out' has to be a string or an object")
     kind = next((name for name in _KINDS if name in spec), None)
@@ -83,8 +83,14 @@ def parse_output(spec: Any, db: str) -> Output:
     if database in _INTERNAL:
         raise MongoError(Code.COMMAND_NOT_SUPPORTED, "cannot target internal database as output")
     check_database_name(database)
-    name = check_collection_name(database, spec[kind])
+    name = _output_name(database, spec[kind])
     return Output("replace" if kind == "normal" else kind, database, name, "db" in spec)
+
+
+def _output_name(db: str, name: str) -> str:
+    if check_collection_name(db, name).startswith("system."):
+        raise MongoError(31319, f"Can't output mapReduce results to special collection {name}")
+    return name
 
 
 def _source_of(args: Document, name: str) -> str | None:

@@ -36,7 +36,7 @@ def check_statement(generic: Generic, command: Declaration, body: Document) -> N
     is_statement = command.in_transaction is InTransaction.STATEMENT
     if not is_statement and command.in_transaction is not InTransaction.ENDS:
         raise not_supported(_refusal(command))
-    _check_namespace(command, body)
+    check_namespace(command, body.get("$db"), next(iter(body.values())))
     if generic.start_transaction and command.start_refusal:
         raise not_supported(command.start_refusal)
     if generic.read_concern and is_statement:  # see `check_read_concern`
@@ -85,9 +85,11 @@ def _refusal(command: Declaration) -> str:
     return refusal
 
 
-def _check_namespace(command: Declaration, body: Document) -> None:
-    """Reject access to internal databases and system collections."""
-    db, target = body.get("$db"), next(iter(body.values()))
+def check_namespace(command: Declaration, db: object, target: object) -> None:
+    """Reject access to internal databases and system collections.
+
+    A router checks only the first field, and a member also the request's other targets.
+    """
     if db == "config":
         raise not_supported("Cannot run command against the config database in a transaction.")
     if db == "local":

@@ -5,7 +5,7 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.namespaces import BUCKETS, check_collection_name
 from psdb_server.dispatch.command import Request
-from psdb_shardsvr.catalog.collections import VIEWS, check_writable_name, not_on_view
+from psdb_shardsvr.catalog.collections import PROFILE, VIEWS, check_writable_name, not_on_view
 from psdb_shardsvr.member import Member
 from psdb_store.records.collection import Collection
 
@@ -19,7 +19,7 @@ def name_of(request: Request[Member]) -> str:
         raise MongoError(
             Code.INVALID_NAMESPACE, f"Invalid collection name specified '{request.db}.{name}'"
         )
-    if name == VIEWS and request.command.retryable:
+    if request.command.retryable and name in (PROFILE, VIEWS):
         check_writable_name(request.db, name)
     # A batch reports a mismatch as a write error of each statement.
     if "collectionUUID" in request.args and not request.command.statements:

@@ -20,6 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.auth.accounts import Account
 from psdb_server.auth.resources import CLUSTER, Resource, allows
+from psdb_server.auth.targets import targets_in
 from psdb_server.declarations.model import Direct
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
@@ -97,7 +98,8 @@ class DirectAccess:
             return []  # it reads the oplog
         if "listClusterCatalog" in actions:
             return [("config", "collections")]
-        return [one for one, _ in (*grants.required, *grants.implied) if one[0] != CLUSTER[0]]
+        targets = targets_in((*grants.required, *grants.implied), request.command.kind)
+        return [(target.db, target.name) for target in targets]
 
 
 def _looks_up(request: Request) -> bool:

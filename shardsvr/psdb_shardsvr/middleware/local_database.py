@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import LOCAL
+from psdb_server.auth.targets import targets_of
 from psdb_server.dispatch.command import Command, Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.node import Node
@@ -35,18 +36,6 @@ _LOG_BYTES: Final = 1024 * 1024
 def uses_engine(command: Command) -> bool:
     """Return whether a command must run on the engine that holds its collection."""
     return command.writes or command.uses_files
-
-
-def _namespaces(request: Request) -> list[Any]:
-    """Return the namespaces that a command changes. They are not validated yet."""
-    name, target = request.command.name, request.target
-    if name == "renameCollection":
-        return [target, request.args["to"]]
-    if name in ("applyOps", "bulkWrite"):
-        rows = target if name == "applyOps" else request.args.get("nsInfo")
-        rows = rows if type(rows) is list else []
-        return [row.get("ns") for row in rows if type(row) is dict and row.get("op") != "n"]
-    return [f"{request.db}.{target}"] if request.db == LOCAL and type(target) is str else []
 
 
 class LocalDatabase:
@@ -115,12 +104,11 @@ class LocalDatabase:
             return False
         if not uses_engine(request.command):
             return False
-        namespaces = _namespaces(request)
+        namespaces = [(db, name) for db, name, _ in targets_of(request) if name]
         if request.command.writes and self._storage.engine.state.memberships:
-            for ns in namespaces:
-                db, _, name = str(ns).partition(".")
+            for db, name in namespaces:
                 check_write(db, name, request.command.name)
-        unreplicated = set(map(self._is_unreplicated, namespaces))
+        unreplicated = {self._is_unreplicated(db, name) for db, name in namespaces}
         if len(unreplicated) < 2:
             return True in unreplicated
         if request.command.name == "renameCollection":
@@ -133,8 +121,7 @@ class LocalDatabase:
             f"{request.command.name} cannot change both replicated and unreplicated collections",
         )
 
-    def _is_unreplicated(self, ns: Any) -> bool:
-        db, _, name = str(ns).partition(".")
+    def _is_unreplicated(self, db: str, name: str) -> bool:
         if db != LOCAL or name in VIRTUAL:
             return False
         storage = self._storage

@@ -14,13 +14,14 @@ from collections.abc import Awaitable
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.auth.targets import written_namespaces
 from psdb_server.declarations.model import Kind
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import AdmissionCheck, Run
 from psdb_server.dispatch.replies import write_error
 from psdb_server.dispatch.templates import RequestTemplate
-from psdb_server.sessions.transactions import not_supported
+from psdb_server.sessions.transactions import check_namespace, not_supported
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.role import ReplicationRole
@@ -121,7 +122,10 @@ class StatementSteps:
         """Run a statement within its transaction."""
 
         async def part(request: Request) -> Reply:
-            generic = request.generic
+            generic, command = request.generic, request.command
+            written = written_namespaces(request) if command.kind is Kind.WRITE else ()
+            for db, name in written:
+                check_namespace(command, db, name)
             transaction = self._transactions.enter(
                 *session_of(request),
                 generic.read_concern if generic.start_transaction else None,
@@ -139,10 +143,10 @@ class StatementSteps:
             )
             try:
                 await decided(self._storage.engine, request, transaction.work.view.at)
-                refusal = self._refusal(request) if request.command.kind is Kind.WRITE else None
-                if refusal is not None:
-                    transaction.work.end()
-                    return _refuse(request, refusal, is_routed=transaction.is_routed)
+                for db, name in written:
+                    if (refusal := self._refusal(db, name)) is not None:
+                        transaction.work.end()
+                        return _refuse(command, refusal, is_routed=transaction.is_routed)
                 reply: Reply = await run(request)
             except BaseException as error:
                 if (
@@ -162,11 +166,8 @@ class StatementSteps:
 
         return part
 
-    def _refusal(self, request: Request) -> MongoError | None:
+    def _refusal(self, db: str, name: str) -> MongoError | None:
         """Return the error for a write to a collection that transactions may not write."""
-        db, name = request.db, request.target
-        if type(name) is not str:
-            return None
         if name.startswith("system."):
             return MongoError(
                 50791, f"Cannot write to system collection {db}.{name} within a transaction."
@@ -184,10 +185,8 @@ class StatementSteps:
         return self._epoch.end is not None
 
 
-def _refuse(request: Request, error: MongoError, *, is_routed: bool) -> Reply:
+def _refuse(command: Declaration, error: MongoError, *, is_routed: bool) -> Reply:
     """Fail a write command. Through a router, a batch reports the error as a write error."""
-    name = request.command.name
-    if not is_routed or name == "findAndModify":
+    if not (is_routed and command.statements and command.empty_reply):
         raise error
-    counts = {"n": 0, "nModified": 0} if name == "update" else {"n": 0}
-    return {**counts, "writeErrors": [write_error(0, error)]}
+    return {**command.empty_reply, "writeErrors": [write_error(0, error)]}

@@ -15,7 +15,6 @@ from functools import partial
 from typing import Final
 
 from psdb_base.collection_definitions import INTERNAL_DATABASES
-from psdb_base.errors import MongoError
 from psdb_server.auth.grants import BYPASS_WRITE_BLOCK
 from psdb_server.auth.targets import written_namespaces
 from psdb_server.dispatch.command import Request
@@ -27,16 +26,17 @@ _POLL_SECONDS: Final = 0.02
 
 
 def admit(settings: Settings, request: Request) -> None:
-    """Raise UserWritesBlocked (371) for a blocked request, or leave that to its statements."""
+    """Raise UserWritesBlocked (371) for a blocked request, or leave that to its handler."""
     op = request.op
     if not (settings.any_set and settings.get(WRITE_BLOCK)):
         op.writes_user_data = partial(_writes_user_data, request)
     elif not _bypasses(op):
-        has_statements = request.command.retryable or request.command.name == "applyOps"
+        if request.command.checks_write_block:
+            op.is_write_blocked = True
+            return
         for db, _ in written_namespaces(request):
             op.is_write_blocked = True
-            if not has_statements:
-                op.check_write_block(db)
+            op.check_write_block(db)
 
 
 async def drain(op: Operation, operations: Operations, engine: Engine) -> None:
@@ -63,7 +63,4 @@ def _bypasses(op: Operation) -> bool:
 
 
 def _writes_user_data(request: Request) -> bool:
-    try:
-        return any(db not in INTERNAL_DATABASES for db, _ in written_namespaces(request))
-    except MongoError:  # that request is invalid, which must not fail the block
-        return True
+    return any(db not in INTERNAL_DATABASES for db, _ in written_namespaces(request))

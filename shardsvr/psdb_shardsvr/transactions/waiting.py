@@ -7,20 +7,17 @@ coordinator decides without involving the waiters.
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import Any
 
 from psdb_base.identifiers.session_id import SessionId
+from psdb_server.auth.grants import Access
+from psdb_server.auth.targets import targets_of
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.concurrency.session_checkout import SessionCheckout
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_store.engine import Engine
 from psdb_store.transactions.write_intents import IntentConflictError
-
-_FOREIGN: Final = frozenset(
-    {"$facet", "$graphLookup", "$lookup", "$rankFusion", "$scoreFusion", "$unionWith"}
-)
-"""Stages that may read other collections."""
 
 
 async def ended(op: Operation, conflict: IntentConflictError) -> None:
@@ -74,8 +71,8 @@ def _concerned(engine: Engine, request: Request) -> str | None:
     target: Any = request.target
     if type(target) is not str:
         return None
-    pipeline = request.args.get("pipeline") or ()
-    if any(type(stage) is dict and not _FOREIGN.isdisjoint(stage) for stage in pipeline):
+    read = {(db, name) for db, name, access in targets_of(request) if access is Access.READ}
+    if read - {(request.db, target)}:
         return None
     collection = engine.collection(request.db, target)
     if collection is not None and collection.is_view:

@@ -134,7 +134,7 @@ async def data_distribution(router: Router) -> list[Document]:
 
 async def _unless_blocked(request: Request[Router]) -> Document:
     """Run a command of the config server that a user write block refuses."""
-    await check_write_block(request, str(request.target).partition(".")[0])
+    await check_write_block(request)
     return await on_config(request)
 
 

@@ -105,7 +105,7 @@ async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> 
 async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop a sharded collection on all shards."""
     router = request.node
-    await check_write_block(request, request.db)
+    await check_write_block(request)
     try:
         await router.run_ddl({"_configsvrDropCollection": 1, "ns": chunk_map.ns})
     finally:
@@ -130,7 +130,7 @@ async def drop(request: Request[Router]) -> Any:
     if isinstance(placement, ChunkMap):
         return NotImplemented
     ns = f"{db}.{name}"
-    await check_write_block(request, request.db)
+    await check_write_block(request)
     reply = await router.run_ddl({"_configsvrDropCollection": 1, "ns": ns})
     if not reply["dropped"]:
         return NotImplemented
@@ -143,7 +143,7 @@ async def drop_database(request: Request[Router]) -> Any:
     router, db = request.node, request.db
     if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
         return NotImplemented
-    await check_write_block(request, request.db)
+    await check_write_block(request)
     try:
         await router.run_ddl({"_configsvrDropDatabase": 1, "database": db})
     finally:
@@ -166,7 +166,7 @@ async def rename_collection(request: Request[Router]) -> Any:
     if not on_primary_shard(placement) or not on_primary_shard(
         await router.routing.find(target_db, target_name)
     ):
-        await check_write_block(request, source_db, target_db)
+        await check_write_block(request)
         fields = Passthrough.of(request).command_fields(request.command.name)
         await rename_tracked(router.routing, router.world.random, source, fields)
         return {}

@@ -50,7 +50,7 @@ async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
                 reason = "cannot set 'prepareUnique' for index"
                 _check_unique(chunk_map, spec, Code.INVALID_OPTIONS, reason)
     command = Passthrough.of(request).command_fields()
-    await check_write_block(request, request.db)
+    await check_write_block(request)
     return await _on_config(router, "_configsvrAlterCollection", chunk_map, command=command)
 
 
@@ -79,7 +79,7 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     command = Passthrough.of(request).command_fields()
     command |= {name: request.body[name] for name in _PASSED_ON if name in request.body}
     key = chunk_map.row["key"]
-    await check_write_block(request, request.db)
+    await check_write_block(request)
     return await _on_config(router, "_configsvrCreateIndexes", chunk_map, command=command, key=key)
 
 

@@ -59,6 +59,8 @@ async def create(request: Request[Member]) -> Reply:
                 return notes(request.args)
             raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {existing.ns} already exists.")
         member.catalog.check_database_case(request.db)
+        if name != PROFILE:
+            request.op.check_write_block(request.db)
         try:
             await member.collections.create(request.op, request.db, name, options)
         except MongoError as error:
@@ -136,6 +138,7 @@ async def drop(request: Request[Member]) -> Reply:
         raise MongoError(
             Code.ILLEGAL_OPERATION, "turn off profiling before dropping system.profile collection"
         )
+    request.op.check_write_block(request.db)
     reply: Document = {"ns": collection.ns}
     if not collection.is_view:
         reply["nIndexesWas"] = len(collection.indexes) - int(collection.is_clustered)
@@ -161,6 +164,7 @@ async def _drop_views(request: Request[Member]) -> Reply:
     views = [collection for collection in found if collection.is_view]
     for view in views:
         if not view.dropped:
+            request.op.check_write_block(request.db)
             await member.catalog.change(member.engine.drop_collection(view), request.op)
     return {"nIndexesWas": 1, "ns": ns} if views else {}
 

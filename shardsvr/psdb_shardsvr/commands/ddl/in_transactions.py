@@ -23,10 +23,15 @@ def create(request: Request[Member], options: Document) -> Document:
     for name, kind in _KINDS.items():
         if name in options:
             raise not_supported(f"Cannot create a {kind} in a multi-document transaction.")
+    if name_of(request).startswith("system."):
+        raise not_supported(
+            f"Cannot create system collection {request.op.ns} within a transaction."
+        )
     known = find_collection(request)
     if known is not None:
         raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {known.ns} already exists.")
     request.node.catalog.check_database_case(request.db)
+    request.op.check_write_block(request.db)
     transaction: Transaction | None = request.op.snapshot
     assert transaction is not None
     transaction.make(request.db, name_of(request), options)
