@@ -67,8 +67,9 @@ GRACE_SECONDS: Final = 0.15
 
 
 class Statement(Struct):
-    """The profile of one statement of an `update` or `delete` command."""
+    """The profile of one update or delete statement, or of a run of inserts in `bulkWrite`."""
 
+    ns: str
     command: Document
     result: Document
     keys: int

@@ -24,6 +24,11 @@ def account(counters: Counters, collection: Collection | None, op: Operation, mi
         counters.sorts += op.lookup.sorter is not None
         counters.collection_scans += op.lookup.index is None
     if collection is not None:
-        if collection.usage is None:
-            collection.usage = Usage()
-        collection.usage.add(op.name, micros)
+        (collection.usage or usage_of(collection)).add(op.name, micros)
+
+
+def usage_of(collection: Collection) -> Usage:
+    """Return a collection's statistics, which its first use creates."""
+    usage: Usage = collection.usage or Usage()
+    collection.usage = usage
+    return usage

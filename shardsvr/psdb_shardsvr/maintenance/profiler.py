@@ -122,19 +122,34 @@ class ProfileWriter:
 
         `raw` is the body of the reply, if there was one.
         """
-        level = self._profiler.level(op.db)
-        if not level.level or op.name == "profile":
+        if op.name == "profile":
             return
         if op.ns == f"{op.db}.{PROFILE}" and op.name in WRITES:
             return  # a rejected write to the profile collection itself
-        if level.filter is None:
-            if level.level == 1 and micros < slow_ms * 1000:
-                return
-            if sample_rate < 1 and self._world.random.random() >= sample_rate:
-                return
-        for entry in entries_of(self._world.clock.now_ms(), op, micros, raw, error):
-            if level.filter is None or level.filter.matches(entry, self._contexts.env()):
-                self._write(op.db, entry)
+        databases = [each.ns.partition(".")[0] for each in op.statements] or [op.db]
+        levels = {
+            db: level
+            for db in dict.fromkeys(databases)
+            if self._selects(
+                level := self._profiler.level(db), micros >= slow_ms * 1000, sample_rate
+            )
+        }
+        if not levels:
+            return
+        entries = entries_of(self._world.clock.now_ms(), op, micros, raw, error)
+        for db, entry in zip(databases, entries, strict=True):
+            if db in levels:
+                wanted = levels[db].filter
+                if wanted is None or wanted.matches(entry, self._contexts.env()):
+                    self._write(db, entry)
+
+    def _selects(self, level: Level, is_slow: bool, sample_rate: float) -> bool:
+        """Return whether an operation is recorded, or left to the filter that replaces this test."""
+        if not level.level or level.filter is not None:
+            return level.level > 0
+        if level.level == 1 and not is_slow:
+            return False
+        return sample_rate >= 1 or self._world.random.random() < sample_rate
 
     async def _write_first(self, db: str, entry: Document) -> None:
         """Create the profile collection, which `--profile` implies, and write its first entry."""
@@ -268,11 +283,12 @@ def mark(op: Operation) -> tuple[float, int, int] | None:
 def note(
     op: Operation,
     begun: tuple[float, int, int] | None,
+    ns: str,
     command: Document,
     result: Document,
     error: MongoError | None = None,
 ) -> None:
-    """Record the statistics of one update or delete statement.
+    """Record the statistics of one statement.
 
     `begun` is the value that `mark` returned, and `result` holds counts such as `nMatched`.
     """
@@ -282,21 +298,28 @@ def note(
     micros = int((op.elapsed_seconds() - begun[0]) * 1_000_000)
     op.statements += (
         Statement(
-            command, result, keys - begun[1], docs - begun[2], micros, error, execution_fields(op)
+            ns,
+            command,
+            result,
+            keys - begun[1],
+            docs - begun[2],
+            micros,
+            error,
+            execution_fields(op),
         ),
     )
 
 
 def _statement(op: Operation, statement: Statement, raw: memoryview | None) -> Document:
-    """Return the entry of one update or delete statement, with its command's comment."""
+    """Return the entry of one statement, with its command's comment."""
     command = dict(statement.command)
     if type(command.get("hint")) is str:
         command["hint"] = {"$hint": command["hint"]}
     if "comment" in op.command:
         command["comment"] = op.command["comment"]
     entry: Document = {
-        "op": declared(op.name).op,
-        "ns": op.ns,
+        "op": op.name if (kind := declared(op.name).op) == "command" else kind,
+        "ns": statement.ns,
         "command": command,
         "keysExamined": statement.keys,
         "docsExamined": statement.docs,

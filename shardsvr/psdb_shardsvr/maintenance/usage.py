@@ -58,6 +58,11 @@ class Usage:
         if len(self._fresh) >= _FRESH_MAX:
             self._aggregate()
 
+    def add_many(self, command: str, micros: int, count: int) -> None:
+        """Count several operations that took `micros` each."""
+        self._fresh += [(command, micros)] * (count - 1)
+        self.add(command, micros)
+
     def _aggregate(self) -> None:
         for (command, micros), count in Counter(self._fresh).items():
             total = self._totals.setdefault(command, [0, 0])

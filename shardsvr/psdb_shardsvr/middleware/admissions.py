@@ -12,6 +12,8 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
 from psdb_server.auth.grants import BYPASS_MAX_TIME
 from psdb_server.auth.resources import Privilege
+from psdb_server.auth.targets import targets_of
+from psdb_server.declarations.model import Kind
 from psdb_server.declarations.table import WRITES, names_where
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
@@ -122,10 +124,16 @@ class Admissions:
 
     def profiling(self, request: Request) -> None:
         profiler, op = self._profiler, request.op
-        if profiler.active and profiler.level(request.db).level:
+        if profiler.active and self._is_profiled(request):
             op.profiled = True
         elif op.name in _LOOKING_UP:
             op.may_look_up = allows_lookups(request.node)
+
+    def _is_profiled(self, request: Request) -> bool:
+        databases = {request.db}
+        if request.command.kind is Kind.WRITE:  # its statements are recorded where they write
+            databases.update(target.db for target in targets_of(request))
+        return any(self._profiler.level(db).level for db in databases)
 
     def is_unprofiled(self, _template: RequestTemplate) -> bool:
         return not self._profiler.active

@@ -19,6 +19,9 @@ from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import listing
 from psdb_server.dispatch.replies import document_elements, error_document
 from psdb_server.sessions.cursors import batch_size_of
+from psdb_shardsvr.commands.writes.profiling import profile_in_bulk
+from psdb_shardsvr.maintenance import profiler
+from psdb_shardsvr.maintenance.accounting import usage_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.inserts import InsertRun
 from psdb_shardsvr.writes.writer import Writer
@@ -72,12 +75,23 @@ async def _run_all(bulk: _Bulk, operations: list[Document]) -> None:
     """Run the operations in order, in steps of one kind on one collection."""
     first = 0
     for some in _steps(operations):
+        started = bulk.request.op.elapsed_seconds()
         await (_insert if "insert" in some[0] else _run)(bulk, first, some)
+        _count_usage(bulk, some, bulk.request.op.elapsed_seconds() - started)
         if bulk.has_stopped:
             return
         first += len(some)
         if first < len(operations):
             await bulk.request.op.yield_point(len(some))
+
+
+def _count_usage(bulk: _Bulk, step: list[Document], seconds: float) -> None:
+    """Add a step to its collection's statistics. As in MongoDB, a run of inserts counts once."""
+    kind, space = next(iter(step[0].items()))
+    db, name, _ = bulk.namespaces[space]
+    if (collection := bulk.request.node.engine.collection(db, name)) is not None:
+        count = 1 if kind == "insert" else len(step)
+        usage_of(collection).add_many(kind, int(seconds * 1_000_000 / count), count)
 
 
 def _steps(operations: list[Document]) -> Iterator[list[Document]]:
@@ -92,7 +106,15 @@ async def _run(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     kind, space = next(iter(operations[0].items()))
     request, name = bulk.on(space)
     statements = list(map(_update_statement if kind == "update" else _delete_statement, operations))
-    results = await request.node.statements.run(request, name, statements, bulk.writer, first=first)
+    unprofiled = iter(operations)  # a profiled run executes its statements one at a time
+    results = await request.node.statements.run(
+        request,
+        name,
+        statements,
+        bulk.writer,
+        first=first,
+        profile=lambda op, _: profile_in_bulk(f"{request.db}.{name}", next(unprofiled), op),
+    )
     counts, shows_all = bulk.counts, not request.args.get("errorsOnly", False)
     for index, result in enumerate(results, first):
         if isinstance(result, MongoError):
@@ -130,7 +152,7 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     run = InsertRun(request.node.inserts, request, name, bulk.writer, ordered, first)
     documents = [operation["document"] for operation in operations]
     places = slice(first, first + len(operations))
-    raws = request.sequences.get("ops")
+    raws, begun = request.sequences.get("ops"), profiler.mark(request.op)
     if raws is not None and all(map(is_, operations, args["ops"][places])):
         await run.run([raw[_DOCUMENT_AT:-1] for raw in raws[places]], documents)
     else:
@@ -139,6 +161,10 @@ async def _insert(bulk: _Bulk, first: int, operations: list[Document]) -> None:
     request.node.operations.counters.inserted(run.count)
     bulk.counts["nInserted"] += run.count
     errors = dict(run.errors)
+    if begun is not None:
+        shown = {"insert": operations[0]["insert"], "documents": documents}
+        ns, error = f"{request.db}.{name}", next(iter(errors.values()), None)
+        profiler.note(request.op, begun, ns, shown, {"ninserted": run.count}, error)
     bulk.rows += [
         _failed(bulk, first + at, errors[at])
         if at in errors

@@ -18,16 +18,24 @@ def profile(op: Operation, source: Document) -> Callable[[Result], None]:
     """Begin to measure a statement, and return the function that receives its result."""
     if type(source.get("u")) is WideDocument:  # the profiler truncates a large statement
         source = {**source, "u": PLACEHOLDER}
-    return partial(_note, op, profiler.mark(op), source)
+    return partial(
+        _note, partial(profiler.note, op, profiler.mark(op), op.ns, source), "u" in source
+    )
 
 
-def _note(
-    op: Operation, begun: tuple[float, int, int] | None, source: Document, result: Result
-) -> None:
+def profile_in_bulk(ns: str, operation: Document, op: Operation) -> Callable[[Result], None]:
+    """Do the same for an operation of `bulkWrite`, which is shown with its defaults."""
+    is_update = "update" in operation
+    defaults = {"multi": False, "upsert": False} if is_update else {"multi": False}
+    shown = operation | defaults | operation
+    return partial(_note, partial(profiler.note, op, profiler.mark(op), ns, shown), is_update)
+
+
+def _note(note: Callable[..., None], is_update: bool, result: Result) -> None:
     if isinstance(result, MongoError):
-        profiler.note(op, begun, source, {}, result)
-    elif "u" not in source:
-        profiler.note(op, begun, source, {"ndeleted": result["n"]})
+        note({}, result)
+    elif not is_update:
+        note({"ndeleted": result["n"]})
     else:
         upserted = "upserted" in result
         counts = {
@@ -35,4 +43,4 @@ def _note(
             "nModified": result.get("nModified", 0),
             "nUpserted": int(upserted),
         }
-        profiler.note(op, begun, source, counts | {"upsert": True} if upserted else counts)
+        note(counts | {"upsert": True} if upserted else counts)
