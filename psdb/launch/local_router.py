@@ -20,6 +20,7 @@ from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.commands import routed
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
+from psdb_server.commands.status import query_metrics
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.peers.shards import CONFIG_IN_PROCESS
@@ -74,7 +75,9 @@ class LocalRouter(Router):
             super().check_database(name)
 
     def status_sections(self) -> Document:
-        return self.shard.status_sections()
+        sections = self.shard.status_sections()  # the shard has no port on which to report them
+        sections["metrics"] |= query_metrics(self, self.shard.operations.counters)
+        return sections
 
 
 async def _on_own_shard(request: Request[Any]) -> Any:

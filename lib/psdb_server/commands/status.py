@@ -20,6 +20,7 @@ from psdb_base.identifiers.certificates import name_of
 from psdb_query.filters.operands import is_true
 from psdb_server.declarations.table import declared
 from psdb_server.diagnostics import findings, process_info
+from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.command import Reply, Request, bind
 
 if TYPE_CHECKING:
@@ -165,7 +166,6 @@ def _in_and_out(row: list[int]) -> Document:
 
 def _metrics(node: Node) -> Document:
     counters, cursors = node.operations.counters, node.cursors
-    errors = counters.errors
     return {
         "commands": {
             name: {"failed": Int64(counters.failed[name]), "total": Int64(count)}
@@ -180,6 +180,14 @@ def _metrics(node: Node) -> Document:
             "timedOut": Int64(cursors.timed_out),
             "totalOpened": Int64(node.cursors_opened()),
         },
+        **query_metrics(node, counters),
+    }
+
+
+def query_metrics(node: Node, counters: Counters) -> Document:
+    """Return a node's metrics of queries, given the counters of the node that executes them."""
+    errors = node.operations.counters.errors
+    return {
         "document": {
             name: Int64(counters.documents[name])
             for name in ("deleted", "inserted", "returned", "updated")
@@ -188,7 +196,7 @@ def _metrics(node: Node) -> Document:
             "killedDueToClientDisconnect": Int64(errors[Code.CLIENT_DISCONNECT]),
             "killedDueToMaxTimeMSExpired": Int64(errors[Code.MAX_TIME_MS_EXPIRED]),
             "scanAndOrder": Int64(counters.sorts),
-            "writeConflicts": Int64(errors[Code.WRITE_CONFLICT]),
+            "writeConflicts": Int64(counters.errors[Code.WRITE_CONFLICT]),
         },
         "queryExecutor": {
             "scanned": Int64(counters.keys),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import weakref
+
 from psdb_base.scheduling.large_requests import retained
 from psdb_base.scheduling.pausing import pace, pausable
 from psdb_server.dispatch.command import Request
@@ -29,6 +31,7 @@ async def open_cursor(
     cursor.command, cursor.operands = request.body, retained()
     cursor.txn_number, cursor.committed = request.generic.transaction, op.committed
     cursor.no_timeout = bool(request.body.get("noCursorTimeout"))
+    cursor.execution = None if op.execution is None else weakref.ref(op.execution)
     cursor.memory = request.node.cursors.memory
     try:
         if size:  # otherwise the query has not started

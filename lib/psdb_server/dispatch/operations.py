@@ -372,6 +372,12 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             self.add_examined(*earlier.examined())
         self.execution = execution
 
+    def resume(self, execution: ExecutionT) -> None:
+        """Continue a cursor's plan, without the work that earlier operations have reported."""
+        self.ran(execution)
+        keys, docs = execution.examined()
+        self.add_examined(-keys, -docs)
+
     def add_examined(self, keys: int, docs: int) -> None:
         """Count keys and documents that were examined outside the current plan."""
         self._keys += keys

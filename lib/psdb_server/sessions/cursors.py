@@ -10,6 +10,7 @@ cursor that is in use therefore kills the `getMore`, which closes the source as 
 
 from __future__ import annotations
 
+import weakref
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from itertools import accumulate
@@ -150,6 +151,7 @@ class Cursor(Struct, eq=False):
         next_estimate: The value of `returned` at which its memory is estimated again.
         idle_estimate: The value of `last_use` for which its idle memory was estimated.
         spilled: The results between `pending` and the source, if it has exceeded the budget.
+        execution: The query plan behind the source, which alone keeps it in memory.
     """
 
     ns: str
@@ -178,6 +180,7 @@ class Cursor(Struct, eq=False):
     next_estimate: int = 0
     idle_estimate: float | None = None
     spilled: SpilledResults | None = None
+    execution: weakref.ref[Any] | None = None
 
     @property
     def is_change_stream(self) -> bool:

@@ -33,6 +33,7 @@ class Execution:
     """
 
     __slots__ = (
+        "__weakref__",
         "_buffer",
         "_guard",
         "_slice",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from typing import cast
 
 from bson.int64 import Int64
@@ -38,6 +39,9 @@ async def get_more(request: Request[Member]) -> Reply:
         )
     request.op.committed = cursor.committed
     request.op.snapshot = cursor.snapshot
+    request.op.origin = cursor.command
+    if cursor.execution is not None and (execution := cursor.execution()) is not None:
+        request.op.resume(execution)
     at = time_of(request.op)
     streams = isinstance(cursor.source, ChangeStreamSource)
     try:
@@ -59,7 +63,8 @@ async def get_more(request: Request[Member]) -> Reply:
     if (cursor.command.get("readConcern") or {}).get("level") == "linearizable":
         await request.node.read_concern.linearize()
     request.op.returned = len(batch)
-    request.op.origin = cursor.command
+    if request.op.execution is not None:  # the plan may have started in this batch
+        cursor.execution = weakref.ref(request.op.execution)
     if isinstance(cursor.source, ChangeStreamSource):
         return await stream_reply(node, cursor, batch, b"nextBatch")
     if cursor.exhausted:
