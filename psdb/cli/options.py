@@ -197,7 +197,9 @@ def as_document(options: argparse.Namespace, argv: list[str]) -> Document:
             document.setdefault("replication", {})["oplogSizeMB"] = options.oplogSize
     if getattr(options, "configdb", None):
         document["sharding"] = {"configDB": options.configdb}
-    elif options.command in ("shardsvr", "configsvr") and not options.noClusterRole:
+    elif options.command in ("shardsvr", "configsvr") and not (
+        options.noClusterRole or options.unsharded
+    ):
         document["sharding"] = {"clusterRole": options.command}
     security = _security_document(options)
     if security:

@@ -51,6 +51,8 @@ def add_servers(commands: Any) -> None:
         )
         member.add_argument(f"--{name}", action="store_true", help=argparse.SUPPRESS)
         member.add_argument("--noClusterRole", action="store_true", help=argparse.SUPPRESS)
+        # Like the previous flag, this one reports no role, but `addShard` still accepts the server.
+        member.add_argument("--unsharded", action="store_true", help=argparse.SUPPRESS)
 
 
 def add_set_parameter(parser: Any) -> None:

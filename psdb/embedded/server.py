@@ -51,7 +51,7 @@ def run(directory: Path, lock: FileIdentity, version: str, flags: list[str]) -> 
         is_copy and data_directory.contains(directory, "server")
     )
     arguments = [
-        "shardsvr" if is_single else "up",
+        *(("shardsvr", "--unsharded") if is_single else ("up",)),
         f"--dbpath={directory}",
         f"--logpath={directory / files.LOG}",
     ]

@@ -29,6 +29,8 @@ def command_line(options: argparse.Namespace, layout: Layout, process: Process) 
     if process.role == "router":
         arguments += value_flags(options, "sharedPort")
         return [*arguments, "--configdb", layout.set_address("config")]
+    if not layout.of_role("router"):
+        arguments.append("--unsharded")
     arguments += value_flags(options, *STORAGE_FLAGS)
     if options.cacheSizeMB is None and options.wiredTigerCacheSizeGB is None:
         roles = [server.role for server in layout.processes]
