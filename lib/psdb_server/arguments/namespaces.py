@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name, check_new_namespace
 from psdb_server.arguments.fields import CHECKS
@@ -42,6 +43,13 @@ def check_new_collection_name(db: str, name: str) -> None:
         )
     if name.startswith("system.") and name not in _SYSTEM_CREATABLE:
         raise MongoError(Code.INVALID_NAMESPACE, f"cannot write to '{db}.{name}'")
+
+
+def reads_statistics(body: Document) -> bool:
+    """Return whether a command is `collStats`, or a pipeline that starts with `$collStats`."""
+    stages = body.get("pipeline") if "aggregate" in body else None
+    first = stages[0] if type(stages) is list and stages else None
+    return next(iter(body)) == "collStats" or (type(first) is dict and "$collStats" in first)
 
 
 def split_namespace(ns: str) -> tuple[str, str]:

@@ -31,7 +31,9 @@ from psdb_router.commands.routed.writes import (
     statement_count,
 )
 from psdb_router.server import Router
+from psdb_router.transactions.sessions import with_body
 from psdb_router.writes.statements import Result
+from psdb_server.arguments.namespaces import BUCKETS, reads_statistics
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, Handler, Request
 from psdb_server.peers.messages import NOT_OK, STATEMENT_FIELDS
@@ -106,6 +108,8 @@ def route_for(name: str, **routing: Any) -> Route:
 async def _answer(request: Request[Router], route: Route, number: int = 1) -> Any:
     """Run a command; if it reads a view on sharded collections, run the equivalent pipeline."""
     name = request.target if type(request.target) is str and not route.database_level else ""
+    if name.startswith(BUCKETS) and reads_statistics(request.body):
+        name = await _resolve_buckets(request, name)
     attempt = partial(_attempt, request, route, name)
     try:
         try:
@@ -122,6 +126,18 @@ async def _answer(request: Request[Router], route: Route, number: int = 1) -> An
             raise
     await asyncio.sleep(0.002 * (number - 1))
     return await _answer(request, route, number + 1)
+
+
+async def _resolve_buckets(request: Request[Router], name: str) -> str:
+    """Redirect a request to the time series itself, unless the primary shard has all of it."""
+    series = name.removeprefix(BUCKETS)
+    placement = await request.node.routing.find(request.db, series)
+    chunk_map = placement if isinstance(placement, ChunkMap) else placement.moved
+    if chunk_map is None or "timeseriesFields" not in chunk_map.row:
+        return name
+    request.target, request.body = series, request.body | {request.command.name: series}
+    request.message = with_body(request.message, request.body)
+    return series
 
 
 async def _attempt(request: Request[Router], route: Route, name: str) -> Any:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from psdb_base.errors import Code, MongoError
-from psdb_server.arguments.namespaces import BUCKETS, check_collection_name
+from psdb_server.arguments.namespaces import BUCKETS, check_collection_name, reads_statistics
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.catalog.collections import PROFILE, VIEWS, check_writable_name, not_on_view
 from psdb_shardsvr.member import Member
@@ -14,7 +14,7 @@ def name_of(request: Request[Member]) -> str:
     """Return the validated collection name from the command's first field."""
     name = check_collection_name(request.db, request.target)
     if name.startswith(BUCKETS):
-        _check_buckets(request, name)
+        name = _without_buckets(request, name)
     if "$" in name and request.command.rejects_dollar:
         raise MongoError(
             Code.INVALID_NAMESPACE, f"Invalid collection name specified '{request.db}.{name}'"
@@ -29,15 +29,21 @@ def name_of(request: Request[Member]) -> str:
     return name
 
 
-def _check_buckets(request: Request[Member], name: str) -> None:
-    """Raise CommandNotSupported (115) for the buckets namespace of a time series collection."""
+def _without_buckets(request: Request[Member], name: str) -> str:
+    """Return the time series whose statistics stand for those of its buckets.
+
+    Raises CommandNotSupported (115) for any other use of the buckets.
+    """
     db = request.db
     collection = request.node.storage.collection(db, name.removeprefix(BUCKETS))
     if collection is not None and collection.is_timeseries:
+        if reads_statistics(request.body):
+            return collection.name
         raise MongoError(
             Code.COMMAND_NOT_SUPPORTED,
             f"PSDB keeps measurements without buckets: use {collection.ns} instead of {db}.{name}",
         )
+    return name
 
 
 def find_collection(request: Request[Member]) -> Collection | None:

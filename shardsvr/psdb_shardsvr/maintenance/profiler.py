@@ -144,7 +144,7 @@ class ProfileWriter:
                     self._write(db, entry)
 
     def _selects(self, level: Level, is_slow: bool, sample_rate: float) -> bool:
-        """Return whether an operation is recorded, or left to the filter that replaces this test."""
+        """Return whether an operation is recorded, or left to the filter to decide."""
         if not level.level or level.filter is not None:
             return level.level > 0
         if level.level == 1 and not is_slow:

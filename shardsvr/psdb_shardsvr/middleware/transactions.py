@@ -15,7 +15,7 @@ from collections.abc import Awaitable
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.auth.targets import written_namespaces
-from psdb_server.declarations.model import Kind
+from psdb_server.declarations.model import Declaration, Kind
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import AdmissionCheck, Run
