@@ -1,0 +1,58 @@
+"""A router follows a command's declaration, for unsharded and sharded collections."""
+
+from __future__ import annotations
+
+import pytest
+from bson.datetime_ms import DatetimeMS
+
+from psdb_base.documents.values import Symbol
+from psdb_server.declarations.table import names_where
+from sim.operations.scripted import DB, NS, A, B, scripted
+
+pytestmark = pytest.mark.slow
+
+ARGUMENTS = {
+    "insert": {"documents": [{"_id": 9}]},
+    "update": {"updates": [{"q": {"_id": 9}, "u": {"$set": {"a": 1}}}]},
+    "findAndModify": {"query": {"_id": 9}, "update": {"$set": {"a": 2}}},
+    "find": {"sort": {"_id": 1}},
+    "aggregate": {"pipeline": [{"$count": "n"}], "cursor": {}},
+    "count": {},
+    "distinct": {"key": "a"},
+    "createIndexes": {"indexes": [{"key": {"a": 1}, "name": "a"}]},
+    "listIndexes": {},
+    "dropIndexes": {"index": "a"},
+    "delete": {"deletes": [{"q": {"_id": 9}, "limit": 1}]},
+}
+RESULT = "ok", "code", "n", "cursor", "value", "values"
+
+
+@pytest.mark.parametrize("place", ["member", "unsharded", "sharded"])
+@scripted
+async def test_a_symbol_names_a_collection_as_a_string_does(cluster, place):
+    async def results(name):
+        if place == "sharded":
+            await cluster.admin(shardCollection=NS, key={"_id": 1})
+            await cluster.admin(moveRange=NS, min={"_id": 5}, toShard=B)
+        others = sorted(names_where(lambda row: row.names_collection) - {*ARGUMENTS, "drop"})
+        commands = [{each: name, **ARGUMENTS.get(each, {})} for each in (*ARGUMENTS, *others)]
+        commands += [{"explain": {"find": name}}, {"drop": name}]
+        replies = [await cluster.reply(DB, client, **command) for command in commands]
+        assert all(reply["ok"] for reply in (*replies[: len(ARGUMENTS)], *replies[-2:]))
+        return [{field: reply.get(field) for field in RESULT} for reply in replies]
+
+    client = cluster.direct(await cluster.other_set("plain")) if place == "member" else None
+    assert await results(Symbol("c")) == await results("c")
+
+
+@scripted
+async def test_the_statistics_of_buckets_cover_all_shards(cluster):
+    series = {"timeField": "t", "metaField": "m"}
+    await cluster.admin(shardCollection=NS, key={"m": 1}, timeseries=series)
+    await cluster.data(insert="c", documents=[{"t": DatetimeMS(n), "m": n} for n in range(4)])
+    await cluster.admin(moveRange=NS, min={"m": 2}, toShard=B, waitForDelete=True)
+    stats = await cluster.data(collStats="system.buckets.c")
+    assert {name: part["count"] for name, part in stats["shards"].items()} == {A: 2, B: 2}
+    stages = [{"$collStats": {"count": {}}}]
+    reply = await cluster.data(aggregate="system.buckets.c", pipeline=stages, cursor={})
+    assert [row["count"] for row in reply["cursor"]["firstBatch"]] == [2, 2]
