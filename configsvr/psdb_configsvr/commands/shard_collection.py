@@ -14,7 +14,6 @@ from psdb_configsvr.ddl.shard_collection import SHARD_COLLECTION, prepare
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shard_keys import time_series
 from psdb_configsvr.shard_keys.key_indexes import check_collation
-from psdb_server.arguments.fields import Field
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.coordinated import run_coordinator
@@ -43,7 +42,9 @@ async def shard_collection(request: Request[ConfigMember]) -> Reply:
         raise MongoError(Code.ILLEGAL_OPERATION, f"can't shard internal namespace {ns}")
     _check_options(args, check_pattern(args["key"]))
     await sharding_catalog.database(request.node.cluster, db, None)
-    options = {field.name: args[field.name] for field in _OPTIONS if field.name in args}
+    options = {
+        field.name: args[field.name] for field in request.command.fields if field.name in args
+    }
     row = request.node.cluster.store.find("collections", ns)
     if row is None or chunks.is_sharded(row):
         await run_coordinator(
@@ -85,18 +86,6 @@ def _check_options(args: Document, pattern: KeyPattern) -> None:
             Code.INVALID_OPTIONS, "presplitHashedZones is only supported for hashed shard keys"
         )
     check_collation("shardCollection", args.get("collation"))
-
-
-_OPTIONS: Final = (
-    Field("key", "object", required=True),
-    Field("unique", "safe bool"),
-    Field("numInitialChunks", "count"),
-    Field("presplitHashedZones", "safe bool"),
-    Field("collation", "object"),
-    Field("timeseries", "object"),
-    Field("implicitlyCreateIndex", "safe bool"),
-    Field("enforceUniquenessCheck", "safe bool"),
-)
 
 
 COMMANDS = (bind("enableSharding", enable_sharding), bind("shardCollection", shard_collection))

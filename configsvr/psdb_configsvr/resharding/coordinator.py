@@ -36,6 +36,7 @@ from psdb_configsvr.shard_keys.initial_chunks import Part
 from psdb_configsvr.shard_keys.key_indexes import default_collation, index_for, usable_index
 from psdb_configsvr.shards import participants
 from psdb_configsvr.shards.source import Source, ownership
+from psdb_server.declarations.table import declared
 from psdb_shardsvr.coordination.coordinator import (
     AttemptAbortedError,
     Coordinator,
@@ -264,7 +265,7 @@ def _check_kind(command: str, ns: str, row: Document | None) -> None:
             )
     elif row is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Expected collection {ns} to be tracked")
-    elif command in ("reshardCollection", "rewriteCollection") and not chunks.is_sharded(row):
+    elif declared(command).needs_shard_key and not chunks.is_sharded(row):
         raise MongoError(Code.NAMESPACE_NOT_SHARDED, "Collection has to be a sharded collection.")
 
 

@@ -187,6 +187,8 @@ class Declaration(_Named, frozen=True, kw_only=True):
     # Storage and migrations
     uses_files: bool = False
     """Works on the files of its collection's storage engine, although it does not write."""
+    needs_shard_key: bool = False
+    """Redistributes a collection only if that is sharded already."""
     delays_migration: bool = False
     """Changes indexes or options that a migration copies, so the migration waits for it."""
     awaits_range_deletion: bool = False

@@ -323,6 +323,7 @@ COMMANDS: Final = (
             Field("reshardingUUID", "uuid"),
         ),
         rule=on_namespace("reshardCollection"),
+        needs_shard_key=True,
         awaits_range_deletion=True,
     ),
     _ddl(
@@ -330,6 +331,7 @@ COMMANDS: Final = (
         "Copy a sharded collection, keeping its shard key.",
         (Field("numInitialChunks", "int"), Field("zones", "objects")),
         rule=on_namespace("rewriteCollection"),
+        needs_shard_key=True,
         since=Version.V8_3,
         awaits_range_deletion=True,
     ),
