@@ -204,6 +204,11 @@ class Declaration(_Named, frozen=True, kw_only=True):
     quiet: bool = False
     """Is omitted from the slow-query log."""
 
+    @property
+    def writes_locally(self) -> bool:
+        """Whether its server changes the targets itself, instead of coordinating the shards."""
+        return self.writes and Role.SHARD in self.roles
+
     def stores_result(self, body: Document) -> bool:
         """Return whether a request for this read also writes, as one with `$out` does."""
         return self.has_output is not None and self.has_output(body)

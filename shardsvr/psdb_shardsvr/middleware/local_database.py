@@ -35,7 +35,7 @@ _LOG_BYTES: Final = 1024 * 1024
 
 def uses_engine(command: Command) -> bool:
     """Return whether a command must run on the engine that holds its collection."""
-    return command.writes or command.uses_files
+    return command.writes_locally or command.uses_files
 
 
 class LocalDatabase:

@@ -28,6 +28,10 @@ def _writes(command: Command) -> bool:
     return command.writes
 
 
+def _writes_locally(command: Command) -> bool:
+    return command.writes_locally
+
+
 def _takes_fsync_lock(command: Command) -> bool:
     return command.writes and not command.passes_lock
 
@@ -118,7 +122,7 @@ def command_stack(
                 no_op=NoOp(because="a template has no rawData"),
             ),
             DeclaredAdmission("defaults", admissions.defaults, _reads_at_levels, no_op=unset),
-            DeclaredAdmission("write block", admissions.write_block, _writes, no_op=unset),
+            DeclaredAdmission("write block", admissions.write_block, _writes_locally, no_op=unset),
         ),
         (
             *_direct_steps(direct),
@@ -170,7 +174,7 @@ def transaction_stack(
                 _is_statement,
                 no_op=NoOp(admissions.has_no_critical_section, admissions.has_version),
             ),
-            DeclaredAdmission("write block", admissions.write_block, _writes, no_op=unset),
+            DeclaredAdmission("write block", admissions.write_block, _writes_locally, no_op=unset),
         ),
         (
             *_direct_steps(direct),
