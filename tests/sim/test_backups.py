@@ -18,16 +18,16 @@ from psdb_server.peers.gossip import Gossip
 from psdb_shardsvr.migration.donor import MigrationSource
 from psdb_world.hybrid_clock import timestamp_to_int
 from sim.backup_scenario import WithBackups
-from sim.backups import RestoredCluster, sources_of, take_backup
+from sim.backups import sources_of, take_backup
 from sim.client import ConnectionLost
 from sim.replica_workload import DB
 from sim.sharded import CONFIG, ITEMS
-from sim.test_sharded_scripts import run
 from sim.workload import Violation
+from support.sim_backups import ITEMS_NS, all_at, move_upper_half, restored_items, set_all
+from support.sim_sharded_scripts import run
 from support.slices import seeds
 
 pytestmark = pytest.mark.slow
-ITEMS_NS = f"{DB}.items"
 
 
 @pytest.mark.workload
@@ -66,37 +66,6 @@ def test_a_cut_without_gossip_is_detected(monkeypatch):
 async def now(client):
     """Return the first cluster time after everything that a client has done."""
     return timestamp_to_int((await client.command("admin", {"ping": 1}))["operationTime"]) + 1
-
-
-async def move_upper_half(trial, client):
-    (database,) = await client.inner.find_all("config", {"find": "databases"})
-    to = next(name for name in trial.shards if name != database["primary"])
-    await client.command("admin", {"moveChunk": ITEMS_NS, "find": {"k": ITEMS - 1}, "to": to})
-    return to
-
-
-async def set_all(client, value, query=None):
-    update = {"q": query or {}, "u": {"$set": {"n": value}}, "multi": True}
-    await client.command(DB, {"update": "items", "updates": [update]})
-
-
-async def restored_items(trial, stored, until=None, nodes=None):
-    """Restore and start a copy, and return the value `n` of its items by their key."""
-    trial.clients += 1
-    copy = RestoredCluster(trial, f"copy{trial.clients}")
-    sources = () if until is None and nodes is None else sources_of(nodes or trial.nodes)
-    await copy.restore(stored, sources, until)
-    client = await copy.start()
-    await copy.recover()
-    rows = await trial.read_all(client, "items")
-    await copy.check_placement(client, DB, "items", ["k"], rows)
-    await client.close()
-    copy.stop()
-    return {key: row["n"] for key, row in rows.items()}
-
-
-def all_at(value):
-    return dict.fromkeys(range(ITEMS), value)
 
 
 def listed(trial, nodes=None):

@@ -11,8 +11,8 @@ from psdb.launch.data_directory import DirectoryError
 from psdb.recovery.new_config import initial_config
 from psdb.recovery.times import Limit, parse_limit
 from sim.backups import take_backup
-from sim.test_backups import all_at, move_upper_half, restored_items, set_all
-from sim.test_sharded_scripts import run
+from support.sim_backups import all_at, move_upper_half, restored_items, set_all
+from support.sim_sharded_scripts import run
 
 
 @pytest.mark.parametrize("hosts", [["new:1", "new:2"], ["new:1"], None])

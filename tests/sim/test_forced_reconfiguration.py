@@ -9,37 +9,13 @@ import random
 import pytest
 
 from psdb_base.errors import MongoError
-from psdb_shardsvr.commands.table import MEMBER_COMMANDS
-from psdb_shardsvr.member import Member
 from psdb_shardsvr.replication import states
 from psdb_store.engine import Engine
 from sim.client import ConnectionLost
 from sim.loop import PowerLost
-from sim.replica_scenario import PORT
 from sim.replicas import SimReplicas, address, set_of
+from support.sim_members import command, force, ids, ids_in, insert, standalone
 from support.slices import seeds
-
-
-async def command(replicas, node, body, db="admin"):
-    client = replicas.connect(node)
-    try:
-        return await client.members[node.name, PORT].command(db, body)
-    finally:
-        await client.close()
-
-
-async def insert(replicas, node, id_):
-    reply = await command(replicas, node, {"insert": "c", "documents": [{"_id": id_}]}, "db")
-    assert reply["n"] == 1
-
-
-async def force(replicas, on, nodes, **options):
-    rows = [
-        {"_id": replicas.nodes.index(node), "host": address(node), **options.get(node.name, {})}
-        for node in nodes
-    ]
-    config = {"_id": "rs0", "version": 1, "members": rows}
-    await command(replicas, on, {"replSetReconfig": config, "force": True})
 
 
 async def force_at_any_cost(replicas, on):
@@ -53,15 +29,6 @@ async def force_at_any_cost(replicas, on):
             await ahead.start()
 
 
-def ids_in(engine):
-    c = engine.collection("db", "c")
-    return set() if c is None else {record.peek()["_id"] for record in c.scan(None, 10**6)}
-
-
-def ids(node):
-    return ids_in(node.member.engine)
-
-
 async def ids_set_aside(node):
     async def read():
         engine = await Engine.open(node.member.world, "/data/rollback/1")
@@ -69,15 +36,6 @@ async def ids_set_aside(node):
         return ids_in(engine)
 
     return await node.run(read())
-
-
-@contextlib.asynccontextmanager
-async def standalone(node):
-    make, node.make = node.make, lambda world: Member(world, MEMBER_COMMANDS, {}, "/data")
-    await node.start()
-    yield
-    await node.stop()
-    node.make = make
 
 
 async def lose_majority(replicas):

@@ -27,8 +27,8 @@ from sim.client import SimClient
 from sim.cluster import SimNode
 from sim.replica_scenario import PORT
 from sim.replica_workload import MAJORITY
-from sim.test_sharded_scripts import Scripted, run
 from sim.workload import DB
+from support.sim_sharded_scripts import Scripted, run
 
 NEAR, FAR = 1, 30
 """The keys of two items, on the first shard and on the second."""

@@ -12,27 +12,12 @@ from psdb_shardsvr.replication import states, witness
 from psdb_store.options import StoreOptions
 from sim.cluster import CannotStart
 from sim.member_kinds import DEFAULT_CONCERN
-from sim.replicas import SimReplicas, address, set_of
-from sim.test_forced_reconfiguration import command, force, ids, insert, standalone
+from sim.replicas import address, set_of
+from support.sim_members import command, force, ids, insert, standalone
+from support.sim_replica_scripts import SMALL, play
 
 ARBITER = {"arbiterOnly": True}
 DELAYED = {"secondaryDelaySecs": 30, "priority": 0}
-SMALL = StoreOptions(segment_bytes=2000, oplog_bytes=20_000, checkpoint_log_bytes=3000)
-
-
-def play(*rows, options=SMALL):
-    """Turn a script into a test. It gets the machines, of which the first is the primary."""
-
-    def decorate(script):
-        def test():
-            replicas = SimReplicas(len(rows))
-            for node in replicas.nodes:
-                node.store_options = options
-            replicas.run(lambda _: script(replicas, *replicas.nodes), rows)
-
-        return test
-
-    return decorate
 
 
 async def fill(replicas, primary, numbers):

@@ -8,7 +8,7 @@ import pytest
 from bson.int64 import Int64
 
 from sim.loop import SimLoop, run
-from sim.test_bystanders import BUDGET, Incident, insert
+from support.sim_bystanders import BUDGET, Incident, insert
 
 pytestmark = pytest.mark.workload
 SIZE = 100_000

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from psdb_store.options import StoreOptions
-from sim.test_forced_reconfiguration import command, ids, insert
-from sim.test_member_kinds import play
+from support.sim_members import command, ids, insert
+from support.sim_replica_scripts import play
 
 SHORT_WTIMEOUT = {"writeConcern": {"w": "majority", "wtimeout": 500}}
 INSERT = {"insert": "c", "documents": [{"_id": 1}, {"_id": 101}], **SHORT_WTIMEOUT}

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import gzip
-import io
 import json
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +14,9 @@ from bson import Binary, Decimal128, Int64, ObjectId, Regex, Timestamp
 from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
 
-from psdb.cli import main
 from psdb_base.documents.values import UNDEFINED, DBPointer, Symbol
 from psdb_base.encoding import bson_codec
+from support.export_kit import psdb, run
 from support.replication_kit import free_ports
 from support.servers import Server
 
@@ -48,32 +45,6 @@ def things(server: Server) -> Iterator[Any]:
         client.tools.things.insert_many([{"_id": n, "a": n % 3, "b": {"c": n}} for n in range(9)])
         yield client.tools.things
         client.drop_database("tools")
-
-
-@dataclass
-class Done:
-    """A tool's exit code and output."""
-
-    returncode: int
-    stdout: str
-    stderr: str
-
-
-def psdb(server: Server, tool: str, *arguments: str, stdin: str = "") -> Done:
-    return run(tool, "--uri", server.uri, "-d", "tools", *arguments, stdin=stdin)
-
-
-def run(*arguments: str, stdin: str = "") -> Done:
-    """Run a tool in process. Its text streams are ASCII, as in the C locale."""
-    out, err = io.TextIOWrapper(io.BytesIO(), "ascii"), io.StringIO()
-    with (
-        contextlib.redirect_stdout(out),
-        contextlib.redirect_stderr(err),
-        pytest.MonkeyPatch.context() as patch,
-    ):
-        patch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(stdin.encode()), "ascii"))
-        code = main(list(arguments))
-    return Done(code, out.buffer.getvalue().decode(), err.getvalue())
 
 
 @pytest.mark.parametrize("flags", [(), ("--jsonArray",)])

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import json
 import subprocess
-from pathlib import Path
 
 import pytest
 
+from support.mongosh import MONGOSH
 from support.servers import Server
-
-MONGOSH = Path(__file__).resolve().parents[3] / "node_modules/.bin/mongosh"
 
 pytestmark = [
     pytest.mark.external,

@@ -17,7 +17,6 @@ from pymongo import MongoClient
 from python_calamine import CalamineWorkbook
 from xlsxwriter import Workbook
 
-from e2e.clients.test_export_import import psdb
 from e2e.cluster.up import Cluster
 from psdb.tools.transfer.cells.forms import format_cell, is_cell_of, worksheet_cell
 from psdb.tools.transfer.importing.loader import LoadResult, load
@@ -27,6 +26,7 @@ from psdb.tools.transfer.raw_documents import encode_document
 from psdb_base.documents import order
 from psdb_base.documents.values import UNDEFINED, DBPointer, RawRegex, Symbol
 from psdb_base.encoding import bson_codec
+from support.export_kit import psdb
 from support.servers import Server
 from support.slices import examples
 from support.transfer_kit import export, same_bson

@@ -15,7 +15,7 @@ from pymongo import MongoClient
 from pymongo.uri_parser import parse_uri
 
 from e2e.cluster.up import Cluster
-from integration.commands.test_fast_path import history
+from support.request_history import history
 from support.servers import RawClient
 from support.waiting import wait_until
 

@@ -14,10 +14,10 @@ import pytest
 from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
-from integration.sharding.test_zip_codes import first_session
 from support.forking import run_psdb
 from support.processes import command_line, runs
 from support.waiting import wait_until
+from support.zip_codes import first_session
 
 
 def status(cluster: Cluster) -> dict[str, Any]:

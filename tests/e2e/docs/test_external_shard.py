@@ -13,8 +13,8 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 from e2e.docs.code_blocks import blocks
-from e2e.docs.test_getting_started import PAGE, SCRIPT, needs_countries
 from psdb.testing import ShardedCluster
+from support.getting_started import PAGE, SCRIPT, needs_countries
 from support.other_engines import other_engine
 
 

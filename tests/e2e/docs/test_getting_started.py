@@ -11,18 +11,12 @@ from pathlib import Path
 import pytest
 
 from e2e.docs.code_blocks import DEFAULT_PORT, ROOT, blocks, run_python, session
+from support.getting_started import PAGE, SCRIPT, needs_countries
 from support.servers import Server
 
-PAGE = "docs/getting-started.md"
 SHARDING = "docs/guides/sharding.md"
-SCRIPT = ROOT / "examples/load_real_data.py"
 MONGOSH = ROOT / "node_modules/.bin/mongosh"
-COUNTRIES = ROOT / "node_modules/world-countries/countries.json"
 PROMPT = "[direct: mongos] world> "
-
-needs_countries = pytest.mark.skipif(
-    not COUNTRIES.exists(), reason="the npm package world-countries is not installed"
-)
 
 
 def test_the_loader_is_named() -> None:

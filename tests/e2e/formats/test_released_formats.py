@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import socket
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -38,6 +37,7 @@ from sim.loop import START_SECONDS, SimLoop, run
 from sim.network import Fabric
 from sim.world import EPOCH_MS, SimMachine
 from support.archives import open_archive
+from support.ports import is_free
 from support.servers import RawClient, Server
 from support.waiting import wait_until
 
@@ -374,14 +374,3 @@ def test_a_cluster_of_processes(release: str, tmp_path: Path) -> None:
         address = ("127.0.0.1", int(primary.partition(":")[2]))
         asyncio.run(check_and_use(stored, address, first=True))
         wait_until(lambda: cluster.same_data(hosts, "shop"), "equal members")
-
-
-def is_free(port: int) -> bool:
-    """Return whether a port has no listener."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True

@@ -5,8 +5,6 @@ The release is extracted from the Git history, and runs with the current depende
 
 from __future__ import annotations
 
-import os
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
@@ -21,12 +19,10 @@ from psdb.tools import status
 from psdb_base.version import PSDB_VERSION
 from psdb_store.options import StoreOptions
 from support.forking import PSDB
+from support.releases import RELEASES, checkout_of
 from support.servers import Server
-from support.sources import ROOT
 from support.waiting import wait_until
 
-RELEASES = {"0.5.0": "3792afb1", "0.4.0": "8f3741fe", "0.3.0": "69fc1042"}
-SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
 TYPED = {"owner": DBRef("users", 1), "score": float("nan"), "schema": {"$ref": "#"}}
 DOCUMENTS = StoreOptions().eager_documents + 2000
 """Enough for the new version to page the collection at its first start."""
@@ -40,17 +36,6 @@ def version(request):
 @pytest.fixture
 def release(version, tmp_path):
     return checkout_of(RELEASES[version], tmp_path)
-
-
-def checkout_of(commit, tmp_path):
-    """Return a wrapper command under which the interpreter finds a commit's packages first."""
-    try:
-        archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"commit {commit} is not in this checkout's history")
-    (tree := tmp_path / "release").mkdir()
-    subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)
-    return "env", "PYTHONPATH=" + os.pathsep.join(str(tree / root) for root in SOURCE_ROOTS)
 
 
 def ask(member, command, db="admin", **arguments):

@@ -1,25 +1,22 @@
 """Backups and point-in-time recovery of clusters of real processes, as the guides describe them."""
 
 import shlex
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 from pymongo import MongoClient, UpdateOne
 
 import psdb
-from e2e.clients.test_backup import good
-from e2e.clients.test_backup import psdb as tool
 from e2e.cluster.up import Cluster
 from e2e.docs.code_blocks import blocks
-from e2e.formats.test_released_formats import is_free
-from e2e.formats.test_rolling_upgrade import checkout_of
+from support.backup_kit import good
+from support.backup_kit import psdb as tool
 from support.errors import code_of
+from support.manual_cluster import SETS, ByHand, consecutive_ports, fill, good_documents, rows_of
+from support.releases import checkout_of
 from support.replication_kit import free_ports
 from support.servers import Server
 from support.waiting import wait_until
-
-SETS = ("config", "a", "b")
 
 
 def guide(page, heading, number, values):
@@ -31,61 +28,8 @@ def guide(page, heading, number, values):
     return commands
 
 
-class ByHand:
-    """The servers of a cluster that `psdb up` does not manage. Each set has `members` of them."""
-
-    def __init__(self, root, members=1, ports=None, wrapper=(), flags=()):
-        self.ports = ports or {name: free_ports(members) for name in SETS}
-        self.servers = {}
-        for name, ports_of_set in self.ports.items():
-            role = "configsvr" if name == "config" else "shardsvr"
-            for number, port in enumerate(ports_of_set):
-                path = root / f"{name}{number or ''}"
-                arguments = [role, "--replSet", name, "--dbpath", str(path), *flags]
-                self.servers[path.name] = Server(arguments, path, port)
-        self.router = Server(["router", "--configdb", self.host("config"), *flags], root / "router")
-        for server in (*self.servers.values(), self.router):
-            server.wrapper = wrapper
-            if wrapper:  # which must not find the packages in the working directory
-                server.program = ("-P", *server.program)
-
-    def host(self, name):
-        return f"{name}/{','.join(f'127.0.0.1:{port}' for port in self.ports[name])}"
-
-    def initiate(self):
-        shards = [word for name in SETS[1:] for word in ("--shard", self.host(name))]
-        router = f"127.0.0.1:{self.router.port}"
-        good("initiate", "--configdb", self.host("config"), *shards, "--router", router)
-
-    @contextmanager
-    def running(self):
-        servers = [*self.servers.values(), self.router]
-        with ThreadPoolExecutor() as pool:
-            try:
-                list(pool.map(Server.start, servers))
-                with MongoClient(self.router.uri) as client:
-                    yield client
-            finally:
-                for server in servers:
-                    if server.process is not None and server.process.poll() is None:
-                        server.kill()
-
-
-def fill(client, count=100):
-    client.admin.command("shardCollection", "shop.o", key={"_id": "hashed"})
-    client.shop.o.insert_many({"_id": n, "v": "good"} for n in range(count))
-
-
 def cluster_id(client):
     return client.config.version.find_one()["clusterId"]
-
-
-def rows_of(listing):
-    return [line.split() for line in listing.splitlines() if line[0].isdigit()]
-
-
-def good_documents(client):
-    return client.shop.o.count_documents({"v": "good"})
 
 
 @pytest.mark.workload
@@ -188,13 +132,6 @@ def test_a_cluster_with_authentication(tmp_path):
     good("restore", str(tmp_path / "backup"), "--dbpath", str(tmp_path / "new"), *addresses)
     with copy.running(), MongoClient(copy.router.uri, username="root", password="p") as root:
         assert good_documents(root) == 100
-
-
-def consecutive_ports(count):
-    while True:
-        (first,) = free_ports(1)
-        if all(is_free(first + number) for number in range(1, count + 1)):
-            return first + 1
 
 
 @pytest.mark.workload

@@ -9,25 +9,12 @@ from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 import psdb
-from e2e.clients.test_backup import good, up
-from e2e.clients.test_backup import psdb as tool
 from psdb.launch import activity
+from support.backup_kit import good, up
+from support.backup_kit import psdb as tool
+from support.recovery_kit import count, insert, snapshot
 from support.replication_kit import Replicas
 from support.servers import Server
-
-
-def snapshot(directory):
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
-def insert(directory, ids):
-    with psdb.open(directory) as client:
-        client.shop.o.insert_many({"_id": n} for n in ids)
-
-
-def count(directory):
-    with psdb.open(directory) as client:
-        return client.shop.o.count_documents({})
 
 
 def assert_refused(directory, message):

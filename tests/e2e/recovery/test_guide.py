@@ -9,11 +9,11 @@ import pytest
 from pymongo import MongoClient
 
 import psdb
-from e2e.clients.test_backup import good
-from e2e.clients.test_backup import psdb as tool
-from e2e.clients.test_mongosh import MONGOSH
-from e2e.recovery.test_disasters import count, insert
 from psdb.testing import ReplicaSet
+from support.backup_kit import good
+from support.backup_kit import psdb as tool
+from support.mongosh import MONGOSH
+from support.recovery_kit import count, insert
 from support.replication_kit import Replicas
 from support.servers import Server
 from support.sources import ROOT

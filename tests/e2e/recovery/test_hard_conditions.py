@@ -10,9 +10,9 @@ from contextlib import suppress
 import pytest
 from pymongo import MongoClient
 
-from e2e.clients.test_backup import good
 from e2e.cluster.up import Cluster
-from e2e.recovery.test_disasters import count, insert
+from support.backup_kit import good
+from support.recovery_kit import count, insert
 
 
 def synced_by(tmp_path, *arguments):

@@ -4,7 +4,7 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
-from e2e.clients.test_backup import up
+from support.backup_kit import up
 from support.replication_kit import Replicas
 from support.waiting import wait_until
 

@@ -10,12 +10,12 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-from e2e.clients.test_backup import good
-from e2e.clients.test_backup import psdb as tool
 from e2e.cluster.up import Cluster
-from e2e.recovery.test_disasters import snapshot
 from psdb.launch import data_directory
 from psdb.recovery import repair
+from support.backup_kit import good
+from support.backup_kit import psdb as tool
+from support.recovery_kit import snapshot
 from support.servers import Server
 from support.slices import seeds
 

@@ -9,15 +9,9 @@ import psutil
 import pytest
 from pymongo import MongoClient
 
-from e2e.clients.test_backup import good
 from e2e.cluster.up import Cluster
-from e2e.recovery.test_cluster_recovery import (
-    ByHand,
-    consecutive_ports,
-    fill,
-    good_documents,
-    rows_of,
-)
+from support.backup_kit import good
+from support.manual_cluster import ByHand, consecutive_ports, fill, good_documents, rows_of
 from support.replication_kit import free_ports
 from support.servers import Server
 from support.waiting import wait_until

@@ -9,11 +9,11 @@ import sys
 
 import pytest
 
-from e2e.testing.test_plugin import run
 from psdb.testing import ReplicaSet, users
 from psdb.testing.hosts import with_database
 from psdb.testing.seeding import SeedError, seed
 from support.forking import run_psdb
+from support.plugin_kit import run
 from support.pymongo_versions import needs_async_client
 from support.replication_kit import free_ports
 

@@ -5,34 +5,18 @@ from __future__ import annotations
 import json
 
 import pytest
-from pymongo import MongoClient
 
-from e2e.clients.test_backup import good
 from e2e.dashboard.dashboards import Dashboard
-from e2e.recovery.test_cluster_recovery import ByHand
 from integration.access import direct_shards
 from integration.access.conftest import deployment, logged_in
 from integration.sync.harness import Sync
+from support.backup_kit import good
 from support.errors import code_of
+from support.key_file_kit import initiate, key_flags
+from support.manual_cluster import ByHand
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.workload
-
-
-def initiate(cluster, name, **options):
-    """Initiate a set of one member, and create its user `root`."""
-    with MongoClient(cluster.servers[name].uri, directConnection=True, **options) as client:
-        members = [{"_id": 0, "host": f"127.0.0.1:{cluster.ports[name][0]}"}]
-        config = {"_id": name, "members": members, "configsvr": name == "config"}
-        client.admin.command("replSetInitiate", config)
-        wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
-        client.admin.command("createUser", "root", pwd="p", roles=["root"])
-
-
-def key_flags(directory):
-    (key := directory / "key").write_text("thekeyofthiscluster")
-    key.chmod(0o600)
-    return ["--keyFile", str(key)]
 
 
 @pytest.fixture

@@ -9,14 +9,14 @@ import pytest
 from bson import Timestamp
 from pymongo import MongoClient
 
-from e2e.formats.test_rolling_upgrade import RELEASES, checkout_of
-from e2e.recovery.test_cluster_recovery import ByHand
 from integration.access.conftest import logged_in
-from integration.access.test_direct_shards import initiate, key_flags
-from integration.access.test_tls import answers, client, flags
 from support.certificates import Authority
 from support.errors import code_of
+from support.key_file_kit import initiate, key_flags
+from support.manual_cluster import ByHand
+from support.releases import RELEASES, checkout_of
 from support.servers import Server
+from support.tls_kit import answers, client, flags
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.workload

@@ -18,6 +18,7 @@ from support.certificates import Authority
 from support.errors import code_of
 from support.forking import run_psdb
 from support.servers import Server
+from support.tls_kit import answers, client, flags
 
 ADA = "CN=ada,OU=users,O=psdb tests"
 
@@ -28,41 +29,6 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
     found.issue("server", unit="servers")
     found.issue("ada", unit="users")
     return found
-
-
-def flags(authority: Authority, mode: str = "requireTLS", *more: str) -> list[str]:
-    return [
-        "--tlsMode",
-        mode,
-        "--tlsCertificateKeyFile",
-        str(authority.directory / "server.pem"),
-        "--tlsCAFile",
-        authority.file,
-        *more,
-    ]
-
-
-def client(
-    server: Server, authority: Authority | None = None, shown: str | None = None, **more: Any
-) -> MongoClient[dict[str, Any]]:
-    """Connect, encrypted where an authority is given, with a certificate where one is named."""
-    options: dict[str, Any] = {}
-    if authority is not None:
-        options = {"tls": True, "tlsCAFile": authority.file}
-    if shown is not None:
-        assert authority is not None
-        options["tlsCertificateKeyFile"] = str(authority.directory / f"{shown}.pem")
-    return MongoClient(
-        server.uri, directConnection=True, serverSelectionTimeoutMS=2000, **options, **more
-    )
-
-
-def answers(*args: Any, **more: Any) -> bool:
-    with client(*args, **more) as connected:
-        try:
-            return bool(connected.admin.command("ping")["ok"])
-        except ConnectionFailure:
-            return False
 
 
 @pytest.mark.sweep("allowTLS-True-True")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import random
-import shutil
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -13,25 +11,14 @@ from typing import Any
 
 import pytest
 from bson import SON, Timestamp
-from pymongo import CursorType, MongoClient, ReplaceOne
-from pymongo.collection import Collection
+from pymongo import CursorType, ReplaceOne
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
-from e2e.cluster.up import Cluster
-from support.servers import ROOT
+from support.oplog_kit import Client, deployment, newest, oplog, tool, uri
 from support.waiting import wait_until
 
-Client = MongoClient[dict[str, Any]]
 Db = Database[dict[str, Any]]
-TOOLS = os.environ.get("PSDB_MONGO_TOOLS", "")
-"""The directory of `mongodump` and `mongorestore`, if they are not on the PATH."""
-
-
-def deployment(directory: Path) -> Iterator[Client]:
-    flags = ("--replset", "rs0", "--replicas", "1", "--durability", "none")
-    with Cluster(directory / "data", *flags) as running, MongoClient(running.uri) as made:
-        yield made
 
 
 @pytest.fixture(scope="module")
@@ -42,15 +29,6 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
 @pytest.fixture(scope="module")
 def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     yield from deployment(tmp_path_factory.mktemp("target"))
-
-
-def oplog(client: Client) -> Collection[dict[str, Any]]:
-    return client.local["oplog.rs"]
-
-
-def newest(client: Client) -> Timestamp:
-    found: Timestamp = next(oplog(client).find().sort("$natural", -1).limit(1))["ts"]
-    return found
 
 
 def test_an_entry_for_each_operation_or_batch(source: Client) -> None:
@@ -231,13 +209,6 @@ def test_an_oplog_applied_elsewhere_makes_the_same_database(source: Client, targ
     assert contents(target.replayed) == contents(db)
 
 
-def tool(name: str) -> str:
-    found = shutil.which(name, path=TOOLS or None) or shutil.which(name, path=ROOT / ".tools/bin")
-    if found is None:
-        pytest.skip(f"{name} is not installed")
-    return found
-
-
 @pytest.mark.external
 def test_a_dump_with_oplog_is_restored_as_of_its_end(
     source: Client, target: Client, tmp_path: Path
@@ -260,11 +231,6 @@ def test_a_dump_with_oplog_is_restored_as_of_its_end(
     for entry in oplog(source).find({"ts": {"$gt": end}}):  # written after the dump
         apply(entry, target)
     assert contents(target.dumped) == contents(db)
-
-
-def uri(client: Client) -> str:
-    host, port = client.address or ("", 0)
-    return f"mongodb://{host}:{port}/?replicaSet=rs0"
 
 
 def newest_in(path: Path) -> Timestamp:

@@ -6,7 +6,7 @@ from datetime import datetime
 import bson
 import pytest
 
-from integration.replication.test_oplog import deployment, newest, oplog, tool, uri
+from support.oplog_kit import deployment, newest, oplog, tool, uri
 
 SERIES = {"timeField": "t", "metaField": "m"}
 

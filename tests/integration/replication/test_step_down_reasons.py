@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from integration.replication.test_interruptions import Node, begin, until
 from psdb_base.errors import Code, MongoError
+from support.interruption_kit import Node, begin, until
 
 
 def _reasons(node: Node) -> list[dict[str, Any]]:

@@ -12,7 +12,7 @@ from bson.int64 import Int64
 from pymongo import ReadPreference, WriteConcern
 from pymongo.errors import WriteConcernError
 
-from integration.replication.test_interruptions import Node, begin, hold_replication
+from support.interruption_kit import Node, begin, hold_replication
 from support.replication_kit import Replicas
 from support.waiting import wait_until
 

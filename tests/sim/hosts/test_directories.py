@@ -13,7 +13,7 @@ from sim.hosts.faults import name_of, restart, rotate_names
 from sim.hosts.scripted import THREE, count_on, finding, insert, logged, play
 from sim.replica_workload import DB
 from sim.replicas import set_of
-from sim.test_healing import PAGED, edit, expect_errors
+from support.sim_damage import PAGED, edit, expect_errors
 
 
 def test_a_member_on_an_older_copy_of_its_directory_catches_up():

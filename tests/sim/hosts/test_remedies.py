@@ -21,7 +21,7 @@ from sim.hosts.faults import as_standalone, build_index_alone, name_of, restart
 from sim.hosts.incident import remedy
 from sim.hosts.scripted import THREE, insert
 from sim.replica_workload import DB
-from sim.test_healing import edit, expect_errors
+from support.sim_damage import edit, expect_errors
 
 KEYED = Shape({"rs0": THREE}, key=b"key")
 SHARDED = Shape({"rs0": THREE, "config": [{}]}, key=b"key")

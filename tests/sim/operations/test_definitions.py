@@ -10,9 +10,7 @@ from bson.int64 import Int64
 
 from psdb_shardsvr.migration.donor import MigrationSource
 from sim.operations.scripted import DB, NS, A, B, C, scripted
-
-TTL = {"key": {"t": 1}, "name": "t_1", "expireAfterSeconds": 100}
-UNIQUE = {"key": {"k": 1, "u": 1}, "name": "u", "unique": True}
+from support.index_specs import TTL, UNIQUE
 
 
 async def visit(cluster, shard=B):

@@ -8,7 +8,7 @@ import pytest
 
 from psdb_store.indexes import builds
 from sim.operations.scripted import DB, NS, A, B, C, scripted
-from sim.operations.test_definitions import TTL, UNIQUE
+from support.index_specs import TTL, UNIQUE
 
 pytestmark = pytest.mark.workload
 TWINS = [{"k": 1}, {"k": 15, "u": 1}, {"k": 15, "u": 1}]

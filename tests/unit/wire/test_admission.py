@@ -20,7 +20,7 @@ from psdb_wire.states import PeerKind
 from sim.loop import SimLoop, run
 from sim.network import Fabric
 from sim.world import SimMachine
-from unit.wire.test_server_connection import Gated, answer, ids
+from support.gated_handlers import Gated, answer, ids
 
 BUDGET = 4_000_000
 SPOOL = 1_000_000

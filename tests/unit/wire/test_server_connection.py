@@ -22,13 +22,8 @@ from psdb_wire.frames import (
 )
 from psdb_wire.server import QUEUED_MESSAGES_MAX, Server
 from psdb_wire.states import PeerKind
+from support.gated_handlers import EMPTY, Gated, answer, ids
 from support.wire_kit import build_op_query
-
-EMPTY = bson.encode({})
-
-
-def answer(message):
-    return build_op_msg(0, message.request_id, EMPTY)
 
 
 def echo(connection, message):
@@ -44,27 +39,6 @@ async def echo_at_once(connection, message):
     return answer(message)
 
 
-class Gated:
-    """A handler that replies to a message when the test releases it."""
-
-    def __init__(self):
-        self.started = []
-        self.cancelled = []
-        self.gates = {}
-
-    def open(self, request_id):
-        self.gates.setdefault(request_id, asyncio.Event()).set()
-
-    async def __call__(self, connection, message):
-        self.started.append(message.request_id)
-        try:
-            await self.gates.setdefault(message.request_id, asyncio.Event()).wait()
-        except asyncio.CancelledError:
-            self.cancelled.append(message.request_id)
-            raise
-        return answer(message)
-
-
 async def receive(transport, data, via):
     """Give a connection bytes as the loop does, or from inside a task."""
     if via == "task":
@@ -77,10 +51,6 @@ async def receive(transport, data, via):
 async def turns(count=10):
     for _ in range(count):
         await asyncio.sleep(0)
-
-
-def ids(transport):
-    return [reply.response_to for reply in transport.replies()]
 
 
 @pytest.mark.parametrize("handler", [echo, echo_at_once, echo_later])

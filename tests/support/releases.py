@@ -1,0 +1,24 @@
+"""The earlier releases of PSDB, and checkouts of their source."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+
+import pytest
+
+from support.sources import ROOT
+
+RELEASES = {"0.5.0": "3792afb1", "0.4.0": "8f3741fe", "0.3.0": "69fc1042"}
+SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
+
+
+def checkout_of(commit, tmp_path):
+    """Return a wrapper command under which the interpreter finds a commit's packages first."""
+    try:
+        archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip(f"commit {commit} is not in this checkout's history")
+    (tree := tmp_path / "release").mkdir()
+    subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)
+    return "env", "PYTHONPATH=" + os.pathsep.join(str(tree / root) for root in SOURCE_ROOTS)
