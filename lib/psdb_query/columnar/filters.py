@@ -347,8 +347,8 @@ def _exists(_node: tree.Exists) -> Kernel:
 
 
 def _pattern(node: tree.Regex) -> Kernel:
-    compiled = compile_regex(node.pattern, node.options)
-    search, longest = quick_search(node.pattern, node.options)
+    compiled = compile_regex(node.pattern, node.options).core
+    search, longest = quick_search(compiled.pattern, node.options)
 
     def test_all(texts: Sequence[str]) -> Iterable[object]:
         if compiled.literal is not None:

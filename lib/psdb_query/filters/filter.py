@@ -304,7 +304,7 @@ def is_costly(node: tree.Node) -> bool:
     if isinstance(node, (tree.JsonSchema, tree.Where)):
         return True
     if isinstance(node, tree.Regex):
-        return not regex.engine.compile_regex(node.pattern, node.options).is_bounded
+        return not regex.engine.compile_regex(node.pattern, node.options).core.is_bounded
     return isinstance(node, tree.In) and any(map(is_costly, node.regexes))
 
 

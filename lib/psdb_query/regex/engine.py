@@ -1,7 +1,7 @@
 """Regular expression matching with MongoDB's syntax (PCRE) and a hard time limit.
 
 Each pattern uses the cheapest of three engines that is safe for it. Literal patterns use substring
-search. Plain patterns with at most one repetition use Python's `re` on strings of limited length,
+search. Plain patterns (see `backtracking`) use Python's `re` on strings of limited length,
 where its cost is bounded. Everything else uses the `regex` package, which supports timeouts.
 `psdb_query.regex.syntax` translates PCRE for both `re` and `regex`.
 """
@@ -16,7 +16,8 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 from psdb_base import libraries
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import off_loop, pace
-from psdb_query.regex.syntax import expansion, literal_text, prefix_text, repetitions, translate
+from psdb_query.regex.backtracking import longest_safe_text, without_outer_wildcards
+from psdb_query.regex.syntax import expansion, literal_text, prefix_text, translate
 
 TIME_LIMIT_SECONDS: Final = 0.05
 """The time limit for one match on a short string. A match can block the event loop this long."""
@@ -29,9 +30,8 @@ _THREAD_SECONDS_PER_CHARACTER: Final = 1e-6
 _QUICK_SECONDS: Final = 0.002
 PATTERN_BYTES_MAX: Final = 32_764
 _LIMITED_STEPS: Final = 1000
-_SHORT_PATTERN: Final = 200
-_SHORT_TEXTS: Final = (100_000, 1_000)
-"""The maximum input length for `re`, indexed by the number of repetitions in the pattern."""
+_PLAIN_STEPS_MAX: Final = 300
+_ORDINARY_TEXT: Final = 1_000
 _OPTIONS: Final = frozenset("imsux")
 _PATTERN_STEPS: Final = 100
 """The cost of compiling even the shortest pattern."""
@@ -92,7 +92,9 @@ class CompiledRegex:
         """The prefix of every matching string, and whether that prefix guarantees a match."""
         self.literal = literal = literal_text(pattern, options)
         """The literal text of a pattern without operators, otherwise None."""
-        self.is_bounded = literal is not None or repetitions(pattern, options) in (0, 1)
+        self.is_bounded = (
+            literal is not None or longest_safe_text(pattern, options) >= _ORDINARY_TEXT
+        )
         """Whether matching is cheap for inputs of ordinary length. If not, it may time out."""
         make = partial(_compile_find, pattern, options, literal)
         is_text = literal is not None or (self.prefix and self.prefix_is_all)
@@ -100,6 +102,12 @@ class CompiledRegex:
         self._find = _with_turkish_mapping(search) if "i" in options and literal is None else search
         self.test: Callable[[str], bool] = self._tester(literal, search)
         """Return whether the pattern occurs in a string."""
+
+    @property
+    def core(self) -> CompiledRegex:
+        """A pattern that occurs in the same strings, but may match other parts of them."""
+        pattern = without_outer_wildcards(self.pattern, self.options)
+        return self if pattern == self.pattern else compile_regex(pattern, self.options)
 
     def search(self, text: str, start: int = 0) -> Match | None:
         """Find the first match at or after the code point `start`.
@@ -114,6 +122,8 @@ class CompiledRegex:
         if self.prefix and self.prefix_is_all:
             prefix = self.prefix
             return lambda text: text.startswith(prefix)
+        if (core := self.core) is not self:
+            return core.test
         find = self._find
         if find is search:
             return lambda text: find(text, 0) is not None
@@ -209,17 +219,22 @@ def _compile_find(
     def find(text: str, start: int) -> Match | None:
         return quick(text, start) if len(text) <= longest else limited(text, start)
 
-    return find
+    def counted(text: str, start: int) -> Match | None:
+        if len(text) > longest:
+            return limited(text, start)
+        pace(_PLAIN_STEPS_MAX * len(text) ** 2 // (1 + longest**2), may_stop=True)
+        return quick(text, start)
+
+    return find if longest >= _ORDINARY_TEXT else counted
 
 
 def _compile_quick(pattern: str, options: str) -> tuple[re.Pattern[str], int] | None:
     """Compile a plain pattern with `re`, which has no timeout, and return its input limit."""
-    count = repetitions(pattern, options)
-    if len(pattern) > _SHORT_PATTERN or count is None or count >= len(_SHORT_TEXTS):
+    if (longest := longest_safe_text(pattern, options)) < 0:
         return None
     flags = re.IGNORECASE if "i" in options else re.NOFLAG
     try:
-        return re.compile(translate(pattern, options), flags), _SHORT_TEXTS[count]
+        return re.compile(translate(pattern, options), flags), longest
     except (re.error, RecursionError):
         return None
 
@@ -228,7 +243,7 @@ def _compile_quick(pattern: str, options: str) -> tuple[re.Pattern[str], int] | 
 def quick_search(pattern: str, options: str) -> tuple[Callable[[str], Any], int]:
     """Return a C-level search function and the maximum length of ASCII input for it, or -1."""
     found = _compile_quick(pattern, options) if pattern.isascii() else None
-    return (bool, -1) if found is None else (found[0].search, found[1])
+    return (bool, -1) if found is None or found[1] < _ORDINARY_TEXT else (found[0].search, found[1])
 
 
 def _searcher(compiled: re.Pattern[str]) -> Callable[[str, int], Match | None]:

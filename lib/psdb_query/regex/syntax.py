@@ -499,26 +499,3 @@ def _leading_literal(pattern: str) -> tuple[str, int]:
             out.append(letter)
             offset += 1
     return "".join(out), offset
-
-
-def repetitions(pattern: str, options: str) -> int | None:
-    """Count the repetitions in a plain pattern. Return None if the pattern is not plain.
-
-    A plain pattern has no groups, alternatives or backreferences, so a backtracking engine takes at
-    most `length ** repetitions` steps at each position. Only syntax that `re` and `regex` interpret
-    identically counts as plain.
-    """
-    if "x" in options or "m" in options or "s" in options:
-        return None
-    found = _PLAIN.fullmatch(pattern)
-    if found is None:
-        return None
-    return sum(sign in _QUANTIFIERS for sign in _REPEATED.findall(pattern))
-
-
-_ATOM: Final = (
-    r"(?:[\w\s\-@:/,;=&%!<>'\"~`.]|\\[.^$*+?()\[\]{}|\\/\-dws]|\[\^?(?:\w-\w|[\w\s.@,;:/])+\])"
-)
-_PLAIN: Final = re.compile(rf"\^?(?:{_ATOM}[*+?]?)*\$?", re.ASCII)
-_REPEATED: Final = re.compile(r"\\.|[*+?]", re.DOTALL)
-_QUANTIFIERS: Final = ("*", "+", "?")

@@ -5,6 +5,7 @@ Each case is (pattern, options, text, expected match or None).
 
 from __future__ import annotations
 
+import random
 import time
 
 import pytest
@@ -13,8 +14,9 @@ from hypothesis import strategies as st
 
 from psdb_base.errors import MongoError
 from psdb_query.regex import engine
+from psdb_query.regex.backtracking import longest_safe_text
 from psdb_query.regex.engine import CompiledRegex, compile_regex
-from psdb_query.regex.syntax import literal_text, repetitions
+from psdb_query.regex.syntax import literal_text
 
 Case = tuple[str, str, str, str | None]
 
@@ -254,7 +256,7 @@ def test_quoted_text_is_found_literally(quoted: str, text: str) -> None:
     assert compiled.test(f"<{quoted}>")
 
 
-SIMPLE = st.text("ab.^$\\[]-dwsAB ,*+?", max_size=10)
+SIMPLE = st.text("ab.^$\\[]-dwsAB ,*+?()|", max_size=10)
 
 
 @given(SIMPLE, st.sampled_from(["", "i"]), st.text("abAB1_ .,^$[]-\n", max_size=12))
@@ -265,13 +267,43 @@ def test_the_quick_engine_agrees_with_the_limited_one(
         compiled = compile_regex(pattern, options)
     except MongoError:
         return
-    if repetitions(pattern, options) in (0, 1) or literal_text(pattern, options) is not None:
-        slow = compile_regex(f"(?:{pattern})", options)
+    if longest_safe_text(pattern, options) >= 0 or literal_text(pattern, options) is not None:
+        slow = compile_regex(f"(?=){pattern}", options)
         quick = compiled.search(text)
         other = slow.search(text)
         assert (quick is None) == (other is None)
         if quick is not None and other is not None:
             assert (quick.start(), quick.end()) == (other.start(), other.end())
+            assert quick.groups() == other.groups()
+        assert compiled.test(text) == (other is not None)
+
+
+@pytest.mark.slow
+def test_plain_patterns_with_groups_agree_with_the_limited_engine() -> None:
+    rng = random.Random(1)
+    parts = [
+        "a",
+        "B",
+        ".*",
+        ".*?",
+        "[^b]+",
+        r"\w?",
+        r"\.*",
+        "|",
+        "^",
+        "$",
+        "(a|b*)",
+        "(?:ab)?",
+        "(a*)?",
+    ]
+    for _ in range(300):
+        pattern, options = "".join(rng.choices(parts, k=rng.randint(1, 5))), rng.choice(["", "i"])
+        quick, slow = compile_regex(pattern, options), compile_regex(f"(?=){pattern}", options)
+        for _ in range(20):
+            text = "".join(rng.choices("aabB.\né", k=rng.randrange(6)))
+            found = [m and (m.span(), m.groups()) for m in (quick.search(text), slow.search(text))]
+            assert found[0] == found[1], (pattern, text)
+            assert quick.test(text) == bool(found[1]), (pattern, text)
 
 
 @given(st.text("ab()[]{}|*+?.^$\\dwsQEkxz1:=!<>'-# ", max_size=16), st.text(max_size=20))
@@ -286,12 +318,13 @@ def test_any_pattern_compiles_or_is_refused(pattern: str, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("pattern", "count"),
-    [("abc", 0), (r"^a\*b$", 0), ("a.*b", 1), ("^[a-z]+@x", 1), ("a?b*", 2), ("(a)", None),
-     ("a|b", None), ("a{2}", None), (r"\bx", None), ("a**", None)],
+    ("pattern", "length"),
+    [("abc", 100_000), (r"^a\*b$", 100_000), ("a.*b", 1000), ("^[a-z]+@x", 100_000), ("a?b*", 707),
+     ("^a*|b", 707), ("^(a|b)?.*c.*d", 577), ("(a)*", -1), ("(a+)+", -1), ("a{2}", -1),
+     (r"\bx", -1), ("a**", -1), ("a?" * 20, -1), ("(?=a)", -1), ("a)", -1)],
 )  # fmt: skip
-def test_plain_patterns(pattern: str, count: int | None) -> None:
-    assert repetitions(pattern, "") == count
+def test_plain_patterns(pattern: str, length: int) -> None:
+    assert longest_safe_text(pattern, "") == length
 
 
 def test_groups_and_positions_for_expressions() -> None:

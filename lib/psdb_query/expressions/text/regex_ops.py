@@ -85,6 +85,8 @@ def _regex_operator(name: str, find: _Find) -> Operator:
         options = operands.get("options", constant(None))
         is_constant = pattern.is_constant and options.is_constant and ctx.fold
         precompiled = compile_pattern(name, pattern.value, options.value) if is_constant else None
+        if precompiled is not None and find is _match:
+            precompiled = precompiled.core
 
         def evaluate(doc: Any, env: Env) -> Any:
             text = read_input(doc, env)
