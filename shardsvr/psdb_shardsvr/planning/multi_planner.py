@@ -97,13 +97,16 @@ class Outcome(Struct):
 
 @pausable
 def run_cached(query: Query, entry: Entry, plans: list[Node]) -> Outcome | None:
-    """Start the cached winner. Return None if it is not among the plans, or works too much."""
+    """Start the cached winner. Return None if it is not among the plans, or fails.
+
+    The outcome has no entry if the plan has worked too much, and must compete again.
+    """
     for number, plan in enumerate(plans):
         if outline_of(plan) == entry.outline:
             cached = Trial(plan, Execution(query, plan))
             cached.run_until(max(entry.allowance, FIRST_ROUND), query)
-            is_good = cached.has_enough(query) and not cached.failed
-            return Outcome(number, cached.execution, [], entry) if is_good else None
+            kept = entry if cached.has_enough(query) else None
+            return None if cached.failed else Outcome(number, cached.execution, [], kept)
     return None
 
 

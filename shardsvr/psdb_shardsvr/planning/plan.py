@@ -41,6 +41,10 @@ class Plan:
         return self.query.sort is not None and not cardinality.has_sort(self.winner)
 
     @property
+    def is_cached(self) -> bool:
+        return self._outcome is not None and self._outcome.entry is not None
+
+    @property
     def scans_collection(self) -> bool:
         return CollectionScan.stage in self.winner.stages()
 
@@ -53,9 +57,13 @@ class Plan:
         return execution.found > 0 or execution.root.done
 
     def open(self) -> Execution:
-        """Start an execution. The first call resumes the execution that won the trial, if any."""
-        resumed, self._trial_execution = self._trial_execution, None
+        """Start an execution, and count it for `$indexStats`."""
         count_index_accesses(self.winner)
+        return self.resume()
+
+    def resume(self) -> Execution:
+        """Return the execution that won the trial, if any. Later calls return a new one."""
+        resumed, self._trial_execution = self._trial_execution, None
         return Execution(self.query, self.winner) if resumed is None else resumed
 
     def explain(self, verbosity: str, execution: Execution | None = None) -> Document:
@@ -68,10 +76,9 @@ class Plan:
         """
         trials = [] if self._outcome is None else self._outcome.trials
         rejected = [node for node in self._plans if node is not self.winner]
-        is_cached = self._outcome is not None and self._outcome.entry is not None
         document = {
             "queryPlanner": explain.planner_section(
-                self.query, self.winner, rejected, is_cached=is_cached
+                self.query, self.winner, rejected, is_cached=self.is_cached
             )
         }
         if verbosity == "queryPlanner":

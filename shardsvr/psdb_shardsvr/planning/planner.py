@@ -28,7 +28,7 @@ from psdb_shardsvr.planning.javascript import CandidateSorter, ScriptedPlan
 from psdb_shardsvr.planning.lookup_plans import remember_lookup
 from psdb_shardsvr.planning.multi_planner import choose, run_cached
 from psdb_shardsvr.planning.nodes import Node
-from psdb_shardsvr.planning.outlines import Outline
+from psdb_shardsvr.planning.outlines import Outline, outline_of
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.scan_report import is_internal
@@ -55,7 +55,8 @@ def plan_query(query: Query) -> Plan:
             return Plan(query, nodes.IdLookup(key, express_stage(query)))
         return Plan(query, _finish(query, Candidate(nodes.IdLookup(key), sorted=True)))
     cache = cache_of(query.collection)
-    if len(cache) and (cached := _cached_plan(cache, query)) is not None:
+    cached = _cached_plan(cache, query) if len(cache) else None
+    if cached is not None and cached.is_cached:
         return cached
     predicates, plans, may_skip = _candidate_plans(cache, query)
     if len(plans) == 1 and not may_skip:
@@ -74,21 +75,25 @@ def plan_query(query: Query) -> Plan:
     outcome = choose(query, plans, skips)
     if len(plans) == 1:
         remember_lookup(cache, query, plans[0])
+    if cached is not None and outline_of(cached.winner) == outline_of(plans[outcome.number]):
+        # It has won again, and keeps the work that it has done.
+        plans[outcome.number], outcome.execution = cached.winner, cached.resume()
     return Plan(query, plans[outcome.number], plans, outcome)
 
 
 @pausable
 def _cached_plan(cache: StatementCache, query: Query) -> Plan | None:
-    """Return the cached winner for a query's shape, or evict it if it does not serve the query."""
+    """Return the cached winner for a query's shape, and evict it if it does not serve the query."""
     shape = cache_key(query)
     if (entry := cache.find(shape)) is None:
         return None
     plans = _candidate_plans(cache, query, entry.outline)[1]
-    if (outcome := run_cached(query, entry, plans)) is None:
+    outcome = run_cached(query, entry, plans)
+    if outcome is None or outcome.entry is None:
         cache.evict(shape)
-        return None
-    remember_lookup(cache, query, plans[outcome.number], entry)
-    return Plan(query, plans[outcome.number], plans, outcome)
+    else:
+        remember_lookup(cache, query, plans[outcome.number], entry)
+    return None if outcome is None else Plan(query, plans[outcome.number], plans, outcome)
 
 
 @pausable
