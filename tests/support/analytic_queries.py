@@ -248,7 +248,7 @@ class Generator(random.Random):
         return self._one_of(
             lambda: {"$split": [text, self.choice(["a", ", ", "z", "", "$s"])]},
             lambda: {"$substrCP": [text, self.choice([0, 1, 9, -1, 1.0]), length]},
-            lambda: {"$strLenCP": text},
+            lambda: {self.choice(["$strLenBytes", "$strLenCP"]): text},
             lambda: {self.choice(["$setUnion", "$concatArrays"]): [self.array(0), ["a", 1]]},
             lambda: {"$toString": [inner()]},
         )  # fmt: skip

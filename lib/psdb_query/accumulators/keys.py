@@ -8,6 +8,8 @@ order keys.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from itertools import repeat
 from typing import Any, Final
 
 from bson.decimal128 import Decimal128
@@ -50,6 +52,11 @@ def _decimal_key(value: Decimal128) -> Any:
         return int(number)
     double = float(number)
     return double if number == number.from_float(double) else order.key(value)
+
+
+def numbered(keys: Iterable[Any], numbers: dict[Any, int]) -> Iterator[int]:
+    """Yield the number of each key. A key that is not in `numbers` is added with the next one."""
+    return map(numbers.setdefault, keys, map(len, repeat(numbers)))
 
 
 def keys_of(values: list[Any], collation: Collation | None = None) -> list[Any]:

@@ -39,8 +39,6 @@ _PLAIN: Final = {int, Int64, float}
 _FEW_GROUPS: Final = 4
 """Up to this many groups, one `list.count` per group is faster than a loop over the batch."""
 _PENDING_MAX: Final = 1 << 16
-EXACT_DIGITS: Final = 16
-"""Two decimals with this many digits on each side of the point add up without rounding."""
 _ZERO: Final = decimal.Decimal(0)
 
 
@@ -97,12 +95,13 @@ class Total:
             self.integer += value
         return True
 
-    @property
-    def is_roomy(self) -> bool:
-        """Whether its decimals have at most `EXACT_DIGITS` digits on each side of the point."""
+    def has_room(self, bound: decimal.Decimal) -> bool:
+        """Return whether decimals within the size and the places of `bound` are added exactly."""
         total = _ZERO if self.decimals is None else self.decimals
-        exponent = total.as_tuple().exponent
-        return isinstance(exponent, int) and max(-exponent, total.adjusted() + 1) <= EXACT_DIGITS
+        if not total.is_finite():
+            return False
+        least = min(int(total.as_tuple().exponent), int(bound.as_tuple().exponent))
+        return max(total.adjusted(), bound.adjusted()) + 2 - least <= CONTEXT.prec
 
     def add_decimal(self, value: decimal.Decimal) -> None:
         self.rank = DECIMAL
@@ -231,9 +230,11 @@ class SumColumn(Column):
             elif kind is Decimal128:
                 self._other(slot).add(value)
 
-    def add_decimal_sums(self, slots: Sequence[int], sums: Sequence[decimal.Decimal]) -> bool:
+    def add_decimal_sums(
+        self, slots: Sequence[int], sums: Sequence[decimal.Decimal], bound: decimal.Decimal
+    ) -> bool:
         """Add sums of small decimals. Return False, changing nothing, if a total could round."""
-        if not all(self._others[slot].is_roomy for slot in slots if slot in self._others):
+        if not all(self._others[slot].has_room(bound) for slot in slots if slot in self._others):
             return False
         for slot, value in zip(slots, sums, strict=True):
             self._other(slot).add_decimal(value)
@@ -384,6 +385,8 @@ class AvgColumn(SumColumn):
         count = self._counts[slot]
         if doubles := self._only_doubles(slot):
             return exact_sum(doubles) / count
+        if self._doubles is None and not self._others and count:
+            return float(self._integers[slot]) / count
         return self.total(slot).average(count) if count else None
 
     def partial(self, slot: int) -> Any:

@@ -16,7 +16,7 @@ from psdb_base.numpy_import import np
 from psdb_query.accumulators.core import Ranking
 from psdb_query.accumulators.sums import AvgColumn, CountColumn
 from psdb_query.columnar.column import DOUBLE, INT, NULL, NUMBERS, OTHER, STRING, Column
-from psdb_query.columnar.decimal_sums import decimal_sums
+from psdb_query.columnar.decimals import decimal_sums
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import distinct_rows
 from psdb_query.columnar.ordering import collated, extremes, sort_keys
@@ -105,8 +105,8 @@ def _sum(states: Any, values: Column, groups: Groups) -> None:
 def _add_decimals(states: Any, values: Column, groups: Groups) -> bool:
     """Add the values of rare types if all are small decimals, and return whether they were."""
     rows = values.tags == OTHER
-    present, sums = decimal_sums(values.take(rows), groups.of_rows[rows])
-    if not states.add_decimal_sums(groups.slots[present].tolist(), sums):
+    present, sums, bound = decimal_sums(values.take(rows), groups.of_rows[rows])
+    if not states.add_decimal_sums(groups.slots[present].tolist(), sums, bound):
         return False
     if isinstance(states, AvgColumn):
         states.add_counts(groups.slots.tolist(), groups.counts(rows).tolist())

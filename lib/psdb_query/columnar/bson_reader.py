@@ -2,7 +2,8 @@
 
 The documents of a batch are concatenated. A vector holds one offset for each of them, and every
 step advances all offsets by one element, so the number of NumPy calls depends on the number of
-fields and not on the number of documents.
+fields and not on the number of documents. Consecutive elements of a fixed size that have the same
+names and types in all documents, as is usual, are verified together.
 
 The input must be valid BSON. Unless it is plain (see `bson_codec.is_plain`), it may have duplicate
 field names and arbitrary array keys, so the search for a field cannot stop at its first match.
@@ -12,12 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import cached_property
-from itertools import count
 from typing import Any, Final
 
 from msgspec import Struct
 
 from psdb_base.numpy_import import bitwise_count, np
+from psdb_query.accumulators.keys import numbered
 from psdb_query.columnar import column as tags
 from psdb_query.columnar.column import Column
 from psdb_query.columnar.fallback import require
@@ -63,11 +64,12 @@ _HIGH_BITS: Final = np.uint64(0x8080808080808080)
 _BYTE_MASKS: Final = np.array([(1 << 8 * count) - 1 for count in range(9)], np.uint64)
 _SHORT_STRING_BYTES: Final = 24
 """Strings up to this length are deduplicated as integers before any of them is decoded."""
-_MOSTLY_DISTINCT: Final = 0.9
-"""Above this share of distinct strings, removing the duplicates gains nothing."""
 _NO_HEADS: Final = np.zeros(0, np.uint64)
+_NO_ROWS: Final = np.zeros(0, np.int64)
 _BLOCK_BYTES: Final = 64
-_PADDING: Final = bytes(_BLOCK_BYTES)
+_FOLDED_ROWS: Final = 32
+_RUN_BYTES_MAX: Final = 512
+_PADDING: Final = bytes(_RUN_BYTES_MAX + _BLOCK_BYTES)
 
 
 def bson_types(type_tags: Array) -> Array:
@@ -120,10 +122,41 @@ class Buffer:
         ends[unfinished] = [self.raw.index(0, at) for at in ends[unfinished].tolist()]
         return ends + 1
 
+    def common_run(self, starts: Ints, types: Array) -> list[tuple[bytes, int]]:
+        """Return the first elements whose headers are equal at all offsets, each with its end.
+
+        A header is a type and a name. The ends count from `starts`. A value that starts with its
+        size is the last, and its end lacks that size.
+        """
+        if types.tobytes() != types[:1].tobytes() * len(types):
+            return []
+        samples = int(starts[0]), int(starts[-1])
+        first, last = [bytes(self.raw[at : at + _RUN_BYTES_MAX]) for at in samples]
+        run, end = [], 0
+        while end < len(first) and first[end] not in (0, _BSON_REGEX):
+            _, fixed_size, is_sized = _BY_TYPE[first[end]]
+            header = first[end : first.find(0, end) + 1]
+            if not header or not last.startswith(header, end):
+                break
+            end += len(header) + fixed_size
+            run.append((header, end))
+            if is_sized:
+                break
+        if not run or (len(run) == 1 and len(run[0][0]) <= 9):  # one word has that name
+            return []
+        words = _blocks(self.bytes, -(-end // 8) * 8)[starts].view("<u8").reshape(len(starts), -1)
+        varying = _varying_bits(words)
+        start = 0
+        for position, (header, end) in enumerate(run):
+            if not varying.startswith(bytes(len(header)), start):
+                return run[:position]
+            start = end
+        return run
+
     def value_ends(self, types: Array, starts: Ints) -> Ints:
         """Return the offset after each value."""
         first = int(types[0])
-        if first != _BSON_REGEX and types.tobytes().count(first) == len(types):
+        if first != _BSON_REGEX and types.tobytes() == bytes((first,)) * len(types):
             _, fixed_size, is_sized = _BY_TYPE[first]
             ends: Ints = starts + fixed_size
             return ends + self.int32[starts] if is_sized else ends
@@ -133,9 +166,19 @@ class Buffer:
         return ends
 
 
-def _blocks(data: Array) -> Array:
+def _blocks(data: Array, size: int = _BLOCK_BYTES) -> Array:
     """Return a view with the block that begins at each byte offset."""
-    return np.ndarray(len(data) - _BLOCK_BYTES + 1, f"V{_BLOCK_BYTES}", data, strides=(1,))
+    return np.ndarray(len(data) - size + 1, f"V{size}", data, strides=(1,))
+
+
+def _varying_bits(words: Array) -> bytes:
+    """Return the bits in which some row of a matrix differs from the next."""
+    width, flat = words.shape[1], words.ravel()
+    # A reduction has a fixed cost for each row, so many rows are first treated as one.
+    bits = np.zeros(-(-len(words) // _FOLDED_ROWS) * _FOLDED_ROWS * width, words.dtype)
+    np.bitwise_xor(flat[width:], flat[:-width], out=bits[: len(flat) - width])
+    folded = np.bitwise_or.reduce(bits.reshape(-1, _FOLDED_ROWS * width))
+    return bytes(np.bitwise_or.reduce(folded.reshape(-1, width)).tobytes())
 
 
 def _common_string(words: Array) -> bytes | None:
@@ -160,7 +203,7 @@ class Step(Struct, frozen=True):
         rows: The containers.
         types: The BSON type of each element.
         heads: The first eight bytes at each element's name, in objects.
-        name: The name, with its NUL, if all elements have the same short one, as is usual.
+        name: The name, with its NUL, if all elements are known to have the same one.
         starts, values, ends: The offsets of the element, of its value, and after it.
     """
 
@@ -176,7 +219,7 @@ class Step(Struct, frozen=True):
         """Return the positions in this step of the elements with a name."""
         name += b"\0"
         if self.name is not None:
-            return np.arange(len(self.rows) if self.name == name else 0)
+            return np.arange(len(self.rows)) if self.name == name else _NO_ROWS
         head = name[:8]
         found: Ints = np.flatnonzero(
             (self.heads & _BYTE_MASKS[len(head)]) == int.from_bytes(head, "little")
@@ -186,6 +229,19 @@ class Step(Struct, frozen=True):
             words = buffer.words[self.starts[found] + (at + 1)] & _BYTE_MASKS[len(piece)]
             found = found[words == int.from_bytes(piece, "little")]
         return found
+
+
+def _steps_of(
+    run: list[tuple[bytes, int]], rows: Ints, first: Ints, buffer: Buffer
+) -> Iterator[Step]:
+    starts = first
+    for header, end in run:
+        types, ends = np.frombuffer(header[:1] * len(rows), np.uint8), first + end
+        values = starts + len(header)
+        if _BY_TYPE[header[0]][2]:
+            ends += buffer.int32[values]
+        yield Step(rows, types, _NO_HEADS, header[1:], starts, values, ends)
+        starts = ends
 
 
 class BsonValues:
@@ -231,6 +287,10 @@ class BsonValues:
             if not len(rows):
                 return
             require(len(steps) < _STEPS_MAX)
+            if run := buffer.common_run(starts, types):
+                steps += (added := list(_steps_of(run, rows, starts, buffer)))
+                yield from added
+                continue
             if container == BSON_ARRAY and buffer.is_plain:
                 heads = _NO_HEADS
                 name: bytes | None = b"%d\0" % len(steps)
@@ -306,7 +366,12 @@ def _read_strings(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
     if lengths.max() <= _SHORT_STRING_BYTES:
         codes, first = _deduplicate(buffer, starts, lengths)
         return codes, _decode(buffer, starts[first], lengths[first])
-    return _encoded(_decode(buffer, starts, lengths))
+    if lengths.all():
+        return _encoded(_decode(buffer, starts, lengths))
+    codes, rows = np.zeros(len(starts), np.int64), np.flatnonzero(lengths)
+    others, texts = _encoded(_decode(buffer, starts[rows], lengths[rows]))
+    codes[rows] = others + 1
+    return codes, ["", *texts]
 
 
 def _read_rare(buffer: Buffer, types: Array, offsets: Ints) -> tuple[Ints, list[str]]:
@@ -317,11 +382,8 @@ def _read_rare(buffer: Buffer, types: Array, offsets: Ints) -> tuple[Ints, list[
 
 
 def _encoded(texts: list[str]) -> tuple[Ints, list[str]]:
-    codes = dict(zip(texts, count()))
-    if len(codes) > len(texts) * _MOSTLY_DISTINCT:
-        return np.arange(len(texts)), texts
-    codes = dict(zip(codes, count()))
-    return np.fromiter(map(codes.__getitem__, texts), np.int64), list(codes)
+    codes: dict[str, int] = {}
+    return np.fromiter(numbered(texts, codes), np.int64, len(texts)), list(codes)
 
 
 def _read_object_ids(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:

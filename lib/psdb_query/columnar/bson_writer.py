@@ -123,7 +123,7 @@ def _nested(heap: Heap, slots: Ints, types: Array, names: Names) -> BsonValues:
                 parts.append((rows, _nested(part, own, types[rows], names)))
                 require(sum(len(values.buffer.raw) for _, values in parts) <= 2 * BYTES_MAX)
             return _scattered(parts, len(slots))
-        case ListHeap():
+        case _ if not heap.is_stored:
             return _python_values(heap.values(slots), types)
     return heap.located(slots, BYTES_MAX)
 

@@ -35,8 +35,9 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.numpy_import import np
+from psdb_query.accumulators.keys import numbered
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.segments import Array, Floats, Ints, Mask, offsets_of, ranges
+from psdb_query.columnar.segments import Array, Floats, Ints, Mask, factorize, offsets_of, ranges
 from psdb_query.numeric import INT32_MAX, INT32_MIN
 
 if TYPE_CHECKING:
@@ -82,6 +83,10 @@ class Heap:
     def field(self, name: str) -> Column:  # noqa: ARG002 -- this heap has no objects
         """Return a field of each slot. It is missing if the slot is not an object."""
         return Column.filled(MISSING, self.size)
+
+    def has_loaded(self, name: str) -> bool:  # noqa: ARG002
+        """Return False if `field` would have to read stored data."""
+        return True
 
     def elements(self) -> tuple[Ints, Column]:
         """Return the length of each slot, which is 0 unless it is an array, and all elements."""
@@ -142,7 +147,10 @@ class Column:
 
     @staticmethod
     def constant(value: Any, size: int) -> Column:
-        return Column.of([value]).take(np.zeros(size, np.int64))
+        if type(value) is int and INT32_MIN <= value <= INT32_MAX:
+            return Column.uniform(INT, np.full(size, value))
+        one = Column.of([value])
+        return Column(one.tags.repeat(size), one.data.repeat(size), one.strings, one.heap)
 
     @staticmethod
     def of(values: list[Any]) -> Column:
@@ -204,7 +212,7 @@ class Column:
         """The tags that occur."""
         if self._kinds is None:
             tags = self.tags
-            is_uniform = not len(tags) or not (tags != tags[0]).any()
+            is_uniform = tags.tobytes() == tags[:1].tobytes() * len(tags)
             found = tags[:1] if is_uniform else np.flatnonzero(np.bincount(tags))
             self._kinds = frozenset(found.tolist())
         return self._kinds
@@ -237,7 +245,7 @@ class Column:
         """Return whether the magnitude of every int and long is at most `2 ** bits`."""
         if LONG not in self.kinds and bits > 31:
             return True
-        integers = self.data[self.has(INTEGERS)]
+        integers = self.data if self.kinds <= INTEGERS else self.data[self.has(INTEGERS)]
         return max(-int(integers.min(initial=0)), int(integers.max(initial=0))) <= 1 << bits
 
     # -- derivation ------------------------------------------------------------------------------
@@ -261,6 +269,18 @@ class Column:
         if len(rows) in (0, len(self)):
             return values if len(rows) else self
         return Column.scatter([(np.arange(len(self)), self), (rows, values)], len(self))
+
+    def deduplicated(self) -> Column:
+        """Return the same values with a dictionary that has few unused entries, and none twice."""
+        if self.kinds.isdisjoint(IN_DICTIONARY):
+            return self
+        rows = slice(None) if self.kinds <= IN_DICTIONARY else self.has(IN_DICTIONARY)
+        strings, codes = used_strings(self.strings, self.data[rows])
+        numbers: dict[str, int] = {}
+        merged = np.fromiter(numbered(strings, numbers), np.int64, len(strings))
+        data = self.data.copy()
+        data[rows] = merged[codes]
+        return Column(self.tags, data, list(numbers), self.heap)
 
     def null_if_missing(self) -> Column:
         return self.blank(self.tags == MISSING, NULL) if MISSING in self.kinds else self
@@ -340,7 +360,7 @@ def _payloads(tag: int, values: list[Any], codes: dict[str, int]) -> Array | lis
     """Convert scalars of one type, adding strings to the dictionary `codes`."""
     if tag in IN_DICTIONARY:
         texts = values if tag == STRING else map(_encode_rare if tag == OTHER else str, values)
-        return [codes.setdefault(text, len(codes)) for text in texts]
+        return list(numbered(texts, codes))
     if tag == DOUBLE:
         return np.array(values, np.float64).view(np.int64)
     return np.array(list(map(int, values)) if tag == DATE else values, np.int64)
@@ -365,8 +385,8 @@ def used_strings(strings: Sequence[str], codes: Ints) -> tuple[Sequence[str], In
     """Drop the unused entries of a dictionary if they are many. Return the new codes too."""
     if len(strings) <= len(codes):
         return strings, codes
-    used, codes = np.unique(codes, return_inverse=True)
-    return list(map(strings.__getitem__, used.tolist())), codes
+    numbers, first = factorize([codes], len(codes))
+    return list(map(strings.__getitem__, codes[first].tolist())), numbers
 
 
 def widened(tags: Array, data: Ints) -> Array:

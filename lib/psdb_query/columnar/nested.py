@@ -190,7 +190,7 @@ def distinct_inputs(columns: Sequence[Column], size: int) -> tuple[Ints, Ints]:
     parts: list[Column] = []
     for column in columns:
         by_position = attempt(_by_position, column) if column.kinds == {ARRAY} else None
-        parts += by_position or [column]
+        parts += by_position or [column.deduplicated()]
     return distinct_rows(parts, size)
 
 

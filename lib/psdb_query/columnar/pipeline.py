@@ -10,12 +10,19 @@ from psdb_base.documents.values import Document
 from psdb_query.columnar.bson_writer import encode_documents
 from psdb_query.columnar.column import Column
 from psdb_query.columnar.fallback import attempt
-from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
+from psdb_query.columnar.stages.model import (
+    Batches,
+    ColumnStage,
+    Needs,
+    combined,
+    materialized,
+    stream_of,
+)
 from psdb_query.columnar.stages.projection import Project
 from psdb_query.context import Env
 from psdb_query.projection import Projection
 from psdb_query.stages.model import Run, Stage, close
-from psdb_query.stages.pipeline import Pipeline, wants_bson
+from psdb_query.stages.pipeline import Pipeline, needed_paths, wants_bson
 from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_query.stages.table import STAGES
@@ -60,6 +67,8 @@ class ColumnPipeline:
     async def run_vectorized(self, source: Batches, run: Run) -> Batches:
         """Run only the vectorized stages."""
         streams = [source]
+        if (paths := self._aggregated_paths()) is not None:
+            streams.append(combined(source, paths))
         for stage in self.stages:
             streams += run.streams(stage.stage, stage.run, streams[-1])
         try:
@@ -68,6 +77,15 @@ class ColumnPipeline:
         finally:
             for stream in reversed(streams):
                 await close(stream)
+
+    def _aggregated_paths(self) -> frozenset[str] | None:
+        """Return the paths that are read, if all rows reach a `$group` or `$sort` one for one."""
+        for at, each in enumerate(self.stages):
+            if each.stage.name in ("$group", "$sort"):
+                return needed_paths(stage.stage for stage in self.stages[: at + 1])
+            if not isinstance(each, Project):
+                break
+        return None
 
     async def _documents(self, source: Batches, run: Run) -> AsyncIterator[Batch]:
         batches = self.run_vectorized(source, run)

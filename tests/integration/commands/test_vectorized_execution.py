@@ -32,10 +32,10 @@ def test_explain_shows_which_implementation_ran(numbers):
         {"$sort": {"_id": 1}},
     ]
     planned = explain(numbers, pipeline, "queryPlanner")["vectorizedStages"]
-    assert planned == [{"stage": name} for name in ("$set", "$sort", "$group")]
+    assert planned == [{"stage": name} for name in ("$set", "$sort", "$group", "$sort")]
     report = explain(numbers, pipeline)
     counts = [(one["vectorizedDocs"], one["fallbackDocs"]) for one in report["vectorizedStages"]]
-    assert counts == [(COUNT, 0)] * 3
+    assert counts == [(COUNT, 0)] * 3 + [(7, 0)]
     statistics = report["stages"][0]["$cursor"]["executionStats"]
     scan = statistics["executionStages"]["inputStage"]
     assert (statistics["nReturned"], scan["vectorizedDocs"]) == (COUNT, COUNT)

@@ -5,7 +5,7 @@ import random
 from decimal import Decimal
 
 import pytest
-from bson import Decimal128
+from bson import Decimal128, Int64, decode
 
 from psdb_base.encoding.bson_codec import encode
 from psdb_query import numeric
@@ -28,12 +28,12 @@ def amount(rng):
     )
 
 
-def group_both_ways(documents):
+def group_both_ways(documents, stages=GROUP):
     async def encoded(stream):
         return [encode(document) async for batch in stream for document in batch]
 
     async def both():
-        pipeline = compile_pipeline(GROUP, CompileContext(), database="db", collection="c")
+        pipeline = compile_pipeline(stages, CompileContext(), database="db", collection="c")
         run = Run(World(), make_env(NOW))
         parts = [stored_batch(documents[at : at + 20]) for at in range(0, len(documents), 20)]
         vectorized = await encoded(ColumnPipeline(pipeline).run(stream_of(parts), run))
@@ -52,6 +52,27 @@ def test_sums_have_the_digits_of_row_execution(others):
             values[rng.randrange(60)] = other
         vectorized, expected = group_both_ways([{"k": rng.randrange(6), "v": v} for v in values])
         assert vectorized == expected
+
+
+@pytest.mark.parametrize("operator", ["$add", "$multiply", "$subtract"])
+def test_arithmetic_has_the_digits_and_signs_of_row_execution(operator):
+    rng = random.Random(3)
+    large = [Int64(2**62), Int64(-(2**63)), 2.5, None, *map(Decimal128, UNUSUAL)]
+    documents = [{"a": amount(rng), "b": rng.choice([amount(rng), 0, -5])} for _ in range(400)]
+    for at, value in enumerate(large):
+        documents[20 * at]["b"] = value
+    operands = [["$a", "$b"], ["$b", "$a"], [1, {"$toDecimal": "$b"}]]
+    if operator != "$subtract":
+        operands += [["$a"], ["$b", "$a", "$b"]]
+    stages = [{"$project": {f"v{at}": {operator: each} for at, each in enumerate(operands)}}]
+    vectorized, expected = group_both_ways(documents, stages)
+    assert vectorized == expected
+
+
+def test_sums_of_long_decimals_are_exact():
+    (total,), expected = group_both_ways([{"k": 1, "v": Decimal128(str(2**62 + 1))}] * 60)
+    assert [total] == expected
+    assert decode(total)["sum"] == Decimal128(str(60 * (2**62 + 1)))
 
 
 def test_amounts_are_not_added_one_by_one(monkeypatch):

@@ -1,12 +1,13 @@
-"""Kernels for arithmetic on ints, longs, doubles and dates; see `psdb_query.numeric`.
+"""Kernels for arithmetic on numbers and dates; see `psdb_query.numeric`.
 
-Decimals, results near the limits of a long, and anything that is an error are left to row code.
+Long decimals, results near the limits of a long, and errors are left to row code.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial, reduce
+from operator import add, mul
 from typing import Any, Final
 
 from psdb_base.former_behavior import Former
@@ -20,9 +21,11 @@ from psdb_query.columnar.column import (
     NULL,
     NULLISH,
     NUMBERS,
+    OTHER,
     Column,
     widened,
 )
+from psdb_query.columnar.decimals import Scaled
 from psdb_query.columnar.expressions.core import Kernel, Scope, strict
 from psdb_query.columnar.fallback import require
 from psdb_query.columnar.ordering import EXACT_BITS
@@ -71,6 +74,9 @@ def _numbers(tags: Array, integers: Ints, doubles: Floats) -> Column:
 
 def _combine(operation: Callable[[Any, Any], Any], left: Column, right: Column) -> Column:
     require(left.integers_within(_SAFE_BITS) and right.integers_within(_SAFE_BITS))
+    if (left.kinds | right.kinds) <= INTEGERS:
+        integers = operation(left.data, right.data)
+        return Column(widened(np.maximum(left.tags, right.tags), integers), integers)
     doubles = operation(left.doubles(), right.doubles())
     return _numbers(_widest(left, right), operation(left.data, right.data), doubles)
 
@@ -81,9 +87,18 @@ def _milliseconds(column: Column) -> Column:
     return Column.uniform(LONG, column.data)
 
 
+def _are_decimal(*operands: Column) -> bool:
+    """Return whether each result is a decimal, provided that the operands are numbers."""
+    return any(operand.kinds == {OTHER} for operand in operands[:2])
+
+
 def _add(*operands: Column) -> Column:
     require(operands)
     zero = Column.uniform(INT, np.zeros(len(operands[0]), np.int64))
+    if _are_decimal(*operands):
+        return reduce(add, map(Scaled.of, operands), Scaled.of(zero)).column()
+    if len(operands) > 1 and operands[0].kinds <= INTEGERS and operands[1].kinds <= INTEGERS:
+        zero, operands = operands[0], operands[1:]  # adding to zero changes only -0.0
     if sum(DATE in operand.kinds for operand in operands) == 1:
         total = reduce(partial(_combine, np.add), map(_milliseconds, operands), zero)
         return Column.uniform(DATE, total.data)
@@ -91,6 +106,8 @@ def _add(*operands: Column) -> Column:
 
 
 def _subtract(left: Column, right: Column) -> Column:
+    if _are_decimal(left, right):
+        return (Scaled.of(left) + -Scaled.of(right)).column()
     if left.kinds != {DATE}:
         return _combine(np.subtract, left, right)
     difference = _combine(np.subtract, _milliseconds(left), _milliseconds(right))
@@ -98,6 +115,9 @@ def _subtract(left: Column, right: Column) -> Column:
 
 
 def _multiply(*operands: Column) -> Column:
+    if _are_decimal(*operands):
+        product: Scaled = reduce(mul, map(Scaled.of, operands))
+        return product.column()
     tags = _widest(*operands)
     integers, doubles = np.ones(len(tags), np.int64), np.ones(len(tags))
     for operand in operands:
@@ -178,6 +198,7 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$round": _null_propagating(_round),
     "$sqrt": _null_propagating(_square_root),
     "$subtract": _null_propagating(_subtract),
+    "$toDecimal": _null_propagating(lambda operand: Scaled.of(operand).column()),
     "$toDouble": _null_propagating(_to_double),
     "$toInt": _null_propagating(partial(_to_integer, INT, 31)),
     "$toLong": _null_propagating(partial(_to_integer, LONG, EXACT_BITS)),

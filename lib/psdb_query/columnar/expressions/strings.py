@@ -5,11 +5,20 @@ from __future__ import annotations
 from itertools import chain
 from typing import Final
 
+from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import ELEMENTS_MAX, INT, OBJECT_ID, STRING, Column, used_strings
+from psdb_query.columnar.column import (
+    ELEMENTS_MAX,
+    INT,
+    INTEGERS,
+    OBJECT_ID,
+    STRING,
+    Column,
+    used_strings,
+)
 from psdb_query.columnar.expressions.core import Kernel, Scope, evaluate, strict
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.nested import arrays
+from psdb_query.columnar.nested import arrays, distinct_rows
 from psdb_query.columnar.segments import Ints
 from psdb_query.expressions.core import Expr
 
@@ -23,6 +32,9 @@ def _texts(expr: Expr, scope: Scope) -> tuple[list[str], Ints]:
 
 
 def _to_string(operand: Column) -> Column:
+    if operand.kinds <= INTEGERS:
+        codes, first = distinct_rows([operand], len(operand))
+        return Column.uniform(STRING, codes, list(map(str, operand.data[first].tolist())))
     require(operand.kinds <= {OBJECT_ID, STRING})
     return Column.uniform(STRING, operand.data, operand.strings)
 
@@ -30,6 +42,19 @@ def _to_string(operand: Column) -> Column:
 def _length(expr: Expr, scope: Scope) -> Column:
     texts, codes = _texts(expr.operands[0], scope)
     return Column.uniform(INT, np.fromiter(map(len, texts), np.int64)[codes])
+
+
+def _byte_length(expr: Expr, scope: Scope) -> Column:
+    texts, codes = _texts(expr.operands[0], scope)
+    return Column.uniform(INT, np.fromiter(map(len, map(str.encode, texts)), np.int64)[codes])
+
+
+def _concat(*operands: Column) -> Column:
+    require(operands and all(operand.kinds == {STRING} for operand in operands))
+    codes, first = distinct_rows(operands, len(operands[0]))
+    parts = [operand.take(first).values() for operand in operands]
+    require(sum(map(len, chain.from_iterable(parts))) < DOCUMENT_BYTES_MAX // 4)
+    return Column.uniform(STRING, codes, list(map("".join, zip(*parts, strict=True))))
 
 
 def _substring(expr: Expr, scope: Scope) -> Column:
@@ -51,7 +76,9 @@ def _split(expr: Expr, scope: Scope) -> Column:
 
 
 KERNELS: Final[dict[str, Kernel]] = {
+    "$concat": strict(_concat),
     "$split": _split,
+    "$strLenBytes": _byte_length,
     "$strLenCP": _length,
     "$substrCP": _substring,
     "$toString": strict(_to_string),

@@ -9,23 +9,33 @@ from msgspec import Struct
 
 from psdb_base.documents.values import MISSING
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Accumulator
 from psdb_query.accumulators.table import VECTORIZED
 from psdb_query.columnar.accumulators import Groups, contenders, reducer_of
-from psdb_query.columnar.column import IN_HEAP, Column, batch_of
+from psdb_query.columnar.column import IN_HEAP, OBJECT, Column, Heap, Names, batch_of
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable
 from psdb_query.columnar.fallback import attempt, count_kernel, require
 from psdb_query.columnar.nested import distinct_rows, pruned
 from psdb_query.columnar.ordering import collated, sort_keys
-from psdb_query.columnar.segments import factorize
-from psdb_query.columnar.stages.model import Batches, ColumnStage, Needs, materialized, stream_of
+from psdb_query.columnar.segments import Ints, factorize
+from psdb_query.columnar.stages.model import (
+    BATCH_ROWS_MAX,
+    Batches,
+    ColumnStage,
+    Needs,
+    materialized,
+    stream_of,
+)
 from psdb_query.context import SCRIPT, Collation
 from psdb_query.stages.batch_sizes import builds_values
 from psdb_query.stages.grouping.bucket import BucketKey
 from psdb_query.stages.grouping.group import GroupStage, GroupTable
-from psdb_query.stages.model import Run, close
+from psdb_query.stages.model import Run
+from psdb_query.stages.pipeline import gains_from_columns
 from psdb_query.stages.ports import Batch
 
+_FIXED_SIZE: Final = frozenset(("$avg", "$count", "$first", "$last", "$max", "$min", "$sum"))
 _FEW_GROUPS: Final = 500
 _LONG_STEP_ROWS: Final = 30_000
 """Each step makes Python calls for each of its groups. If many recur, batches are combined."""
@@ -53,9 +63,30 @@ class _Inputs(Struct, frozen=True):
         )
 
 
+class _Results(Heap):
+    """The output for some slots. A top-k sort, for example, needs only one field of most."""
+
+    def __init__(self, table: GroupTable, slots: range) -> None:
+        self.size = len(slots)
+        self._table, self._slots = table, slots
+        self._states = dict(zip(table.stage.accumulators, table.columns, strict=True))
+        self._fields: dict[str, Column] = {}
+
+    def field(self, name: str) -> Column:
+        if name != "_id" and name not in self._states:
+            return super().field(name)
+        if name not in self._fields:
+            value_of = self._table.ids.__getitem__ if name == "_id" else self._states[name].finish
+            self._fields[name] = Column.of(list(map(value_of, paced(self._slots))))
+        return self._fields[name]
+
+    def values(self, slots: Ints, names: Names = None) -> list[Any]:  # noqa: ARG002
+        return self._table.finish((slots + self._slots.start).tolist())
+
+
 class Group(ColumnStage[GroupStage]):
-    is_final = True
     _step_rows = 0
+    _are_small = True
 
     @property
     def is_supported(self) -> bool:
@@ -66,13 +97,27 @@ class Group(ColumnStage[GroupStage]):
             and all(map(_is_supported, stage.accumulators.values()))
         )
 
-    async def run(self, source: Batches, run: Run) -> Batches:
-        results = self.stage.aggregate(self._inputs(source, run), run, self._take)
-        try:
-            async for documents in results:
+    @property
+    def is_final(self) -> bool:
+        """Whether results may be large or costly, so that only row code bounds their batches."""
+        stage = self.stage
+        names = {accumulator.name for accumulator in stage.accumulators.values()}
+        if stage.partial or stage.key.constant is not MISSING or not names <= _FIXED_SIZE:
+            return True
+        return not gains_from_columns(self.later, encodes=False)
+
+    def run(self, source: Batches, run: Run) -> Batches:
+        return self.stage.aggregate(self._inputs(source, run), run, self._take, self._results)
+
+    async def _results(self, table: GroupTable) -> Batches:
+        if self.is_final or table.runs or not self._are_small:
+            async for documents in table.results():
                 yield batch_of(documents)
-        finally:
-            await close(results)
+            return
+        for start in range(0, len(table.ids), BATCH_ROWS_MAX):
+            await table.run.ports.yield_point()
+            slots = range(start, min(start + BATCH_ROWS_MAX, len(table.ids)))
+            yield Column.over(OBJECT, _Results(table, slots))
 
     async def _inputs(self, source: Batches, run: Run) -> AsyncIterator[_Inputs | Batch]:
         """Yield the inputs of one step at a time, or else documents for row code."""
@@ -109,6 +154,7 @@ class Group(ColumnStage[GroupStage]):
 
     async def _take(self, table: GroupTable, inputs: _Inputs | Batch) -> None:
         if not isinstance(inputs, _Inputs):
+            self._are_small = False
             await table.take(inputs)
             return
         run, groups = table.run, self._groups(table, inputs.keys)
@@ -123,6 +169,7 @@ class Group(ColumnStage[GroupStage]):
             else:
                 await _take_documents(accumulator, states, values, groups, run)
         are_scalars = all(c.kinds.isdisjoint(IN_HEAP) for c in (*inputs.keys, *inputs.arguments))
+        self._are_small &= are_scalars
         are_small = are_scalars and not self.stage.builds_values
         if are_small and np.count_nonzero(groups.slots < groups.known) > _FEW_GROUPS:
             self._step_rows = _LONG_STEP_ROWS

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from typing import ClassVar, Final, Generic, TypeAlias, TypeVar
+from typing import Final, Generic, TypeAlias, TypeVar
 
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import YIELD_DOCUMENTS
-from psdb_query.columnar.column import Column, batch_of
-from psdb_query.columnar.fallback import attempt
+from psdb_query.columnar.column import IN_HEAP, Column, batch_of
+from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import pruned
 from psdb_query.context import Env
 from psdb_query.sizes import sizes_of
@@ -28,6 +28,7 @@ BATCH_ROWS_MAX: Final = 1 << 14
 """The size of the batches of a stage that produces more rows than it reads."""
 DECODE_ROWS: Final = 1024
 """The number of documents that are materialized in one step."""
+_COMBINED_ROWS: Final = 8192
 _GATHERED_ROWS: Final = 4096
 _GATHERED_BYTES: Final = 4 * 1024 * 1024
 
@@ -68,11 +69,8 @@ class ColumnStage(Generic[S]):
         later: The stages that follow it.
 
     Attributes:
-        is_final: Whether it outputs Python documents, so that later stages run as row code.
         vectorized_rows, fallback_rows: How many input documents each implementation processed.
     """
-
-    is_final: ClassVar[bool] = False
 
     def __init__(self, stage: S, later: Sequence[Stage]) -> None:
         self.stage = stage
@@ -85,6 +83,11 @@ class ColumnStage(Generic[S]):
     def is_supported(self) -> bool:
         """Whether the stage's specification allows vectorized execution."""
         return True
+
+    @property
+    def is_final(self) -> bool:
+        """Whether it outputs Python documents, so that later stages run as row code."""
+        return False
 
     def run(self, source: Batches, run: Run) -> Batches:
         raise NotImplementedError
@@ -168,6 +171,47 @@ async def as_columns(source: AsyncIterator[Batch]) -> Batches:
         raise
     finally:
         await close(source)
+
+
+async def combined(source: Batches, paths: frozenset[str]) -> Batches:
+    """Combine the batches of a consumer that reads all rows, while `paths` have short scalars.
+
+    A segment of wide documents has few rows, and a filter leaves fewer, so that the fixed costs of
+    kernels would dominate. Each batch's columns are loaded on arrival, which keeps the steps short.
+    """
+    pending: list[Column] = []
+    rows = size = 0
+    try:
+        if (first := await anext(source, None)) is None:
+            return
+        yield first  # it shows which of the fields that a projection keeps are really read
+        paths = frozenset(path for path in paths if first.heap.has_loaded(path.partition(".")[0]))
+        async for batch in source:
+            held = attempt(_scalar_bytes, batch, paths)
+            rows, size = rows + len(batch), size + (_GATHERED_BYTES if held is None else held)
+            if pending and (rows > _COMBINED_ROWS or size >= _GATHERED_BYTES):
+                yield Column.concat(pending)
+                pending, rows, size = [], len(batch), held or 0
+            if held is None:
+                yield batch
+            else:
+                pending.append(batch)
+        if pending:
+            yield Column.concat(pending)
+    except MongoError as error:
+        if pending and not is_interruption(error):  # see `Transform.run`
+            yield Column.concat(pending)
+        raise
+    finally:
+        await close(source)
+
+
+def _scalar_bytes(batch: Column, paths: frozenset[str]) -> int:
+    """Load some paths, and estimate the memory of their columns."""
+    columns = pruned(batch, paths)[1]
+    require(all(column.kinds.isdisjoint(IN_HEAP) for column in columns))
+    texts = sum([8 * sum(map(len, column.strings[::8])) for column in columns])
+    return texts + 9 * batch.heap.size * (1 + len(columns))
 
 
 async def materialized(source: Batches, needs: Needs, run: Run) -> AsyncIterator[Batch]:

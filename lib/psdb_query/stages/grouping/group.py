@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import cached_property, partial
+from itertools import compress, repeat
+from operator import is_
 from typing import Any, Final, TypeVar
 
 from bson.decimal128 import Decimal128
@@ -28,7 +30,7 @@ from psdb_query.accumulators.core import (
     null_if_missing,
     values_of,
 )
-from psdb_query.accumulators.keys import keys_of
+from psdb_query.accumulators.keys import keys_of, numbered
 from psdb_query.context import SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
@@ -49,6 +51,7 @@ from psdb_query.stages.spilling import Record, SortedRuns
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 _SLOT_BYTES: Final = 200
 _COALESCED_DOCUMENTS: Final = 256
@@ -101,23 +104,17 @@ class GroupKey:
             return keys_of(columns[0], self._collation)
         return zip(*[keys_of(column, self._collation) for column in paced(columns, 5)], strict=True)
 
-    def id_at(self, columns: list[list[Any]], at: int) -> Any:
-        """Assemble the `_id` of the document at position `at`."""
+    def ids_at(self, columns: list[list[Any]], positions: Sequence[int]) -> list[Any]:
+        """Assemble the `_id` of the documents at some positions."""
+        parts = [list(map(column.__getitem__, positions)) for column in paced(columns)]
         if not self.fields:
-            return columns[0][at]
-        return {
-            name: column[at]
-            for name, column in zip(paced(self.fields), columns, strict=True)
-            if column[at] is not MISSING
-        }
-
-
-class _Slots(dict[Any, int]):
-    """Maps group keys to slots, assigning the next slot to a new key."""
-
-    def __missing__(self, key: Any) -> int:
-        slot = self[key] = len(self)
-        return slot
+            return parts[0]
+        rows = paced(zip(*parts, strict=True), len(parts))
+        ids: list[Document] = list(map(dict, map(zip, repeat(self.fields), rows)))
+        for name, part in zip(paced(self.fields), parts, strict=True):
+            for id_ in compress(ids, map(is_, part, repeat(MISSING))):
+                del id_[name]
+        return ids
 
 
 class GroupStage(Stage):
@@ -170,11 +167,17 @@ class GroupStage(Stage):
         )
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        return self.aggregate(coalesce_batches(source, run), run, GroupTable.take)
+        return self.aggregate(
+            coalesce_batches(source, run), run, GroupTable.take, GroupTable.results
+        )
 
     async def aggregate(
-        self, source: AsyncIterator[T], run: Run, take: Callable[[GroupTable, T], Awaitable[None]]
-    ) -> AsyncIterator[Batch]:
+        self,
+        source: AsyncIterator[T],
+        run: Run,
+        take: Callable[[GroupTable, T], Awaitable[None]],
+        results: Callable[[GroupTable], AsyncIterator[R]],
+    ) -> AsyncIterator[R]:
         """Group batches of any representation, which `take` adds to the hash table."""
         groups = GroupTable(self, run.binding({SLOT_BASED: True}) if self.slot_based else run)
         try:
@@ -182,7 +185,7 @@ class GroupStage(Stage):
                 await self._translating_errors(take(groups, batch))
                 if groups.is_full():
                     await groups.spill()
-            async for result in groups.results():
+            async for result in results(groups):
                 yield result
         finally:
             await groups.runs.close()
@@ -254,7 +257,7 @@ class GroupTable:
         self._reset()
 
     def _reset(self) -> None:
-        self.slots = _Slots()
+        self.slots: dict[Any, int] = {}
         self.ids: list[Any] = []
         self.ids_bytes = 0
         self.columns: list[Column] = [
@@ -294,8 +297,8 @@ class GroupTable:
     async def finish_slots(self, slots: range) -> Batch:
         """Return the results of a range of slots, off the event loop if JavaScript may run."""
         if self.run.scripted:
-            return await self.run.ports.apply(partial(self._finish, slots))
-        return self._finish(slots)
+            return await self.run.ports.apply(partial(self.finish, slots))
+        return self.finish(slots)
 
     def add(self, batch: Batch, env: Env) -> None:
         if self.stage.merging:
@@ -319,9 +322,9 @@ class GroupTable:
         keys = key.keys(parts)
         if len(parts) > CHUNK:  # hashing even one such key takes long
             keys = paced(keys, len(parts))
-        slots = list(map(self.slots.__getitem__, keys))
+        slots = list(numbered(keys, self.slots))
         if len(self.slots) > len(self.ids):
-            self._open([key.id_at(parts, at) for at in self._first_positions(slots)])
+            self._open(key.ids_at(parts, self._first_positions(slots)))
         return slots
 
     def _add(self, batch: Batch, env: Env) -> None:
@@ -333,15 +336,12 @@ class GroupTable:
         for column in paced(self.columns, len(batch)):
             column.take(slots, batch, env)
 
-    def _first_positions(self, slots: Sequence[int]) -> Iterable[int]:
-        """Yield the position at which each new slot first occurs. New slots occur in order."""
-        following, end = len(self.ids), len(self.slots)
-        for at, slot in enumerate(slots):
-            if slot == following:
-                yield at
-                following += 1
-                if following == end:
-                    return
+    def _first_positions(self, slots: list[int]) -> Sequence[int]:
+        """Return the position at which each new slot first occurs. New slots occur in order."""
+        new, at = range(len(self.ids), len(self.slots)), 0
+        if len(new) == len(slots):
+            return range(len(new))
+        return [at := slots.index(slot, at) for slot in new]
 
     def _open(self, ids: list[Any]) -> None:
         self.ids += ids
@@ -351,7 +351,7 @@ class GroupTable:
 
     def _merge(self, batch: Batch) -> None:
         ids = [doc["_id"] for doc in batch]
-        slots = list(map(self.slots.__getitem__, keys_of(ids, self.stage.collation)))
+        slots = list(numbered(keys_of(ids, self.stage.collation), self.slots))
         if len(self.slots) > len(self.ids):
             self._open([ids[at] for at in self._first_positions(slots)])
         for field, column in zip(self.stage.accumulators, self.columns, strict=True):
@@ -411,13 +411,13 @@ class GroupTable:
         if self.ids:
             yield await self.finish_slots(range(len(self.ids)))
 
-    def _finish(self, slots: range) -> Batch:
+    def finish(self, slots: Sequence[int]) -> Batch:
         finish: list[Callable[[int], Any]] = [
             column.partial if self.stage.partial else column.finish for column in self.columns
         ]
         results = [list(map(finish_slot, slots)) for finish_slot in paced(finish, len(slots))]
         names = ("_id", *self.stage.accumulators)
-        ids = self.ids[slots.start : slots.stop]
+        ids = map(self.ids.__getitem__, slots)
         rows = paced(list(zip(ids, *results, strict=True)), len(names))
         return [dict(zip(names, values, strict=True)) for values in rows]
 
