@@ -41,6 +41,9 @@ QUERY_OPTIMIZATIONS: Final = {
     "indexScans": "Considers indexes that neither a hint nor an operator requires",
     "trustedBounds": "Does not check the conditions that index bounds enforce",
     "orphanMask": "Recognizes orphans by their record ids, without decoding them",
+    # The column cache, in `psdb_store.columns`
+    "gatheredColumns": "Takes the values of records that an index selects from cached columns",
+    "rereadRecords": "Caches the records from which a second scan extracts columns",
     # Joins, in `stages.joins`
     "hashJoin": "Joins by equality for many local documents at once",
     "indexJoin": "Fetches the foreign documents for those through an index",

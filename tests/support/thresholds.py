@@ -89,6 +89,7 @@ _BY_MODULE = {
     "psdb_query.columnar.stages.model": {
         "BATCH_ROWS_MAX": SEVERAL,
         "DECODE_ROWS": FEW,
+        "_COMBINED_ROWS": FEW,
         "_GATHERED_BYTES": SIZES,
         "_GATHERED_ROWS": FEW,
     },
@@ -190,6 +191,7 @@ _BY_MODULE = {
         "_BATCH_BYTES": SIZES,
         "_BATCH_ROWS": FEW,
         "_ROWS_MIN": FEW,
+        "_STEP_ROWS": FEW,
         "_UNWOUND_ROWS_MIN": FEW,
     },
     "psdb_shardsvr.pipelines.merge": {"_TEMPLATE_FIELDS_MAX": FEW},
@@ -249,7 +251,11 @@ _BY_MODULE = {
     "psdb_shardsvr.commands.queries.find": {"_VECTORIZED_STEP_MAX": FEW},
     "psdb_shardsvr.planning.stages.column_sort": {"_ROWS_MIN": FEW},
     "psdb_shardsvr.planning.stages.combining": {"_EAGER_KEYS_THRESHOLD": FEW, "_TRIM_SLACK": (0,)},
-    "psdb_shardsvr.planning.group_scan": {"RUN_MIN": (1, 2)},
+    "psdb_shardsvr.planning.group_scan": {
+        "RUN_MIN": (1, 2),
+        "_MISSES_MAX": (0,),
+        "_SAMPLED_SEEKS": (1,),
+    },
     "psdb_shardsvr.planning.stages.geo_near": {
         "SPLIT_THRESHOLD": FEW,
         "_SCAN_KEYS": FEW,
@@ -290,6 +296,7 @@ _BY_MODULE = {
         "_GROWTH_RECORDS": FEW,
     },
     "psdb_store.columns.chunk": {"_COMPARED_BYTES_MAX": SIZES},
+    "psdb_store.columns.gathering": {"_EXTRACTED_PER_RECORD": (1, 100)},
     "psdb_store.columns.packing": {"_SMALL_DICTIONARY": FEW},
     "psdb_store.columns.reader": {
         "_ENCODED_BYTES_MIN": SIZES,

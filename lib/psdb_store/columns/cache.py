@@ -181,6 +181,12 @@ class ColumnCache:
     def _kept(self, rids: Sequence[int]) -> Sequence[int]:
         return rids if self._mask is None else self._mask.candidates(rids)
 
+    def cached_rows(self, first: int, last: int, paths: list[Path]) -> int:
+        """Count the records of the segments that overlap a range of ids and have these columns."""
+        start, end = (bisect_left(self._segments, rid, key=_LAST) for rid in (first, last))
+        chunks = [segment.chunk for segment in self._segments[start : end + 1]]
+        return sum([len(chunk) for chunk in chunks if all(map(chunk.columns.get, paths))])
+
     def used(self, path: Path) -> None:
         self._last_used[path] = COLUMN_BUDGET.scans
 

@@ -65,9 +65,10 @@ class PagedRows:
         records = self._pinned.get_all(self._rids[rows].tolist())
         return np.fromiter(records, object, len(records))
 
-    def cold_raws(self) -> tuple[list[bytes], list[int]] | None:
+    def cold_raws(self, *, keeps: bool) -> tuple[list[bytes], list[int]] | None:
         span = self._pinned.rids  # a range is cheaper to look up in the directory
-        return self._pinned.cold_raws(span if len(span) == len(self._rids) else self._rids.tolist())
+        rids = span if len(span) == len(self._rids) else self._rids.tolist()
+        return self._pinned.cold_raws(rids, keeps=keeps)
 
 
 class Chunk:

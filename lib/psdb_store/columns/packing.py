@@ -103,12 +103,42 @@ class Packed(Struct, frozen=True):
 
     def spliced(self, more: Packed, documents: Ints) -> Packed:
         """Select documents from the concatenation of this column's and those of `more`."""
-        column = Column.concat([self.unpack(Heap()), more.unpack(Heap())])
-        if self.counts is None or more.counts is None:
-            return Packed.of(_deduplicated(column.take(documents)), None)
-        counts = np.concatenate((self.counts, more.counts)).astype(np.int64)
-        rows = ranges(offsets_of(counts)[documents], counts[documents])
-        return Packed.of(_deduplicated(column.take(rows)), counts[documents])
+        both = Unpacked.concat(
+            [Unpacked(part.unpack(Heap()), part.counts) for part in (self, more)]
+        )
+        column, counts = both.select(documents)
+        # Updates must not fragment a column of few values.
+        is_small = len(column.strings) <= _SMALL_DICTIONARY
+        return Packed.of(column.deduplicated() if is_small else column, counts)
+
+
+class Unpacked:
+    """A column without its heap, from which documents can be selected. See `Packed.counts`."""
+
+    def __init__(self, column: Column, counts: Array | None) -> None:
+        self.column = column
+        self.offsets = None if counts is None else offsets_of(counts.astype(np.int64))
+
+    @staticmethod
+    def concat(parts: list[Unpacked]) -> Unpacked:
+        counts = [np.diff(part.offsets) for part in parts if part.offsets is not None]
+        column = Column.concat([part.column for part in parts])
+        return Unpacked(column, np.concatenate(counts) if counts else None)
+
+    def select(self, documents: Ints) -> tuple[Column, Ints | None]:
+        """Return the rows of some documents, and their counts."""
+        if self.offsets is None:
+            return self.column.take(documents), None
+        starts = self.offsets[documents]
+        counts = self.offsets[documents + 1] - starts
+        return self.column.take(ranges(starts, counts)), counts
+
+    def take(self, documents: Ints) -> Packed:
+        """Return the column of some documents, for immediate use instead of the cache."""
+        column, counts = self.select(documents)
+        column = column.deduplicated()
+        strings = column.strings if column.kinds & IN_DICTIONARY else ()
+        return Packed(column.tags, column.data, len(column), strings, counts)
 
 
 def _narrowed(values: Ints) -> Array:
@@ -117,14 +147,3 @@ def _narrowed(values: Ints) -> Array:
         if -(1 << bits - 1) <= low and high < 1 << bits - 1:
             return values.astype(f"int{bits}")
     return values
-
-
-def _deduplicated(column: Column) -> Column:
-    """Merge equal dictionary entries, so that updates do not fragment a column of few values."""
-    if not 0 < len(column.strings) <= _SMALL_DICTIONARY:
-        return column
-    numbers: dict[str, int] = {}
-    codes = np.array([numbers.setdefault(text, len(numbers)) for text in column.strings])
-    data, rows = column.data.copy(), column.has(IN_DICTIONARY)
-    data[rows] = codes[data[rows]]
-    return Column(column.tags, data, list(numbers), column.heap)

@@ -69,20 +69,11 @@ class ColumnReader:
 
         With `is_masked`, they may lack those that the collection's mask hides.
         """
-        collection = self._collection
-        if collection.column_cache is None:
-            collection.column_cache = ColumnCache()
-        whole = collection.column_cache
-        self._cache = whole.narrowed(collection.mask) if is_masked else whole
-        segment = self._cache.segment_after(collection, after, self._uses)
-        if segment is None:  # a transaction's own inserts follow the stored records
+        found = self._latest_after(after, is_masked=is_masked)
+        if found is None:  # a transaction's own inserts follow the stored records
             records = self._state.scan(after, limit or _UNCACHED_ROWS)
             return Slice(self.batch_of(records), records[-1].rid) if records else None
-        chunk = segment.chunk
-        if type(collection.records) is PagedRecords:
-            if self._pinned is None or self._pinned.stamps is not chunk.stamps:
-                self._pinned = chunk.pinned(collection.records)
-            chunk = self._pinned
+        segment, chunk = found
         if not sees_latest(self._state):
             chunk = self._visible(segment, chunk)
         start = int(np.searchsorted(chunk.rids, after, side="right"))
@@ -92,6 +83,21 @@ class ColumnReader:
         return Slice(
             documents.take(slice(start, start + limit)), int(chunk.rids[start + limit - 1])
         )
+
+    def _latest_after(self, after: int, *, is_masked: bool = False) -> tuple[Segment, Chunk] | None:
+        """Return the segment with the next record id, and the latest versions of its records."""
+        collection = self._collection
+        if collection.column_cache is None:
+            collection.column_cache = ColumnCache()
+        whole = collection.column_cache
+        self._cache = whole.narrowed(collection.mask) if is_masked else whole
+        if (segment := self._cache.segment_after(collection, after, self._uses)) is None:
+            return None
+        if type(collection.records) is not PagedRecords:
+            return segment, segment.chunk
+        if self._pinned is None or self._pinned.stamps is not segment.chunk.stamps:
+            self._pinned = segment.chunk.pinned(collection.records)
+        return segment, self._pinned
 
     def _visible(self, segment: Segment, chunk: Chunk) -> Chunk:
         """Return the version of a segment's chunk that a snapshot or a transaction sees."""
@@ -146,9 +152,12 @@ class ColumnReader:
             return Packed.extract(source, path)
 
     def _open(self, chunk: Chunk) -> BsonValues | Column:
-        if type(chunk.records) is PagedRows and len(chunk) and (cold := chunk.records.cold_raws()):
-            raws, unusual = cold
-            return BsonValues.of_documents(raws, is_plain=not unusual)
+        if type(chunk.records) is PagedRows and len(chunk):
+            # A single scan should not pay for caching records. A second one suggests more.
+            keeps = chunk.columns.size_bytes > 0 and self._uses("rereadRecords")
+            if cold := chunk.records.cold_raws(keeps=keeps):
+                raws, unusual = cold
+                return BsonValues.of_documents(raws, is_plain=not unusual)
         records = chunk.records[:]
         raws = self._collection.peek_raws(listed := records.tolist())
         if len(raws) < _ENCODED_ROWS_MIN and sum(map(len, raws)) < _ENCODED_BYTES_MIN:
@@ -230,6 +239,9 @@ class RecordHeap(Heap):
 
     def field(self, name: str) -> Column:
         return self._child(name, self._offsets)
+
+    def has_loaded(self, name: str) -> bool:
+        return name in self._children
 
     def elements(self) -> tuple[Ints, Column]:
         lengths = self._child(Into.LENGTHS, ()).data

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
 from functools import reduce
-from itertools import compress, repeat
+from itertools import compress, filterfalse, repeat
 from operator import and_, or_
 from sys import getrefcount
 from typing import Any, Final
@@ -27,6 +27,7 @@ SWEEP_RECORDS: Final = 4096
 """After this many new evicted records, twice as many of the oldest are forgotten if possible."""
 _RID_BYTES: Final = 8
 _SAMPLE_STEP: Final = 16
+_KEPT_RECORDS: Final = 512
 
 
 def _reference_counts(objects: list[Any]) -> Iterator[int]:
@@ -93,6 +94,15 @@ class PagedRecords(MutableMapping[int, Record]):
                 self._add(rids, records, entries)
                 return records
         return self.get_all(rids)
+
+    def keep(self, rids: Sequence[int]) -> bool:
+        """Read records into the cache, unless the whole collection could not stay there."""
+        if not self._cached_file.fits:
+            return False
+        absent = list(filterfalse(self.loaded.__contains__, rids))
+        for start in range(0, len(absent), _KEPT_RECORDS):
+            self.read_all(absent[start : start + _KEPT_RECORDS])
+        return True
 
     def _add(self, rids: list[int], records: list[Record], entries: Iterable[int]) -> None:
         for record in compress(records, map(and_, entries, repeat(IS_EXACT))):
@@ -248,10 +258,17 @@ class PinnedRecords:
             return self._records.get_all(rids)
         return [self.superseded.get(rid) or self._records[rid] for rid in rids]
 
-    def cold_raws(self, rids: Sequence[int]) -> tuple[list[bytes], list[int]] | None:
-        """Like `PagedRecords.raws`, but also None if most records are in memory."""
+    def cold_raws(
+        self, rids: Sequence[int], *, keeps: bool
+    ) -> tuple[list[bytes], list[int]] | None:
+        """Like `PagedRecords.raws`, but also None if most records are in memory.
+
+        With `keeps`, they are first read into the cache, if that has room.
+        """
         sample = list(map(type, map(self._records.loaded.get, rids[::_SAMPLE_STEP])))
         if 2 * sample.count(Record) > len(sample):
+            return None
+        if keeps and self._records.keep(rids):
             return None
         return self._records.raws(rids, self.superseded)
 

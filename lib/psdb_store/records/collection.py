@@ -238,6 +238,12 @@ class Collection:
             return records.get_all(rids)
         return list(filter(None, map(records.get, rids)))
 
+    @property
+    def in_memory(self) -> Callable[[int], Record | None]:
+        """Looks up the latest version of a record among those that exist as objects."""
+        records = self.records
+        return (records.loaded if type(records) is PagedRecords else records).get
+
     def read_all(self, rids: Sequence[int]) -> list[Record]:
         """Like `get_all` for distinct ids, and faster if `warm` follows."""
         records = self.records

@@ -219,6 +219,12 @@ class CachedFile:
     def make_room(self) -> None:
         self._cache.make_room()
 
+    @property
+    def fits(self) -> bool:
+        """Whether all its evicted records could be read back with memory to spare."""
+        budget, wanted = self._cache.budget, self.evicted_bytes + self.evicted_count * RECORD_BYTES
+        return 4 * (budget.used_bytes + wanted) < 3 * budget.bytes_max
+
     def detach(self, record: Record) -> None:
         """Make a record that is being superseded permanently resident, reading it if needed."""
         self._account(-len(record.raw), -1)

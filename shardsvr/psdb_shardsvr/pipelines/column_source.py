@@ -12,9 +12,9 @@ from psdb_query.stages.pipeline import gains_from_columns
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.planning import next_records
 from psdb_shardsvr.planning.execution import Execution
-from psdb_shardsvr.planning.stages.column_scan import ColumnScan, may_vectorize
+from psdb_shardsvr.planning.stages.column_scan import ColumnScan, gathering_reader, may_vectorize
+from psdb_shardsvr.planning.stages.scanning import Fetch
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_store import columns
 
 if TYPE_CHECKING:
     from psdb_query.columnar.column import Column
@@ -24,6 +24,7 @@ _ROWS_MIN: Final = 512
 _UNWOUND_ROWS_MIN: Final = 256
 """The same for a pipeline that multiplies its rows with `$unwind`."""
 _BATCH_ROWS: Final = 4096
+_STEP_ROWS: Final = 1024
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 
 
@@ -31,7 +32,7 @@ class ColumnSource:
     """The results of a plan, as columns if there are enough of them.
 
     A collection scan passes on the cached columns. The records of any other plan are gathered into
-    batches whose columns are read from their bytes.
+    batches, whose columns come from the cache too if they are many.
     """
 
     def __init__(self, plan: ReadPlan) -> None:
@@ -63,8 +64,11 @@ class ColumnSource:
 
     async def _gather(self, op: Operation, count: int) -> None:
         execution, size = self._execution, 0
+        collection = execution.query.collection
+        average = collection.data_size_bytes // max(collection.count, 1)
+        step = YIELD_DOCUMENTS if average * _STEP_ROWS > _BATCH_BYTES else min(count, _STEP_ROWS)
         while len(self._plan.found) < count and size < _BATCH_BYTES and not execution.done:
-            records = await next_records(execution, op, YIELD_DOCUMENTS)
+            records = await next_records(execution, op, step)
             self._plan.found = [*self._plan.found, *records]
             if execution.done:
                 return
@@ -83,12 +87,16 @@ class ColumnSource:
                 await current_op().yield_point()
             return
         self._execution.query.filter.context.note_use("vectorized")
-        reader = columns.reader.ColumnReader(self._execution.query.state)
+        root = execution.root if isinstance(execution, Execution) else None
+        if isinstance(root, Fetch):
+            root.warms = False
+        reader = gathering_reader(execution.query, root)
         while self._plan.found or not execution.done:
-            await self._gather(current_op(), _BATCH_ROWS)
+            if not self._plan.found:  # the first batch is small, because it is read from its bytes
+                await self._gather(current_op(), _BATCH_ROWS)
             records, self._plan.found = list(self._plan.found), ()
             if records:
-                yield reader.batch_of(records)
+                yield reader.gather(records)
 
 
 def may_use_columns(plan: ReadPlan, *, encodes: bool) -> bool:

@@ -113,10 +113,13 @@ class Execution:
         """Do up to `work` units of work and buffer the results for `next_batch`."""
         if self.root.done or self.failed is not None:
             return
+        self.query.is_on_trial = True
         try:
             self._buffer += self.root.pull(min(work, PULL_MAX))
         except SortOverflowError as error:
             self.failed = error
+        finally:
+            self.query.is_on_trial = False
 
     def examined(self) -> tuple[int, int]:
         """Return the numbers of keys and documents examined so far."""

@@ -8,7 +8,9 @@ short runs in growing chunks, which costs less than a seek for each.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -21,13 +23,18 @@ from psdb_query.filters import tree
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.indexes import layout_of
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
+from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage, rid_of_entry
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 
 RUN_MIN: Final = 4
 """A group is skipped once this many consecutive keys belong to it."""
 _CHUNK_MAX: Final = 256
+_SEEK_KEYS: Final = 32
+"""A seek costs as much as passing this many records on as columns."""
+_SAMPLED_SEEKS: Final = 64
+_MISSES_MAX: Final = 2
+"""After more consecutive samples of a shorter group, only runs of `_SEEK_KEYS` are skipped."""
 
 
 class GroupEnds(Struct, frozen=True):
@@ -63,8 +70,12 @@ class GroupScan(nodes.Node, Struct, frozen=True):
         return _GroupScan(query, self)
 
 
+def _has_prefix(prefix: bytes, pair: tuple[bytes, int]) -> bool:
+    return pair[0].startswith(prefix)
+
+
 class _GroupScan(Stage):
-    __slots__ = ("_descending", "_node", "_query", "_steps")
+    __slots__ = ("_descending", "_forward", "_node", "_query", "_steps")
 
     def __init__(self, query: Query, node: GroupScan) -> None:
         super().__init__()
@@ -74,7 +85,11 @@ class _GroupScan(Stage):
         length = 1 + max(map(names.index, node.ends.paths), default=-1)
         columns = layout_of(node.scan.index).columns[:length]
         self._descending = tuple(column.descending for column in columns)
+        self._forward = self._open(reverse=node.scan.reverse)
         self._steps = self._scan()
+
+    def progress(self) -> float:
+        return self._forward.progress()
 
     @pausable
     def pull(self, want: int) -> list[Record]:
@@ -93,17 +108,21 @@ class _GroupScan(Stage):
     @pausable
     def _scan(self) -> Iterator[list[Record]]:
         """Yield the matches of one chunk of keys at a time."""
-        ends, scan = self._node.ends, self._open(reverse=self._node.scan.reverse)
-        size, group, matched = RUN_MIN, None, 0
+        ends, scan = self._node.ends, self._forward
+        size, group, matched, seeks, misses = RUN_MIN, None, 0, 0, 0
         while not scan.done:
             if not (pairs := self._read(scan, size)):
                 yield []
                 continue
             prefix = self._prefix(pairs[-1][0])
-            start = next(at for at, (key, _) in enumerate(pairs) if key.startswith(prefix))
+            start = bisect_left(pairs, True, key=partial(_has_prefix, prefix))
             records, run = self._matches(pairs[:start]), pairs[start:]
             group, matched = prefix, matched if prefix == group else 0
-            if len(run) < RUN_MIN or not self._is_one_group(prefix):
+            if (
+                len(run) < RUN_MIN
+                or not self._is_one_group(prefix)
+                or (misses > _MISSES_MAX and len(run) < _SEEK_KEYS)
+            ):
                 size = min(2 * size, _CHUNK_MAX)
                 own = self._matches(run)
                 matched += len(own)
@@ -120,6 +139,10 @@ class _GroupScan(Stage):
             if ends.last:
                 yield from self._tail(prefix, run[0] if run else last, is_included=bool(run))
             scan.skip_prefix(prefix)
+            seeks += 1
+            if seeks % _SAMPLED_SEEKS == 0:
+                is_short = self._node.index.count(prefix, prefix + PREFIX_END) < _SEEK_KEYS
+                misses = misses + 1 if is_short else 0
             size = RUN_MIN
 
     @pausable
@@ -157,7 +180,7 @@ class _GroupScan(Stage):
     @pausable
     def _matches(self, pairs: list[tuple[bytes, int]]) -> list[Record]:
         query = self._query
-        records = [record for _, rid in pairs if (record := query.state.get(rid)) is not None]
+        records = query.state.get_all(list(map(rid_of_entry, pairs)))
         self.docs_examined += len(records)
         if self._node.filter is None and not self._node.scan.index.multikey:
             return records

@@ -85,15 +85,22 @@ class _FilteredScan(scanning.IndexScan):
         pairs = super().pull(want)
         if self._index.multikey:  # since planning; one key no longer stands for the document
             return pairs
-        kept = [pair for pair in pairs if self._may_match(pair[0])]
+        kept, prefix, may_match = [], b"", True
+        for pair in pairs:
+            key = pair[0]
+            if not (prefix and key.startswith(prefix)):  # equal values are adjacent
+                ends = keys.component_ends(key, self._descending)
+                prefix, may_match = key[: ends[-1]] if ends else b"", self._may_match(key, ends)
+            if may_match:
+                kept.append(pair)
         self.advanced -= len(pairs) - len(kept)
         return kept
 
-    def _may_match(self, key: bytes) -> bool:
-        components = keys.split(key, self._descending)
+    def _may_match(self, key: bytes, ends: list[int]) -> bool:
         document: Document = {}
         for at, parts in self._fields:
-            value = _value_of(components[at])
+            part = key[ends[at - 1] if at else 0 : ends[at]]
+            value = _value_of(order.descending(part) if self._descending[at] else part)
             if value is MISSING:
                 return True
             parent = document

@@ -55,6 +55,7 @@ class Query(Struct):
             `SortOverflowError` before any row is returned.
         bounds_memory: Whether that limit is enforced. `explain` turns it off.
         settings: The query settings for the query's shape, if any.
+        is_on_trial: Whether the plan that is running may yet lose, and be abandoned.
     """
 
     state: State
@@ -77,6 +78,7 @@ class Query(Struct):
     sort_memory_bytes: int = SORT_MEMORY_BYTES_MAX
     bounds_memory: bool = True
     settings: Document | None = None
+    is_on_trial: bool = False
 
     def __post_init__(self) -> None:
         if self.sort is not None and not self.sort.parts:

@@ -14,6 +14,7 @@ from psdb_base.encoding.bson_codec import decode, encode
 from psdb_query.columnar.column import IN_HEAP, batch_of
 from psdb_store.columns import cache, reader
 from psdb_store.columns.budget import COLUMN_BUDGET, ColumnMemory
+from psdb_store.columns.gathering import GatheringReader
 from psdb_store.columns.reader import ColumnReader, records_of
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record, peek_all
@@ -103,6 +104,70 @@ def test_columns_follow_writes_their_undoing_and_snapshots(options):
             view.close()
 
     run(scenario, SimDisk(1))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{}, {"eager_documents": 0, "unpaged_ratio": 0}])
+def test_gathered_columns_are_those_of_the_given_versions(options):
+    async def scenario(world):
+        engine, rng = await open_engine(world, **options), random.Random(2)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": rng.choice(VALUES)} for n in range(600)))
+        loads = []
+        columns = GatheringReader(c, lambda name: loads.append(name) or True, lambda: 0.1)
+
+        def write():
+            with engine.unit() as unit:
+                for _ in range(rng.choice([0, 3, 30, 200])):
+                    unit.put(c, {"_id": rng.randrange(700), "a": rng.choice(VALUES)})
+                unit.remove(c, rng.randrange(600))
+                if rng.random() < 0.7:
+                    unit.commit()
+
+        for turn in range(20):
+            records = c.get_all(rng.sample(range(1, c.next_rid), 150))
+            write()
+            if turn % 3 == 0:
+                read(c, "a")
+            batch = columns.gather(records)
+            write()
+            if options and turn % 2:
+                await engine.checkpoint()
+                engine.record_cache.make_room(10**9)
+            assert shown(batch) == shown(batch_of([record.peek() for record in records]))
+        assert "gatheredColumns" in loads
+
+    run(scenario, SimDisk(1))
+
+
+@pytest.mark.parametrize(("selected", "runs"), [(1500, 1), (300, 3), (60, None)])
+def test_selected_records_earn_the_caching_of_their_columns(extracted, selected, runs):
+    async def scenario(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": n} for n in range(1500)))
+        for _ in range(1 + (runs or 0)):
+            extracted.clear()
+            rids, done = random.Random(1).sample(range(1, 1501), selected), []
+            columns = GatheringReader(c, bool, lambda done=done: len(done) / selected)
+            while some := rids[len(done) : len(done) + 30]:
+                done += some
+                assert columns.gather(c.get_all(some)).field("a").values() == [n - 1 for n in some]
+        assert sum(extracted) == (30 if runs else selected)
+
+    run(scenario, SimDisk(1))
+
+
+def test_documents_that_differ_within_a_run_of_fields_are_read_correctly():
+    usual = {"first_long_name": 1, "second_long_name": 2.5, "c": True, "text": "x", "e": Int64(5)}
+    unusual = [{}, {"first_long_name": 1}, usual | {"c": 7}, usual | {"text": "x" * 600}]
+    unusual.append({name.replace("d_long_name", "d_long_nama"): v for name, v in usual.items()})
+    for other in unusual:
+        for position in (0, 1, 32, 69, 70):
+            documents = [usual] * position + [other] + [usual] * (70 - position)
+            for name in usual:
+                expected = [document.get(name, MISSING) for document in documents]
+                assert stored_batch(documents).field(name).values() == expected
 
 
 TYPED = [

@@ -12,13 +12,14 @@ from psdb_query import columnar
 from psdb_query.filters import Filter, tree
 from psdb_query.filters.filter import conjuncts
 from psdb_shardsvr.planning.query import Query
-from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, check_collection
+from psdb_shardsvr.planning.stages.scanning import CollectionScan, Selector, Stage, check_collection
 from psdb_store import columns
 from psdb_store.records.record import Record
 
 if TYPE_CHECKING:
     from psdb_query.columnar.column import Column
     from psdb_query.columnar.filters import ColumnFilter
+    from psdb_store.columns.gathering import GatheringReader
     from psdb_store.columns.reader import ColumnReader
 
 _DOCUMENTS_MIN: Final = 1000
@@ -172,6 +173,16 @@ class ColumnScan(CollectionScan):
         return super().counters() | extra
 
 
+def gathering_reader(query: Query, source: Stage | None) -> GatheringReader:
+    """Return a reader for the records that a stage selects."""
+
+    def progress() -> float:
+        may_stop = query.limit is not None or query.is_on_trial
+        return 1.0 if may_stop or source is None else source.progress()
+
+    return columns.gathering.GatheringReader(query.state, query.filter.context.uses, progress)
+
+
 def fetch_selector(query: Query, filter_: Filter) -> Selector:
     """Return the selector for the records that an index scan has found."""
     if may_vectorize(query) and not filter_.is_costly:
@@ -185,24 +196,33 @@ class _ColumnSelector(Selector):
     The first records are decoded and cached, which is best for a small query that is repeated.
     """
 
-    __slots__ = ("_columns", "_query", "_undecoded")
+    __slots__ = ("_columns", "_query", "_reader", "_source", "_undecoded")
 
     def __init__(self, query: Query, filter_: Filter) -> None:
         super().__init__(query, filter_)
         self._query = query
         self._columns: ColumnFilter | None = None
+        self._reader: GatheringReader | None = None
+        self._source: Stage | None = None
         self._undecoded = 0
+
+    @pausable
+    def select_fetched(self, records: list[Record], source: Stage) -> list[Record]:
+        self._source = source
+        return self.select(records)
 
     @pausable
     def _select(self, records: list[Record]) -> list[Record]:
         undecoded = len(records) - [type(record.doc) for record in records].count(dict)
         self._undecoded += undecoded
         is_large = undecoded >= _FETCHED_MIN and self._undecoded > _DECODED_MAX
-        if not is_large or "" in self._filter.paths or not has_numpy():
-            return super()._select(records)
-        batch = columns.reader.ColumnReader(self._query.state).batch_of(records)
-        matches = columnar.fallback.attempt(self._select_columns, batch)
-        return super()._select(records) if matches is None else matches
+        if is_large and "" not in self._filter.paths and has_numpy():
+            self._reader = self._reader or gathering_reader(self._query, self._source)
+            matches = columnar.fallback.attempt(self._select_columns, self._reader.gather(records))
+            if matches is not None:
+                return matches
+        self._state.warm(records)
+        return super()._select(records)
 
     @pausable
     def _select_columns(self, batch: Column) -> list[Record]:

@@ -11,7 +11,7 @@ from psdb_query.bounds.keys import component_ends
 from psdb_query.bounds.ranges import PREFIX_END, KeyRanges
 from psdb_query.filters.tree import GuardRule
 from psdb_shardsvr.planning.distinct_values import values_at
-from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index
+from psdb_shardsvr.planning.stages.scanning import IndexScan, Stage, check_index, share_before
 from psdb_store.indexes.index import Index
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
@@ -86,9 +86,8 @@ class DistinctKeys(Stage):
         check_index(self._collection, self._index)
         found: list[Record] = []
         self._chunk, self._hits = [], 0  # a write may have changed the index
-        for _ in range(want):
-            if self.done:
-                break
+        end = self.works + want
+        while self.works < end and not self.done:
             entry = self._first(self._bound, self._ranges.ranges[-1][1])
             if entry is None:
                 self.done = True
@@ -97,6 +96,9 @@ class DistinctKeys(Stage):
             is_inside, edge = self._ranges.ahead(key)
             if not is_inside:
                 self._bound, self._after = edge, None
+                continue
+            if self._guard is None:
+                found += self._collection.get_all(self._firsts(entry, edge, end - self.works))
                 continue
             record = self._collection.get(rid)
             if record is None or not self._represents_key(record):
@@ -108,13 +110,36 @@ class DistinctKeys(Stage):
         self.advanced += len(found)
         return found
 
+    def progress(self) -> float:
+        return share_before(self._index, self._ranges, self._bound, self.works, reverse=False)
+
     def _represents_key(self, record: Record) -> bool:
-        if self._guard is None:
-            return True
+        assert self._guard is not None
         if not self._guard.visible(self._collection, [record]):
             return False
         path = self._fetched
         return path is None or bool(values_at(record.document(), path, as_keys=False))
+
+    def _firsts(self, entry: tuple[bytes, int], edge: bytes, more: int) -> list[int]:
+        """Return the record ids for an entry and for up to `more` later values before `edge`."""
+        chunk, descending, rids = self._chunk, self._descending, []
+        at, end = bisect_left(chunk, entry), bisect_left(chunk, (edge,))
+        is_whole = len(descending) == len(self._index.key_pattern) and self._index.kind == "btree"
+        while True:
+            key, rid = chunk[at]
+            rids.append(rid)
+            bound = (key if is_whole else key[: component_ends(key, descending)[-1]]) + PREFIX_END
+            if (at := bisect_left(chunk, (bound,), at + 1)) >= end or len(rids) > more:
+                break
+        self._bound, self._after = bound, None
+        self._count_hits(len(rids) - 1)
+        self.works += len(rids) - 1
+        self.seeks += len(rids) - 1
+        return rids
+
+    def _count_hits(self, count: int) -> None:
+        self._hits += count
+        self.keys_examined += count
 
     def _first(self, low: bytes, high: bytes) -> tuple[bytes, int] | None:
         """Seek within the latest chunk of keys, or read one. Chunks grow while runs are short."""
@@ -130,8 +155,7 @@ class DistinctKeys(Stage):
             self._chunk, self._hits, at = chunk, 0, 0
         if not chunk:
             return None
-        self._hits += 1
-        self.keys_examined += 1
+        self._count_hits(1)
         return chunk[at]
 
     def counters(self) -> Document:

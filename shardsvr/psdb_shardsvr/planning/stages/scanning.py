@@ -37,6 +37,7 @@ _CHUNK_MIN: Final = 8
 _SHORT_GAP_KEYS: Final = 3
 """Reading through a gap of fewer keys costs less than a seek."""
 _RESIDUAL_DOCUMENTS_MIN: Final = 200
+_COUNTED_RANGES_MAX: Final = 64
 
 
 class Stage:
@@ -89,6 +90,10 @@ class Stage:
                 return found
         return None
 
+    def progress(self) -> float:
+        """Estimate the share of its input that the stage has read. It is 1 if that is unknown."""
+        return self.children[0].progress() if len(self.children) == 1 else 1.0
+
     def total(self, name: str) -> int:
         """Sum a counter over this stage and its descendants."""
         total: int = getattr(self, name)
@@ -119,6 +124,23 @@ def first_occurrences(rows: list[Any], rids: list[int], seen: set[int]) -> list[
         del first[rid]
     seen.update(first)
     return list(first.values())
+
+
+def share_before(index: Index, ranges: KeyRanges, key: bytes, read: int, *, reverse: bool) -> float:
+    """Estimate the share of the entries in some ranges that a scan has passed at a key."""
+    if len(ranges.ranges) > _COUNTED_RANGES_MAX:
+        share = bisect_left(ranges.ranges, (key,)) / len(ranges.ranges)
+        return 1 - share if reverse else share
+    passed = sum(
+        [
+            index.count(max(low, key + PREFIX_END), high)
+            if reverse
+            else index.count(low, min(high, key))
+            for low, high in ranges.ranges
+            if (key + PREFIX_END < high if reverse else low < key)
+        ]
+    )
+    return min(1.0, max(passed, read) / max(sum(starmap(index.count, ranges.ranges)), 1))
 
 
 class Empty(Stage):
@@ -214,6 +236,12 @@ class Selector:
         if self._guard is not None:
             records = self._guard.visible(self._state, records)
         return records if self._filter.is_trivial else self._select(records)
+
+    @pausable
+    def select_fetched(self, records: list[Record], source: Stage) -> list[Record]:  # noqa: ARG002
+        """Like `select`, for the records of a stage's index entries, which may be evicted."""
+        self._state.warm(records)
+        return self.select(records)
 
     @pausable
     def _passes(self, record: Record) -> bool:
@@ -333,6 +361,13 @@ class IndexScan(Stage):
             found = self._deduplicate(found)
         self.advanced += len(found)
         return found
+
+    def progress(self) -> float:
+        if self.done or self._after is None:
+            return 1.0
+        return share_before(
+            self._index, self._ranges, self._after[0], self.keys_examined, reverse=self._reverse
+        )
 
     def narrow(self, low: bytes, high: bytes) -> None:
         """Restrict the rest of the scan to a range of keys."""
@@ -497,9 +532,12 @@ class Fetch(Stage):
         residual: The rest of the filter, or a function that compiles it, which pays only after
             some documents.
         array_state: A multikey index is trusted too, while this is its `array_state`.
+
+    Attributes:
+        warms: Whether to read evicted matches back. A consumer of columns may not need them.
     """
 
-    __slots__ = ("_array_state", "_child", "_filter", "_residual", "_state", "_trusted")
+    __slots__ = ("_array_state", "_child", "_filter", "_residual", "_state", "_trusted", "warms")
 
     def __init__(
         self,
@@ -517,6 +555,7 @@ class Fetch(Stage):
         self._filter = filter_
         self._trusted = trusted
         self._residual = residual
+        self.warms = True
 
     @pausable
     def pull(self, want: int) -> list[Record]:
@@ -530,11 +569,12 @@ class Fetch(Stage):
         if self._filter is not None:
             rids = self._filter.candidates(rids)
         records = state.get_all(rids)
-        state.warm(records)
         self.works += len(found)
         self.docs_examined += len(records) + len(found) - len(rids)  # MongoDB fetches orphans
         if records and (selector := self._selector()) is not None:
-            records = selector.select(records)
+            records = selector.select_fetched(records, self._child)
+        if self.warms:
+            state.warm(records)
         self.advanced += len(records)
         return records
 
