@@ -16,6 +16,7 @@ from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
+from psdb_base import index_options
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -59,9 +60,6 @@ _COLLMOD_FIELDS: Final = {
     "validator": "validator",
 }
 """The `collMod` field for each option that can be changed in place."""
-_INDEX_FLAGS: Final = ("hidden", "prepareUnique", "sparse", "unique")
-_INDEX_BUILD_FIELDS: Final = ("background", "ns", "v")
-"""Fields that describe how a server built an index, not how the index behaves."""
 _ORDERED_FIELDS: Final = frozenset({"key", "partialFilterExpression", "pipeline", "validator"})
 """Options in which the order of fields is significant."""
 
@@ -144,11 +142,13 @@ def with_search_indexes(definition: Definition, rows: Iterable[Document]) -> Def
 
 
 def _portable_index(spec: Document) -> Document:
-    portable = {name: value for name, value in spec.items() if name not in _INDEX_BUILD_FIELDS}
+    portable = {
+        name: value for name, value in spec.items() if name not in index_options.NOT_PORTABLE
+    }
     # Version 3 is the default before MongoDB 8.3 and version 4 since. Each server uses its own.
     if portable.get("2dsphereIndexVersion") in (3, 4):
         del portable["2dsphereIndexVersion"]
-    for flag in _INDEX_FLAGS:
+    for flag in index_options.FLAGS:
         if portable.pop(flag, False):
             portable[flag] = True
     if "unique" in portable:  # PSDB 0.1.0 could set both, which MongoDB never does
@@ -323,9 +323,9 @@ def _index_changes(source: Document | None, target: Document) -> Document | None
         return None
     changes = {}
     for field in changed_fields(source, target):
-        if field in ("hidden", "prepareUnique"):
+        if field in index_options.MUTABLE_FLAGS:
             changes[field] = field in source
-        elif field == "expireAfterSeconds" and field in source and field in target:
+        elif field in index_options.MUTABLE and field in source and field in target:
             changes[field] = source[field]
         else:
             return None

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.index_options import MUTABLE_FLAGS
 from psdb_query.describe import type_name
 from psdb_server.arguments.fields import CHECKS, Field, is_number
 from psdb_server.arguments.kinds import choice, struct, within
@@ -104,8 +105,7 @@ COLL_MOD: Final = (
             Field("name", "string"),
             Field("keyPattern", "object"),
             Field("expireAfterSeconds", "int"),
-            Field("hidden", "safe bool"),
-            Field("prepareUnique", "safe bool"),
+            *(Field(name, "safe bool") for name in MUTABLE_FLAGS),
             Field("unique", "safe bool"),
             Field("forceNonUnique", "safe bool"),
         ),

@@ -7,7 +7,7 @@ Error codes and messages are MongoDB's. The normalized form is the one that `lis
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from bson.decimal128 import Decimal128
@@ -16,6 +16,7 @@ from bson.int64 import Int64
 from psdb_base.documents import order
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.index_options import IDENTIFYING, INDEX_OPTIONS
 from psdb_base.limits import INDEX_FIELDS_MAX, INDEXES_PER_COLLECTION_MAX
 from psdb_query.describe import text_of, type_name
 from psdb_query.numeric import as_integer
@@ -41,71 +42,20 @@ PLUGINS: Final[dict[str, str]] = {
 """Maps the strings allowed as key pattern values to index types."""
 
 
-def _is_bool(value: Any) -> bool:
-    return type(value) is bool or type(value) in _NUMBERS
-
-
-def _is_number(value: Any) -> bool:
-    return type(value) in _NUMBERS
-
-
-def _is_object(value: Any) -> bool:
-    return type(value) is dict
-
-
-def _is_string(value: Any) -> bool:
-    return type(value) is str
-
-
-_OPTIONS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
-    "2dsphereIndexVersion": ("number", _is_number),
-    "background": ("bool", _is_bool),
-    "bits": ("number", _is_number),
-    "bucketSize": ("number", _is_number),
-    "clustered": ("bool", _is_bool),
-    "coarsestIndexedLevel": ("number", _is_number),
-    "collation": ("object", _is_object),
-    "default_language": ("string", _is_string),
-    "dropDups": ("bool", _is_bool),
-    "expireAfterSeconds": ("number", lambda _value: True),  # see `_check_expiry`
-    "finestIndexedLevel": ("number", _is_number),
-    "hidden": ("boolean", lambda value: type(value) is bool),
-    "key": ("object", _is_object),
-    "language_override": ("string", _is_string),
-    "max": ("number", _is_number),
-    "min": ("number", _is_number),
-    "name": ("string", _is_string),
-    "ns": ("string", lambda _value: True),
-    "partialFilterExpression": ("object", _is_object),
-    "prepareUnique": ("bool", _is_bool),
-    "sparse": ("bool", _is_bool),
-    "storageEngine": ("object", lambda _value: True),  # see `_check_engine`
-    "textIndexVersion": ("number", _is_number),
-    "unique": ("bool", _is_bool),
-    "v": ("number", _is_number),
-    "weights": ("object", lambda value: type(value) in (dict, list, str)),
-    "wildcardProjection": ("object", lambda _value: True),  # see `_check_kind`
+_TYPES: Final[dict[str, tuple[str, tuple[type, ...]]]] = {
+    "bool": ("bool", (bool, *_NUMBERS)),
+    "boolean": ("boolean", (bool,)),
+    "number": ("number", _NUMBERS),
+    "object": ("object", (dict,)),
+    "string": ("string", (str,)),
+    "weights": ("object", (dict, list, str)),
 }
-"""The allowed fields of a specification, each with its type name and type check."""
+"""For each type of option, its name in error messages and the classes of its values."""
 
 _NO_ENGINE: Final[Document] = {"wiredTiger": {}}
 _NOT_CLUSTERED: Final = 6492800
-_KINDS: Final = {
-    "2dsphereIndexVersion": "2dsphere",
-    "bits": "2d",
-    "coarsestIndexedLevel": "2dsphere",
-    "finestIndexedLevel": "2dsphere",
-    "max": "2d",
-    "min": "2d",
-    "textIndexVersion": "text",
-}
-"""Options specific to one index type. They are dropped from specifications of other types."""
-
 _ID_OPTIONS: Final = frozenset(("clustered", "collation", "key", "name", "ns", "v"))
-_DROPPED: Final = frozenset(("dropDups", "ns"))
 _NOT_KEPT_FOR_ID: Final = frozenset(("clustered", "unique"))
-_FLAGS: Final = frozenset(("clustered", "hidden", "prepareUnique", "sparse", "unique"))
-_IDENTIFYING: Final = ("collation", "partialFilterExpression", "wildcardProjection")
 
 
 def _error(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
@@ -132,9 +82,9 @@ def check(
             InvalidIndexSpecificationOption (197) and others, as MongoDB does.
     """
     if ignore_unknown:
-        spec = {name: value for name, value in spec.items() if name in _OPTIONS}
+        spec = {name: value for name, value in spec.items() if name in INDEX_OPTIONS}
     for name in spec:
-        if name not in _OPTIONS:
+        if name not in INDEX_OPTIONS:
             raise _error(
                 f"The field '{name}' is not valid for an index specification. "
                 f"Specification: {text_of(spec)}",
@@ -162,11 +112,12 @@ def check(
     if is_id_pattern(key) and not time_series:
         result["name"] = "_id_"
     for name, value in spec.items():
-        if name in result or name in _DROPPED or _KINDS.get(name, kind) != kind:
+        option = INDEX_OPTIONS[name]
+        if name in result or not option.is_stored or option.index_kind not in (None, kind):
             continue
         if name in _NOT_KEPT_FOR_ID and is_id_pattern(key):
             continue
-        if name in _FLAGS:
+        if option.is_flag:
             if is_true(value) or name == "sparse":  # MongoDB lists only this flag when it is false
                 result[name] = is_true(value)
             continue
@@ -210,13 +161,15 @@ def index_kind(key: Document) -> str:
 
 def _check_options(spec: Document) -> None:
     for name, value in spec.items():
-        known = _OPTIONS[name]
-        if not known[1](value):
+        if (declared := INDEX_OPTIONS[name].type) == "any":
+            continue
+        expected, classes = _TYPES[declared]
+        if type(value) not in classes:
             raise _error(
                 f"The field '{name}' has value {name}: {text_of(value)}, which is not convertible "
                 "to bool"
-                if known[0] == "bool"
-                else f"The field '{name}' must be {_article(known[0])}, but got {type_name(value)}",
+                if expected == "bool"
+                else f"The field '{name}' must be {_article(expected)}, but got {type_name(value)}",
                 Code.TYPE_MISMATCH,
             )
     if spec.get("collation") == {}:
@@ -285,7 +238,7 @@ def _article(words: str) -> str:
 
 
 def _check_id(spec: Document) -> None:
-    allowed = _ID_OPTIONS | _DROPPED
+    allowed = _ID_OPTIONS | {name for name, row in INDEX_OPTIONS.items() if not row.is_stored}
     if spec.get("clustered"):  # listIndexes shows a clustered index as unique
         allowed |= {"unique"}
     for name in spec:
@@ -392,7 +345,7 @@ def _check_wildcard(spec: Document) -> None:
 
 def _check_expiry(spec: Document) -> None:
     seconds = spec["expireAfterSeconds"]
-    if not _is_number(seconds):
+    if type(seconds) not in _NUMBERS:
         raise _error(
             "TTL index 'expireAfterSeconds' option must be numeric, but received a type of "
             f"'{type_name(seconds)}'. Index spec: {text_of(spec)}"
@@ -487,7 +440,7 @@ def _signature(spec: Document) -> bytes:
             "key": [{name: value} for name, value in spec["key"].items()],
             "unique": spec.get("unique", False),
             "sparse": spec.get("sparse", False),
-            **{name: spec[name] for name in _IDENTIFYING if name in spec},
+            **{name: spec[name] for name in IDENTIFYING if name in spec},
             "partialFilterExpression": _conditions(spec.get("partialFilterExpression", {})),
         }
     )
@@ -510,7 +463,7 @@ def _conditions(expression: Document) -> list[Any]:
 
 def _options(spec: Document) -> bytes:
     """Return a comparison key of the remaining options that must match."""
-    ignored = ("v", "key", "name", "background", "unique", "sparse", *_IDENTIFYING)
+    ignored = ("v", "key", "name", "background", "unique", "sparse", *IDENTIFYING)
     rest = {name: spec[name] for name in sorted(spec) if name not in ignored}
     if rest.get("2dsphereIndexVersion") == 4:  # the default was 3 before MongoDB 8.3
         rest["2dsphereIndexVersion"] = 3

@@ -16,10 +16,9 @@ from typing import Any
 from psdb_base.collection_definitions import changed_fields
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.index_options import MAY_DIFFER
 from psdb_shardsvr.migration.context import Migrations
 from psdb_store.records.collection import Collection, split_options
-
-_HARMLESS = ("background", "hidden", "prepareUnique", "v")
 
 
 def secondary_indexes(collection: Collection) -> list[Document]:
@@ -77,7 +76,7 @@ def _check_fit(collection: Collection, options: Document, indexes: Iterable[Docu
     unfit = [
         spec["name"]
         for spec in indexes
-        if set(changed_fields(spec, local.pop(spec["name"], {}))).difference(_HARMLESS)
+        if set(changed_fields(spec, local.pop(spec["name"], {}))).difference(MAY_DIFFER)
     ]
     unfit += [name for name, spec in local.items() if "expireAfterSeconds" in spec]
     if collection.options.get("expireAfterSeconds") != options.get("expireAfterSeconds"):

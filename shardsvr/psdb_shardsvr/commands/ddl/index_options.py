@@ -13,6 +13,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.index_options import MUTABLE, MUTABLE_FLAGS
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long
@@ -23,7 +24,7 @@ from psdb_store.indexes.index import Index
 from psdb_store.indexes.specifications import is_true
 from psdb_store.records.collection import Collection
 
-_CHANGES: Final = ("expireAfterSeconds", "hidden", "prepareUnique", "unique", "forceNonUnique")
+_CHANGES: Final = (*MUTABLE, "unique", "forceNonUnique")
 _VIOLATION_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
@@ -86,7 +87,7 @@ def _reply_and_changes(index: Index, wanted: Document) -> tuple[Document, Docume
         changes["expireAfterSeconds"] = int(new)
     if index.unique and wanted.get("prepareUnique"):  # there is nothing to prepare
         wanted = {name: value for name, value in wanted.items() if name != "prepareUnique"}
-    for name in ("hidden", "prepareUnique"):
+    for name in MUTABLE_FLAGS:
         was = is_true(index.spec.get(name, False))
         if name in wanted and wanted[name] != was:
             reply |= {f"{name}_old": was, f"{name}_new": wanted[name]}

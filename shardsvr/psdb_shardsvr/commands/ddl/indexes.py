@@ -8,6 +8,7 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former, Restriction
+from psdb_base.index_options import INDEX_OPTIONS
 from psdb_query.describe import text_of
 from psdb_query.numeric import clamp_to_long, to_double
 from psdb_server.arguments.fields import is_number, type_name
@@ -370,14 +371,6 @@ async def list_indexes(request: Request[Member]) -> Reply:
     return await cursor_reply(request, collection.ns, rows)
 
 
-_LISTED_ORDER: Final = (
-    *("v", "key", "name", "background", "unique", "hidden", "partialFilterExpression", "sparse"),
-    *("expireAfterSeconds", "storageEngine", "weights", "default_language", "language_override"),
-    *("textIndexVersion", "2dsphereIndexVersion", "bits", "min", "max", "bucketSize", "collation"),
-    *("wildcardProjection", "coarsestIndexedLevel", "finestIndexedLevel", "prepareUnique"),
-)
-
-
 def describe_index(index: Index) -> Document:
     """Return an index as `listIndexes` shows it."""
     spec: Document = {"v": 2, **index.spec}
@@ -388,7 +381,7 @@ def describe_index(index: Index) -> Document:
     for name in ("min", "max"):  # of a 2d index
         if name in spec:
             spec[name] = to_double(spec[name])
-    return {name: spec[name] for name in _LISTED_ORDER if name in spec} | spec
+    return {name: spec[name] for name in INDEX_OPTIONS if name in spec} | spec
 
 
 async def rollback_indexes(request: Request[Member]) -> Reply:

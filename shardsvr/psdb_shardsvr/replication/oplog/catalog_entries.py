@@ -9,12 +9,11 @@ from typing import Any, Final
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.int64 import Int64
 
+from psdb_base import index_options
 from psdb_base.documents.values import Document
 from psdb_store.log.entry import Effect
 
 VIEWS: Final = "system.views"
-_REPORTED_BEFORE: Final = ("expireAfterSeconds", "hidden", "prepareUnique")
-"""The index options whose previous values are reported."""
 _LONGS: Final = ("cappedMax", "cappedSize", "expireAfterSeconds")
 """The options of `collMod` that are logged as longs, which `mongorestore` relies on."""
 _LAST: Final = ("validator", "validationLevel", "validationAction")
@@ -62,7 +61,7 @@ def state_before(uuid: bytes, change: Document, requested: Document) -> Document
     state: Document = {"collectionOptions": {"uuid": Binary(uuid, UUID_SUBTYPE), **first, **last}}
     if "index" in change:
         state["indexOptions"] = {
-            name: before.get(name, False) for name in requested if name in _REPORTED_BEFORE
+            name: before.get(name, False) for name in requested if name in index_options.MUTABLE
         }
     return state
 
