@@ -10,7 +10,16 @@ from support import sources
 from support.sources import ROOT
 
 USERS = ("bench", "docs")
-LOOK_UPS = {"_bounded", "_lazy", "_unbounded", "attrgetter", "cast", "getattr", "hasattr"}
+LOOK_UPS = {
+    "_bounded",
+    "_lazy",
+    "_unbounded",
+    "attrgetter",
+    "cast",
+    "derived",
+    "getattr",
+    "hasattr",
+}
 """Code that refers to names as strings."""
 TABLES = {"psdb_base.codes"}
 """Whole lists of MongoDB's."""
