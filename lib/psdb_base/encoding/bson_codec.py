@@ -94,7 +94,9 @@ _size_at: Final = struct.Struct("<I").unpack_from
 _ARRAY_ELEMENT_HEADERS: Final = [b"\x03%d\0" % position for position in range(1024)]
 _JOINED_BYTES_MIN: Final = 200
 """For many smaller documents, formatting beats `join`, which needs 80 bytes for each piece."""
-_NOT_FINITE: Final = re.compile(rb"[\xf0-\xff][\x7f\xff]")
+_POSITIVE_NOT_FINITE: Final = re.compile(rb"\x7f(?<=[\xf0-\xff]\x7f)")
+_NEGATIVE_NOT_FINITE: Final = re.compile(rb"\xff(?<=[\xf0-\xff]\xff)")
+"""A pattern that starts with a literal byte is searched many times as fast."""
 
 
 def decode(raw: bytes) -> Document:
@@ -209,7 +211,9 @@ def is_plain(
 
 def may_be_non_finite(raw: bytes) -> bool:
     """Return False only if a document has no NaN and no infinity."""
-    return (0x7F in raw or 0xFF in raw) and _NOT_FINITE.search(raw) is not None
+    return (0x7F in raw and _POSITIVE_NOT_FINITE.search(raw) is not None) or (
+        0xFF in raw and _NEGATIVE_NOT_FINITE.search(raw) is not None
+    )
 
 
 def decode_all(raws: list[bytes]) -> list[Document]:

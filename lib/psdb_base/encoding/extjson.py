@@ -176,7 +176,7 @@ def _corrected(raw: bytes, doc: Document, line: bytes) -> bytes:
         map(type, doc.values())
     ):
         return line  # a few long strings or binary values, which are slow to search
-    if b"null" in line and bson_codec.may_be_non_finite(raw):
+    if bson_codec.may_be_non_finite(raw) and b"null" in line:
         return b"%b" % orjson.dumps(_with_named_doubles(doc), _hook, _OPTIONS)
     return line
 

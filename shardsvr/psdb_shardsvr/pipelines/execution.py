@@ -56,17 +56,21 @@ async def _documents(
 ) -> AsyncIterator[Batch]:
     """Yield the input of the stages, and decode it only if they read it."""
     stages = plan.stages
-    is_unread = needed_paths(stages) == NOTHING
+    needed = needed_paths(stages)
+    fields = needed and {path.partition(".")[0] for path in needed}
     meta = record_meta(plan.planned, plan.execution, plan.metadata) if plan.metadata else None
     async with aclosing(plan.batches(current_op)) as batches:
         async for records in batches:
             if meta is not None:
                 yield MetaBatch([record.document() for record in records], list(map(meta, records)))
-            elif is_unread:
+            elif needed == NOTHING:
                 yield [_EMPTY] * len(records)
             elif encodes and not stages:
                 yield EncodedBatch([record.raw for record in records])
             else:  # a batch of documents is freed in one step, so it must not hold too many bytes
                 is_heavy = sum([len(record.raw) for record in records]) > YIELD_BYTES
                 for piece in pieces_of(records) if is_heavy else (records,):
-                    yield documents_of(piece)
+                    if is_heavy and fields:
+                        yield [record.excerpt(fields) for record in piece]
+                    else:
+                        yield documents_of(piece)
