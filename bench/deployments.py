@@ -57,12 +57,17 @@ def _process_tree(pid: int) -> Iterator[int]:
 
 @contextmanager
 def psdb(
-    topology: str, directory: Path, checkout: Path | None = None, *, auth: bool = False
+    topology: str,
+    directory: Path,
+    checkout: Path | None = None,
+    *,
+    auth: bool = False,
+    flags: tuple[str, ...] = (),
 ) -> Iterator[Deployment]:
     """Run PSDB from this checkout, or from another one that has its own `.venv`."""
     python = checkout / ".venv/bin/python" if checkout else sys.executable
-    command = [python, "-m", "psdb", "up", "--port", "0"]
-    directory.mkdir()
+    command = [python, "-m", "psdb", "up", "--port", "0", *flags]
+    directory.mkdir(exist_ok=True)
     if auth:
         command += ["--auth", "--keyFile", _key_file(directory)]
     with subprocess.Popen(

@@ -111,7 +111,6 @@ def sections(results: Results) -> list[str]:
         method,
         "![PSDB's time divided by MongoDB's, for each workload](../pictures/versus.svg)",
         *_workloads(runs[0]),
-        *_switches(runs[0].get("switches")),
         *_order_entry([run for run in runs if "order_entry" in run]),
         *_large(results.get("large")),
         *_topologies(runs),
@@ -141,20 +140,6 @@ def _workloads(run: Results) -> list[str]:
     )
     heading = ("Work", "PSDB, ms", "MongoDB, ms", "Ratio", "First run", "Server CPU")
     return ["### Workloads", method, table(heading, rows)]
-
-
-def _switches(gains: Results | None) -> list[str]:
-    if not gains:
-        return []
-    rows = [
-        [f"`{name}`", f"{best['gain']:.0%}", f"`{best['workload']}`"]
-        for name, best in gains.items()
-    ]
-    method = (
-        "`bench/switches.py` turns each optimization off in turn. The gain is the share of the "
-        "server's CPU time that it saves in its best workload."
-    )
-    return ["### Optimizations", method, table(("Optimization", "Gain", "Workload"), rows)]
 
 
 def _order_entry(runs: list[Results]) -> list[str]:

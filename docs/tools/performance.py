@@ -44,6 +44,7 @@ def page() -> str:
         f"{_GENERATED} `bench/README.md` has the method.",
         *comparison.sections(results),
         f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
+        *_switches(),
         *_measured(_footprint, "footprint"),
         *_measured(_memory, "memory"),
         *_measured(_documents, "documents"),
@@ -57,6 +58,31 @@ def _measured(section: Callable[[Results], list[str]], name: str) -> list[str]:
     results = dict(read(name))
     version = results.pop("psdbVersion")
     return [*section(results), f"Measured with PSDB {version}."]
+
+
+def _switches() -> list[str]:
+    if not (ROOT / "bench/switches.json").exists():
+        return []
+    results = read("switches")
+    rows = [
+        [
+            f"`{row['switch']}`",
+            row["workload"],
+            f"{row['on_ms']:.2f}",
+            f"{row['off_ms']:.2f}",
+            f"{row['gain']:.0%}" if row["sufficient"] else "under 10%",
+        ]
+        for row in results["rows"]
+        if row["used"]
+    ]
+    method = (
+        "`bench/switches.py --publish` turns each optimization off in turn, for one workload that "
+        f"is named in advance, on up to {results['documents']:,} documents. Times are the CPU time "
+        f"of all servers, as medians of {results['rounds']} interleaved rounds. `slicedWrites` "
+        "shows a latency instead."
+    )
+    heading = ("Optimization", "Workload", "On, ms", "Off, ms", "Gain")
+    return ["### Optimizations", method, table(heading, rows)]
 
 
 def _footprint(results: Results) -> list[str]:

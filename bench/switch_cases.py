@@ -1,0 +1,265 @@
+"""The data of `bench/switches.py`, and the workload that is meant to show each switch's gain."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, NamedTuple
+
+from pymongo import UpdateOne
+from pymongo.database import Database
+
+from psdb_base.documents.values import Document
+
+DOCUMENTS = 12_000
+"""More than a member loads at startup, so that a restart leaves the collection on disk."""
+GROUPS = 100
+KEYS = 1200
+
+
+class Case(NamedTuple):
+    """The workload of one switch.
+
+    Attributes:
+        routed: It runs through a router, on two shards.
+        cold: The member restarts before each sample.
+        is_latency: `run` returns the cost, because the optimization saves no CPU time.
+    """
+
+    name: str
+    run: Callable[[Database], Any]
+    routed: bool = False
+    cold: bool = False
+    is_latency: bool = False
+
+
+def _rows(count: int) -> list[Document]:
+    return [
+        {
+            "_id": n,
+            "g": n % GROUPS,
+            "k": n % KEYS,
+            "v": n * 7919 % 10_007,
+            "tags": [n % 3, n % 5, n % 7],
+            **{f"text{at}": f"value {n + at}" for at in range(8)},
+        }
+        for n in range(count)
+    ]
+
+
+def load(db: Database) -> None:
+    """Create the collections. In a cluster, `large` is sharded and `moved` has orphans."""
+    admin = db.client.admin.command
+    if db.client.is_mongos:
+        admin("balancerStop")
+        admin("shardCollection", db.large.full_name, key={"k": "hashed"})
+    sizes = {"large": DOCUMENTS, "medium": KEYS, "small": GROUPS}
+    for name, count in (sizes | {"moved" if db.client.is_mongos else "changed": 4000}).items():
+        db[name].insert_many(_rows(count))
+    db.large.create_index("k")
+    db.large.create_index(["g", "v"])
+    db.create_collection("view", viewOn="large", pipeline=[{"$unset": "tags"}])
+    if db.client.is_mongos:
+        config = db.client.config
+        other = config.shards.find_one(
+            {"_id": {"$ne": config.databases.find_one(db.name)["primary"]}}
+        )
+        admin("shardCollection", db.moved.full_name, key={"_id": 1})
+        admin("split", db.moved.full_name, middle={"_id": 3000})
+        admin("moveChunk", db.moved.full_name, find={"_id": 3000}, to=other["_id"])
+
+
+def pipeline(name: str, *stages: Document, on: str = "large") -> Case:
+    return Case(name, lambda db: list(db[on].aggregate_raw_batches(list(stages))))
+
+
+def routed(name: str, *stages: Document, on: str = "large") -> Case:
+    return pipeline(name, *stages, on=on)._replace(routed=True)
+
+
+def match(**conditions: Any) -> Document:
+    return {"$match": conditions}
+
+
+def sort(**directions: int) -> Document:
+    return {"$sort": directions}
+
+
+def total(value: Any = "$v", by: str | None = None) -> Document:
+    return {"$group": {"_id": by, "total": {"$sum": value}}}
+
+
+def join(source: str, local: str, foreign: str, **more: Any) -> Document:
+    fields = {"localField": local, "foreignField": foreign}
+    return {"$lookup": {"from": source, "as": "j", **fields, **more}}
+
+
+def subquery(source: str, *stages: Document, **let: Any) -> Document:
+    return {"$lookup": {"from": source, "as": "j", "let": let, "pipeline": list(stages)}}
+
+
+def _insert(db: Database, documents: list[Document]) -> None:
+    db.inserted.insert_many(documents)
+    db.inserted.drop()
+
+
+def _update_and_group(db: Database) -> None:
+    db.changed.update_many({"_id": {"$in": list(range(0, 4000, 500))}}, INCREMENT)
+    list(db.changed.aggregate([total("$k", "$g")]))
+
+
+def _scan_fields(db: Database) -> None:
+    for field in ("$v", "$k", "$g", "$text0", "$text1", "$text2"):
+        list(db.large.aggregate([total(field)]))
+
+
+def _longest_ping(db: Database) -> float:
+    db.stall.create_index("a")
+    longest = 0.0
+    with ThreadPoolExecutor(1) as pool:
+        inserting = pool.submit(db.stall.insert_one, {"a": list(range(100_000))})
+        while not inserting.done():
+            began = time.perf_counter()
+            db.command("ping")
+            longest = max(longest, time.perf_counter() - began)
+        inserting.result()
+    db.stall.drop()
+    return longest
+
+
+BATCH = _rows(1000)
+WIDE = {f"field{n}": n for n in range(100_000)}
+INCREMENT = {"$inc": {"v": 1}}
+TEN, SKIP, COUNT = {"$limit": 10}, {"$skip": 10}, {"$count": "n"}
+LABEL = {"$set": {"label": {"$concat": ["$text0", "$text1"]}}}
+FIRST = {"$group": {"_id": "$g", "v": {"$first": "$v"}}}
+UNWIND = {"$unwind": "$j"}
+A_THIRD = match(k={"$lt": KEYS // 3})
+BELOW_X = {"$match": {"$expr": {"$lt": ["$total", "$$x"]}}}
+
+CASES = {
+    # Requests and storage
+    "bsonBlocks": pipeline("Read a collection after a restart")._replace(cold=True),
+    "bulkInsert": Case("Insert 1,000 documents", lambda db: _insert(db, BATCH)),
+    "fastPath": Case("Find by `_id`", lambda db: db.large.find_one(7)),
+    "gatheredColumns": pipeline("Group a third of an index", A_THIRD, total(by="$g")),
+    "keptColumns": Case("Update one field, and group by others", _update_and_group),
+    "plainMerges": Case(
+        "Sorted `find`",
+        lambda db: list(db.large.find_raw_batches({"g": {"$lt": 20}}, sort={"g": 1})),
+        routed=True,
+    ),
+    "preparedStatements": Case("Count by an index", lambda db: db.large.count_documents({"k": 7})),
+    "requestTemplates": Case("Small `distinct`", lambda db: db.large.distinct("g", {"k": 7})),
+    "rereadRecords": Case("Scan six fields in turn after a restart", _scan_fields, cold=True),
+    "slicedWrites": Case(
+        "Longest ping during an insert of 100,000 index keys", _longest_ping, is_latency=True
+    ),
+    "statementBatches": Case(
+        "200 updates in one request",
+        lambda db: db.changed.bulk_write([UpdateOne({"_id": n}, INCREMENT) for n in range(200)]),
+    ),
+    "updateBatches": Case(
+        "Update 1,000 documents",
+        lambda db: db.changed.update_many({"_id": {"$lt": 1000}}, INCREMENT),
+    ),
+    "vectorized": pipeline("Group a collection", total(by="$g")),
+    "wideDocuments": Case("Insert 100,000 fields", lambda db: _insert(db, [WIDE])),
+    # Rewrites
+    "mergeEqualities": pipeline(
+        "`$or` of 50 equalities",
+        {"$match": {"$expr": {"$or": [{"$eq": ["$v", n]} for n in range(50)]}}},
+    ),
+    "mergeMatches": pipeline("Two filters, the second indexed", match(v={"$gt": 5}), match(k=7)),
+    "matchIntoUnion": pipeline("Filter a union", {"$unionWith": "large"}, match(k=7)),
+    "moveMatch": pipeline("Filter after `$set`", LABEL, match(k=7)),
+    "unwindInLookup": pipeline(
+        "Join, unwind and sum", join("small", "g", "_id"), UNWIND, total("$j.v"), on="small"
+    ),
+    "dropSort": pipeline("Sort twice", sort(text0=1), sort(_id=-1), TEN),
+    "limitInSort": pipeline("Top ten of a computed field", LABEL, sort(label=1), TEN),
+    "moveTopK": pipeline("Top ten after a join", join("medium", "k", "_id"), sort(v=1), TEN),
+    "limitBeforeSkip": pipeline("Second page of a sort", LABEL, sort(label=1), SKIP, TEN),
+    "mergeLimits": pipeline("Two limits", {"$limit": 5000}, TEN),
+    "mergeSkips": pipeline("Two skips", SKIP, {"$skip": DOCUMENTS - 20}),
+    "moveSlice": pipeline("Limit after a join", join("medium", "k", "_id"), TEN),
+    "mergeAdditions": pipeline(
+        "Five `$set` stages", *({"$set": {name: "$v"}} for name in "abcde"), on="small"
+    ),
+    "pruneFields": pipeline(
+        "Unwind and group", {"$unwind": "$tags"}, total(by="$tags"), on="small"
+    ),
+    # Access rules and the planner
+    "storedCount": Case("Count a collection", lambda db: db.large.estimated_document_count()),
+    "cachedLookup": pipeline("Read by an index and join", match(k=7), join("small", "g", "_id")),
+    "distinctScan": pipeline("Distinct keys of an index", {"$group": {"_id": "$g"}}),
+    "groupScan": pipeline(
+        "Top of each group",
+        {"$group": {"_id": "$g", "v": {"$top": {"sortBy": {"g": 1, "v": 1}, "output": "$v"}}}},
+    ),
+    "countScan": pipeline("Count a third of an index", A_THIRD, COUNT),
+    "sortPushdown": pipeline("Top ten by an index", sort(k=1), TEN),
+    "slicePushdown": pipeline("Late page of an index range", A_THIRD, {"$skip": 3000}, TEN),
+    "filterPushdown": pipeline(
+        "Join an index range", match(k={"$lt": 150}), join("small", "g", "_id")
+    ),
+    "sortedGroupScan": pipeline("First of each sorted group", sort(g=1, v=1), FIRST),
+    "deferredFilter": pipeline(
+        "Filter by a loop over an array",
+        {
+            "$match": {
+                "$expr": {"$in": [12, {"$map": {"input": "$tags", "in": {"$add": ["$$this", 6]}}}]}
+            }
+        },
+        total(),
+    ),
+    "idLookup": Case("`distinct` by `_id`", lambda db: db.large.distinct("g", {"_id": 7})),
+    "indexScans": pipeline("`$or` of two indexes", {"$match": {"$or": [{"k": 7}, {"_id": 8}]}}),
+    "trustedBounds": pipeline("Read a third of an index", A_THIRD),
+    "orphanMask": routed("Group beside orphans", total(by="$g"), on="moved"),
+    # Joins
+    "hashJoin": pipeline("Join without an index", join("medium", "v", "v"), on="small"),
+    "indexJoin": pipeline("Join ten documents by `_id`", TEN, join("large", "v", "_id")),
+    "expandViews": pipeline("Join ten documents to a view", TEN, join("view", "v", "_id")),
+    "plannedSubqueries": pipeline(
+        "Join the top one of 120 matches",
+        TEN,
+        join("large", "g", "g", pipeline=[sort(v=1), {"$limit": 1}]),
+    ),
+    "uncorrelatedCache": pipeline("Join a total", subquery("medium", total()), on="small"),
+    "prefixCache": pipeline(
+        "Join filtered groups", subquery("medium", total(by="$g"), BELOW_X, x="$v"), on="small"
+    ),
+    "subqueryCache": pipeline(
+        "Repeat a subquery with one value",
+        match(g=7),
+        join("large", "g", "g", pipeline=[sort(v=1), {"$limit": 1}]),
+    ),
+    # Splits
+    "splitFacet": routed("Page and count", {"$facet": {"page": [sort(v=1), TEN], "n": [COUNT]}}),
+    "splitGroup": routed("Group a collection", total(by="$g")),
+    "groupOnShards": routed("Top groups by the shard key", total(by="$k"), sort(total=1), TEN),
+    "joinOnShard": routed(
+        "Join an unsharded collection and group",
+        join("medium", "k", "_id"),
+        UNWIND,
+        total("$j.v", "$g"),
+    ),
+    "joinByShardKey": routed(
+        "Join by the shard key and group",
+        join("large", "k", "k"),
+        UNWIND,
+        total("$j.v", "$g"),
+        on="medium",
+    ),
+    "batchedMerge": routed("Top of 10,000 groups", total("$k", "$v"), sort(total=1), TEN),
+    "splitSample": routed("Sample ten documents", {"$sample": {"size": 10}}),
+    "splitSort": routed("Top ten", sort(v=1), TEN),
+    "splitLimit": routed("Any ten documents", TEN),
+    "splitSubPipeline": routed("Join a sharded total", subquery("large", total()), on="small"),
+    "firstOfGroups": routed("First of each sorted group", sort(v=1), FIRST),
+    "shardProjection": routed(
+        "Automatic buckets", {"$bucketAuto": {"groupBy": "$v", "buckets": 4}}
+    ),
+}
