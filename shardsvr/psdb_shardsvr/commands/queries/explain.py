@@ -156,6 +156,8 @@ def _nothing(request: Request[Member], verbosity: str) -> Document:
             "totalDocsExamined": 0,
             "executionStages": {"stage": "EOF", "nReturned": 0},
         }
+    if verbosity == "allPlansExecution":
+        document["executionStats"]["allPlansExecution"] = []
     return document
 
 
