@@ -71,6 +71,8 @@ GENERIC: Final = (
     Addition(V8_0, Code.TYPE_MISMATCH, "readConcern.level", None),
     Addition(V8_3, Code.BAD_VALUE, "maxTimeMS", None),
     Addition(V8_3, _UNKNOWN_FIELD, "rawData"),
+    Addition(V8_3, Code.TYPE_MISMATCH, "$readPreference", None),
+    Addition(V8_3, Code.TYPE_MISMATCH, "writeConcern", None),
 )
 _NEW_ARGUMENTS: Final[dict[str, tuple[Addition, ...]]] = {
     "collMod": (_ERROR_AND_LOG, _NULL_PIPELINE),
@@ -110,6 +112,13 @@ def newer_names(command: str, version: Version) -> re.Pattern[bytes] | None:
     return re.compile(b"|".join(row.encoded_name for row in rows)) if rows else None
 
 
+@cache
+def _newer_rows(command: str, version: Version) -> list[tuple[list[str], Addition]]:
+    """Return the additions that a version lacks, each with its split path."""
+    rows = (*ADDITIONS.get(command, ()), *GENERIC)
+    return [((row.path or command).split("."), row) for row in rows if row.since > version]
+
+
 def check_fields(request: Request) -> None:
     """Reject a newer command or field. Like other syntax errors, this aborts no transaction."""
     if (body := _clients_command(request)) is None:
@@ -117,14 +126,19 @@ def check_fields(request: Request) -> None:
     name, version = next(iter(body)), request.node.parameters.version
     if version < V8_0 and request.message.body.startswith(b"\x0eaggregate\0", 4):
         raise unavailable(Code.TYPE_MISMATCH, "aggregate with a symbol as name", V8_0, version)
-    for row in (*ADDITIONS.get(name, ()), *GENERIC):
-        if row.since > version and row.encoded_name.lstrip(_NULL) in request.message.raw:
-            path = (row.path or name).split(".")
+    sequences = dict(request.message.sequences)
+    for path, row in _newer_rows(name if name in ADDITIONS else "", version):
+        if path[0] in sequences:
+            # Statements are decoded only if their bytes could contain the field.
+            encoded = row.encoded_name
+            candidates = [decode(raw) for raw in paced(sequences[path[0]]) if encoded in bytes(raw)]
+            found = _values_at(candidates, path[1:])
+        elif path[0] in body:
             found = _values_at(body, path)
-            if sequence := dict(request.message.sequences).get(path[0]):
-                found = _values_at([*map(decode, paced(sequence))], path[1:])
-            if any(row.value in (MISSING, value) for value in found):
-                raise unavailable(row.code, row.describe(name), row.since, version)
+        else:
+            continue
+        if any(row.value in (MISSING, value) for value in found):
+            raise unavailable(row.code, row.describe(name), row.since, version)
 
 
 def checking_queries(run: Handler) -> Handler:
