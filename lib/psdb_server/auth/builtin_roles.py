@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from psdb_base.mongodb_versions import LATEST, Version
 from psdb_server.auth.resources import (
     ANY_ACTION,
     ANY_RESOURCE,
@@ -279,6 +280,23 @@ ALL_ACTIONS: Final = frozenset().union(*_ROOT.values()) | _actions(
     "operationMetrics runTenantMigration setChangeStreamState"
 )
 
+ACTIONS_SINCE: Final = dict.fromkeys(
+    _actions(
+        "bypassDefaultMaxTimeMS cleanupStructuredEncryptionData listClusterCatalog moveCollection "
+        "querySettings readBackupFile unshardCollection"
+    ),
+    Version.V8_0,
+) | dict.fromkeys(
+    _actions(
+        "containerDelete containerInsert getTransitionToDedicatedConfigServerStatus listExtensions "
+        "performRawDataOperations rewriteCollection shardDrainingStatus"
+    ),
+    Version.V8_3,
+)
+"""The first version in which a client can grant an action. Stored grants work in every version."""
+ROLES_SINCE: Final = {"searchCoordinator": Version.V8_0}
+"""The same for the built-in roles."""
+
 
 def builtin_role(db: str, name: str) -> Privileges | None:
     """Return the privileges of a built-in role, or None if the database has no such role."""
@@ -288,6 +306,7 @@ def builtin_role(db: str, name: str) -> Privileges | None:
     return None if make is None else make(db)
 
 
-def names_of(db: str) -> list[str]:
+def names_of(db: str, version: Version = LATEST) -> list[str]:
     """Return the names of a database's built-in roles."""
-    return sorted([*OF_EVERY_DATABASE, *(OF_ADMIN if db == "admin" else ())])
+    names = [*OF_EVERY_DATABASE, *(OF_ADMIN if db == "admin" else ())]
+    return sorted(name for name in names if ROLES_SINCE.get(name, version) <= version)

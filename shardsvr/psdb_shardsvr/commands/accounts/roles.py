@@ -6,6 +6,7 @@ from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.version_errors import unavailable
 from psdb_server.auth.accounts import (
     EffectiveRoles,
     Name,
@@ -14,7 +15,7 @@ from psdb_server.auth.accounts import (
     requested_names,
     role_documents,
 )
-from psdb_server.auth.builtin_roles import builtin_role, names_of
+from psdb_server.auth.builtin_roles import ACTIONS_SINCE, builtin_role, names_of
 from psdb_server.auth.resources import Privileges, merge
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import describe, read_privileges
@@ -64,6 +65,16 @@ def _existing(store: AccountStore, role: Name, *, update: bool = False) -> Docum
     return document
 
 
+def _given_privileges(request: Request[Member]) -> Privileges:
+    """Parse a command's `privileges`. Raises BadValue (2) for an action of a later version."""
+    privileges = read_privileges(request.args["privileges"])
+    version = request.node.parameters.version
+    for action in sorted(frozenset().union(*privileges.values())):
+        if version < (since := ACTIONS_SINCE.get(action, version)):
+            raise unavailable(Code.BAD_VALUE, f"The action {action}", since, version)
+    return privileges
+
+
 async def create_role(request: Request[Member]) -> Reply:
     args, store, role = request.args, store_of(request), Name(request.db, request.target)
     if not role.name:
@@ -74,7 +85,7 @@ async def create_role(request: Request[Member]) -> Reply:
         raise MongoError(
             Code.BAD_VALUE, "Cannot create roles with the same name as a built-in role"
         )
-    privileges = read_privileges(args["privileges"])
+    privileges = _given_privileges(request)
     restrictions = check_restrictions(args.get("authenticationRestrictions"))
     collection = await store.ready(ROLES)
     roles = read_roles(request, args["roles"], store)
@@ -103,7 +114,7 @@ async def update_role(request: Request[Member]) -> Reply:
     collection = await store.ready(ROLES)
     document = _existing(store, role, update=True)
     if "privileges" in args:
-        privileges = read_privileges(args["privileges"])
+        privileges = _given_privileges(request)
         _check_reach(role, privileges, [])
         document["privileges"] = describe(privileges)
     if "roles" in args:
@@ -144,7 +155,7 @@ async def change_privileges(request: Request[Member]) -> Reply:
     store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
     if not request.args["privileges"]:
         raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "privileges" array')
-    changed = read_privileges(request.args["privileges"])
+    changed = _given_privileges(request)
     collection = await store.ready(ROLES)
     document = _existing(store, role)
     own = read_privileges(document["privileges"]) if document["privileges"] else {}
@@ -213,7 +224,10 @@ async def roles_info(request: Request[Member]) -> Reply:
         made = store.all(ROLES, None if everywhere else request.db)
         names = [Name(document["db"], document["role"]) for document in made]
         if args.get("showBuiltinRoles"):
-            names += [Name(request.db, name) for name in names_of(request.db)]
+            names += [
+                Name(request.db, name)
+                for name in names_of(request.db, request.node.parameters.version)
+            ]
     rows = [_shown(store, name, args) for name in dict.fromkeys(names)]
     return {"roles": [row for row in rows if row is not None]}
 

@@ -9,6 +9,7 @@ from bson.binary import Binary
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import certificates
+from psdb_base.version_errors import unavailable
 from psdb_query.filters import compile_filter
 from psdb_server.auth import scram
 from psdb_server.auth.accounts import (
@@ -19,7 +20,7 @@ from psdb_server.auth.accounts import (
     requested_names,
     role_documents,
 )
-from psdb_server.auth.builtin_roles import builtin_role
+from psdb_server.auth.builtin_roles import ROLES_SINCE, builtin_role
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import describe
 from psdb_server.dispatch.command import Reply, Request, bind
@@ -40,9 +41,12 @@ def store_of(request: Request[Member]) -> AccountStore:
 def read_roles(request: Request[Member], rows: list[Any], store: AccountStore) -> list[Name]:
     """Parse the roles that a command grants. Raises RoleNotFound (31) for an unknown one."""
     names = [read_name(row, "role", request.db) for row in rows]
+    version = request.node.parameters.version
     for name in names:
         if builtin_role(*name) is None and store.role(name) is None:
             raise MongoError(Code.ROLE_NOT_FOUND, f"Could not find role: {name}")
+        if version < (since := ROLES_SINCE.get(name.name, version)) and builtin_role(*name):
+            raise unavailable(Code.ROLE_NOT_FOUND, f"The role {name}", since, version)
     return list(dict.fromkeys(names))
 
 
