@@ -11,9 +11,10 @@ from psdb_base.mongodb_versions import OLDEST, Version
 from psdb_query.accumulators import table as accumulators
 from psdb_query.expressions.core import find_operator
 from psdb_query.expressions.table import OPERATORS
-from psdb_query.older_versions import NEWER_OPERANDS, NEWER_OPTIONS
+from psdb_query.older_versions import NEWER_OPERANDS, NEWER_OPTIONS, STABLE_SINCE
 from psdb_query.stages.table import STAGES
 from psdb_query.windows import table as windows
+from psdb_server.auth.builtin_roles import ACTIONS_SINCE, ROLES_SINCE
 from psdb_server.dispatch.older_versions import ADDITIONS, GENERIC
 
 
@@ -29,6 +30,12 @@ def _features() -> Iterator[tuple[Version, str, str]]:
         yield find_operator(name).since, "Expressions", name
     for name, (_, operands) in NEWER_OPERANDS.items():
         yield from ((since, "Operands", f"{name} with {each}") for each, since in operands.items())
+    for kind, names in (
+        ("Privilege actions", ACTIONS_SINCE),
+        ("Roles", ROLES_SINCE),
+        ("With `apiStrict`", STABLE_SINCE),
+    ):
+        yield from ((since, kind, name) for name, since in sorted(names.items()))
     for kind, table in (("Accumulators", accumulators), ("Window functions", windows)):
         yield from ((since, kind, name) for name, since in table.SINCE.items())
 

@@ -27,7 +27,7 @@ class _Row(Enum):
 class Former(_Row):
     """Different answers."""
 
-    NULL_MATCHES_UNDEFINED = V8_0, "`{v: null}` matches undefined."
+    NULL_MATCHES_UNDEFINED = V8_0, "`{v: null}` matches undefined, and `$lookup` joins them."
     RANKS_BY_VALUE = V8_0, "`$rank` and `$denseRank` distinguish null from missing."
     UTC_SUFFIX = V8_0, "`$dateToString` with a time zone and no format appends `Z`."
     INTEGER_REMAINDER = V8_0, "`$mod: [1, 2.0]` is an integer."
@@ -37,6 +37,15 @@ class Former(_Row):
     NO_NAMESPACE_TYPE = V8_0, "A `create` event has no `nsType`."
     ONLY_RAW_RESULTS = V8_0, "A router reports the results of index commands only in `raw`."
     READERS_PREPARE = V8_0, "A transaction that reads from a second shard creates no collection."
+    FILL_SPANS_PARTITIONS = (
+        V8_0,
+        "A linear fill fails if a partition starts with the previous one's last sort value.",
+    )
+    DOCUMENTS_REPLACE_SOURCE = (
+        V8_0,
+        "`$lookup` and `$unionWith` ignore their collection if `$documents` comes first.",
+    )
+    MOVE_PRIMARY_DROPS = V8_0, "`movePrimary` causes a `drop` event for each collection it moves."
     SINGLE_SHARD_WRITES = (
         V8_0,
         (
@@ -50,6 +59,8 @@ class Former(_Row):
     MERGE_SORTS_FIELDS = V8_3, "`$merge` inserts fields in the order of their names."
     MERGE_NEEDS_KEY = V8_3, "`$merge` fails if an `on` field is missing."
     EARLY_FULL_DOCUMENT = V8_3, "An update event has `fullDocument` before `ns`."
+    HIDDEN_GEO_INDEXES = V8_3, "`$geoNear` without `key` also considers hidden indexes."
+    NESTED_DENSIFY_FIELDS = V8_3, "`$densify` accepts a partition field above or below `field`."
     SPHERE_INDEX_3 = V8_3, "`2dsphereIndexVersion` is 3."
     NO_CONNECTION_UUID = V8_3, "`connectionStatus` has no `uuid`."
     INT32_SIZE_LIMIT = V8_3, "`maxBsonObjectSize` in `buildInfo` is a 32-bit integer."
@@ -62,6 +73,11 @@ class Restriction(_Row):
     CAPPED_SNAPSHOT = V8_0, "A snapshot read of a capped collection"
     CAPPED_TTL = V8_0, "A TTL index on a capped collection"
     SHARDED_JOIN = V8_0, "A join with a sharded collection in a transaction"
+    DOCUMENTS_ON_SHARD = (
+        V8_0,
+        "On a router, `$documents` before a write, a union or an unsharded join",
+    )
+    RESHARDED_TIME_SERIES = V8_0, "Resharding a time series"
     UNNAMED_KEY_CHANGE = V8_0, "Changing a shard key that the filter does not specify"
 
     def error(self, code: int, version: Version) -> MongoError:

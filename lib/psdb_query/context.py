@@ -144,7 +144,12 @@ class CompileContext(Struct, frozen=True):
         """Reject a feature that the client cannot use. An older version raises `code` for it."""
         if since > self.syntax:
             raise unavailable(code, feature, since, self.syntax)
-        if self.api_strict and not api_v1:
+        if not api_v1:
+            self.reject_if_strict(feature)
+
+    def reject_if_strict(self, feature: str) -> None:
+        """Raise APIStrictError (323) if the client allows only the Stable API."""
+        if self.api_strict:
             message = f"{feature} is not allowed with 'apiStrict: true' in API Version 1"
             raise MongoError(Code.API_STRICT_ERROR, message)
 

@@ -31,6 +31,10 @@ NEWER_OPERANDS: Final[dict[str, tuple[int, dict[str, Version]]]] = {
     "$reduce": (40076, {"arrayIndexAs": V8_3, "as": V8_3, "valueAs": V8_3}),
 }
 """For each operator, its error code for an unknown operand, and the operands that it gained."""
+STABLE_SINCE: Final = dict.fromkeys(
+    ("$bitAnd", "$bitNot", "$bitOr", "$bitXor", "$median", "$percentile"), V8_0
+)
+"""The operators and window functions that joined the Stable API after their first version."""
 _SCALARS: Final = frozenset(
     ("bool", "date", "decimal", "double", "int", "long", "objectId", "string")
 )
@@ -72,8 +76,23 @@ def check_options(stage: str, spec: Any, ctx: CompileContext) -> None:
             ctx.require(row.since, row.describe(stage), row.code)
 
 
+def check_stable_api(name: str, ctx: CompileContext) -> None:
+    """Raise APIStrictError (323) for an operator that the version's Stable API lacks."""
+    if ctx.api_strict and ctx.version < (since := STABLE_SINCE.get(name, ctx.version)):
+        raise unavailable(Code.API_STRICT_ERROR, f"{name} with apiStrict", since, ctx.version)
+
+
+def source_collection(collection: str, pipeline: Any, ctx: CompileContext) -> str:
+    """Return the collection that a sub-pipeline reads, or "" if its `$documents` replaces it."""
+    match pipeline:
+        case [{"$documents": _}, *_] if Former.DOCUMENTS_REPLACE_SOURCE.applies(ctx.version):
+            return ""
+    return collection
+
+
 def check_argument(name: str, argument: Any, ctx: CompileContext) -> None:
     """Reject a form of an operator's argument that the client's version lacks."""
+    check_stable_api(name, ctx)
     if name == "$meta" and argument in ("score", "scoreDetails"):
         code = 17308 if ctx.version < V8_0 else Code.FAILED_TO_PARSE
         ctx.require(V8_3, f"$meta '{argument}'", code)

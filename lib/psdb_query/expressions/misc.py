@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import MISSING, raw_bytes
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import OLDEST, Version
 from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.dependencies import JAVASCRIPT, META, METADATA_PREFIX
 from psdb_query.describe import type_name
@@ -73,13 +74,21 @@ META_KEYWORDS: Final = frozenset(
         "vectorSearchScore",
     )
 )
+_OUTSIDE_API_V1: Final = {
+    **dict.fromkeys(("indexKey", "score", "scoreDetails", "textScore"), OLDEST),
+    **dict.fromkeys(("searchHighlights", "searchScore", "searchSequenceToken"), OLDEST),
+    "searchScoreDetails": Version.V8_3,
+}
+"""The keywords that `apiStrict` rejects, each with the first version that does."""
 
 
-def _compile_meta(spec: Any, _ctx: CompileContext) -> Expr:
+def _compile_meta(spec: Any, ctx: CompileContext) -> Expr:
     if type(spec) is not str:
         raise MongoError(17307, "$meta only supports string arguments")
     if spec not in META_KEYWORDS:
         raise MongoError(17308, f"Unsupported $meta field: {spec}")
+    if spec in _OUTSIDE_API_V1 and ctx.version >= _OUTSIDE_API_V1[spec]:
+        ctx.reject_if_strict(f"$meta '{spec}'")
 
     fallback = "textScore" if spec == "score" else spec
 

@@ -176,7 +176,7 @@ STAGES: Final[dict[str, StageDefinition]] = {
         "grouping.facet", on_shard=False, in_facet=False, vectorized="facet", selects=True,
         blocks=True, pipelines=("*",),
     ),
-    "$fill": StageDefinition("series.fill", on_shard=False),
+    "$fill": StageDefinition("series.fill", on_shard=False, api_v1=False),
     "$geoNear": StageDefinition("geo_near", in_facet=False, needs_index=True),
     "$graphLookup": StageDefinition(
         "joins.graph_lookup", on_shard=False, foreign=True, passes_filters=True,

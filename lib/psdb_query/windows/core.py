@@ -18,9 +18,10 @@ from psdb_base.mongodb_versions import OLDEST
 from psdb_query.accumulators.core import Values
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import Expr
+from psdb_query.older_versions import check_stable_api
 from psdb_query.sorting import Sorter
 from psdb_query.windows.bounds import WHOLE_PARTITION, Bounds, Window, parse_bounds, parse_error
-from psdb_query.windows.table import FUNCTIONS, SINCE
+from psdb_query.windows.table import FUNCTIONS, OUTSIDE_API_V1, SINCE
 
 _UNKNOWN: Final = "Window function found an unknown argument: {field}"
 
@@ -32,11 +33,13 @@ class Partition(Struct):
         count: The number of documents.
         sort_values: Each document's value at the first sort path, if any function needs it.
         sort_keys: Each document's sort key, if any function needs it.
+        preceding: The last sort value of the previous partition, if there is one.
     """
 
     count: int = 0
     sort_values: list[Any] = field(default_factory=list)
     sort_keys: list[bytes] = field(default_factory=list)
+    preceding: list[Any] = field(default_factory=list)
 
     def windows(self, bounds: Bounds) -> Iterator[Window]:
         """Yield the window of each document."""
@@ -123,7 +126,11 @@ def compile_window_function(
         if function not in FUNCTIONS:
             raise parse_error(f"Unrecognized window function, {function}")
         since = SINCE.get(function, OLDEST)
-        ctx.require(since, f"The window function {function}", Code.FAILED_TO_PARSE)
+        is_stable = function not in OUTSIDE_API_V1
+        ctx.require(
+            since, f"The window function {function}", Code.FAILED_TO_PARSE, api_v1=is_stable
+        )
+        check_stable_api(function, ctx)
         module = importlib.import_module(f"psdb_query.windows.{FUNCTIONS[function]}")
         others = {key: value for key, value in spec.items() if key != function}
         context = WindowContext(function, others, sorter, sort_path, ctx)

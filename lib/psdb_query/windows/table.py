@@ -52,6 +52,8 @@ SINCE: Final = dict.fromkeys(
 )
 """The first supported version of MongoDB with each of those that the oldest lacks."""
 
+OUTSIDE_API_V1: Final = frozenset({"$minMaxScaler"})
+
 VECTORIZED: Final = frozenset(
     (
         "$avg", "$bottom", "$bottomN", "$count", "$denseRank", "$documentNumber", "$first",

@@ -12,6 +12,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_query import numeric
 from psdb_query.accumulators.core import values_of
 from psdb_query.describe import text_of, type_name
@@ -293,6 +294,10 @@ def _parse_linear(argument: Any, context: WindowContext) -> WindowFunction:
     operand = compile_expression(argument, context.expressions)
 
     def compute(column: list[Any], partition: Partition) -> Iterator[Any]:
+        if partition.preceding and Former.FILL_SPANS_PARTITIONS.applies(
+            context.expressions.version
+        ):
+            _check_point(column[0], [*partition.preceding, partition.sort_values[0]], 1)
         return _interpolate(column, partition.sort_values)
 
     return WindowFunction(values_of(operand), compute, operand.paths, wants_sort_values=True)

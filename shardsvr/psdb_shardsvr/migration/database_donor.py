@@ -14,6 +14,7 @@ from bson.binary import Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.catalog.collections import dropped
 from psdb_shardsvr.migration.context import Migrations
@@ -109,9 +110,11 @@ async def drop_moved_collections(
     if database is None or database["primary"] == migrations.identity.shard_name or spec is None:
         return
     engine = migrations.storage.engine
+    is_visible = Former.MOVE_PRIMARY_DROPS.applies(migrations.sharding.optimizations.version)
+    origin = "" if is_visible else "migration"
     for row in spec.get("cloned", ()):
         db, _, name = row["ns"].partition(".")
         collection = engine.collection(db, name)
         if collection is not None and bytes(collection.uuid) == bytes(row["uuid"]):
             await migrations.cursors.fail(row["ns"], dropped(collection))
-            await migrations.catalog.change(engine.drop_collection(collection, "migration"))
+            await migrations.catalog.change(engine.drop_collection(collection, origin))

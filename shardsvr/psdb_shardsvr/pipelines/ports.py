@@ -223,7 +223,7 @@ class Ports:
     def geo_key(self, database: str, collection: str, key: str | None) -> str:
         """Return the field whose geospatial index answers a `$geoNear`."""
         found = self.runner.collections.latest(self.op, database, collection)
-        return geo_index(found, f"{database}.{collection}", key)
+        return geo_index(found, f"{database}.{collection}", key, self.runner.parameters.version)
 
     def matching(
         self, database: str, collection: str, spec: Document, env: Env

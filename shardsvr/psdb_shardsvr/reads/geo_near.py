@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Final, cast
 from msgspec.structs import replace
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
+from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters import Filter, tree
 from psdb_query.stages.streaming.slicing import LimitStage
@@ -30,7 +32,8 @@ def plan_nearest_first(source: Source, read: Read) -> ReadPlan | None:
     if not stages or not STAGES[stages[0].name].needs_index:
         return None
     stage = cast("GeoNearStage", stages[0])
-    path, condition = geo_index(collection, collection.ns, stage.key), stage.point(read.env)
+    path = geo_index(collection, collection.ns, stage.key, read.context.version)
+    condition = stage.point(read.env)
     near = tree.Near(path, condition, {"$geoNear": stage.spec["near"]})
     others = [each.tree for each in (read.filter, stage.match and stage.match.filter) if each]
     chosen = Filter({"$geoNear": stage.spec}, tree.And((*others, near)), read.context)
@@ -39,7 +42,7 @@ def plan_nearest_first(source: Source, read: Read) -> ReadPlan | None:
     return ReadPlan(source, read, access, read.after_filter, nearest_first=(path, condition))
 
 
-def geo_index(collection: Collection | None, ns: str, key: str | None) -> str:
+def geo_index(collection: Collection | None, ns: str, key: str | None, version: Version) -> str:
     """Return the field that `$geoNear` uses: `key`, or that of the only geospatial index.
 
     Raises NamespaceNotFound (26) or IndexNotFound (27).
@@ -51,9 +54,12 @@ def geo_index(collection: Collection | None, ns: str, key: str | None) -> str:
         )
     if key is not None:
         return key
+    indexes = list(ready_indexes(collection))
+    if Former.HIDDEN_GEO_INDEXES.applies(version):
+        indexes = [index for index in collection.indexes.values() if index.ready]
     # As in MongoDB, a 2d index takes precedence over a 2dsphere index.
     for kind in _KINDS:
-        found = [index for index in ready_indexes(collection) if kind in index.key_pattern.values()]
+        found = [index for index in indexes if kind in index.key_pattern.values()]
         if len(found) > 1:
             raise MongoError(
                 Code.INDEX_NOT_FOUND,

@@ -62,7 +62,41 @@ def test_the_version_is_reported(versioned):
     assert admin("getParameter", **{name: 1})[name] == {"version": version}
 
 
+def densifying(field, partition):
+    spec = {
+        "field": field,
+        "partitionByFields": [partition],
+        "range": {"step": 1, "bounds": "full"},
+    }
+    return aggregate({"$densify": spec})
+
+
+def filling(*times):
+    fill = {"partitionBy": "$p", "sortBy": {"t": 1}, "output": {"v": {"method": "linear"}}}
+    rows = [{"p": at, "t": time, "v": 1} for at, time in enumerate(times)]
+    return aggregate({"$documents": rows}, {"$fill": fill}) | {"aggregate": 1}
+
+
+STRICT = {"apiVersion": "1", "apiStrict": True}
+DOCUMENTS = {"$documents": [{"_id": 7}]}
+CHANGED = [
+    (computing(SIGMOID) | STRICT, 168, 168, 323),
+    (computing({"$bitAnd": "$n"}) | STRICT, 323, OK, OK),
+    (computing({"$meta": "indexKey"}) | STRICT, 323, 323, 323),
+    (computing({"$meta": "searchScoreDetails"}) | STRICT, OK, OK, 323),
+    ({"find": "c", "projection": {"x": {"$meta": "indexKey"}}} | STRICT, 323, 323, 323),
+    (aggregate({"$fill": {"output": {"x": {"value": 1}}}}) | STRICT, 323, 323, 323),
+    (aggregate({"$lookup": {"from": "c", "as": "j", "pipeline": [DOCUMENTS]}}), OK, 73, 73),
+    (aggregate({"$unionWith": {"coll": "c", "pipeline": [DOCUMENTS]}}), OK, 73, 73),
+    (densifying("x", "x"), 8993000, 8993000, 8993000),
+    (densifying("x", "x.y"), OK, OK, 8993000),
+    (densifying("x.y", "x"), OK, OK, 9554500),
+]
 REJECTED = [
+    (filling(1, 2), OK, OK),
+    (filling(1, 1), 6050106, OK),
+    (filling(1, datetime(2020, 1, 1)), 14, OK),
+    ({"insert": "written", "documents": [{}], "writeConcern": None}, 14, 14),
     (computing(SIGMOID), 168, 168),
     (computing({"$literal": SIGMOID}), OK, OK),
     (aggregate({"$project": {"x": SIGMOID}}), 31325, 31325),
@@ -137,6 +171,87 @@ def test_newer_features_are_rejected(versioned):
     position, db = versioned
     found = [(command, outcome(db, command)) for command, *_ in REJECTED]
     assert found == [(command, (*codes, OK)[position]) for command, *codes in REJECTED]
+
+
+def test_each_version_has_its_own_rejections(versioned):
+    position, db = versioned
+    found = [(command, outcome(db, command)) for command, *_ in CHANGED]
+    assert found == [(command, codes[position]) for command, *codes in CHANGED]
+
+
+def test_newer_actions_and_roles_cannot_be_granted(versioned):
+    position, db = versioned
+    admin = db.client.admin
+    for action, codes in (("querySettings", (2, OK, OK)), ("listExtensions", (2, 2, OK))):
+        privileges = [{"resource": {"cluster": True}, "actions": [action]}]
+        command = {"createRole": action, "privileges": privileges, "roles": []}
+        assert outcome(admin, command) == codes[position]
+    command = {"createRole": "search", "privileges": [], "roles": ["searchCoordinator"]}
+    assert outcome(admin, command) == (31, OK, OK)[position]
+
+
+def test_a_hidden_index_makes_geo_near_ambiguous(versioned):
+    position, db = versioned
+    db.places.create_index({"a": "2dsphere"})
+    db.places.create_index({"b": "2dsphere"}, hidden=True)
+    near = aggregate({"$geoNear": {"near": [0, 0], "spherical": True, "distanceField": "d"}})
+    assert outcome(db, near | {"aggregate": "places"}) == (27, 27, OK)[position]
+
+
+def test_text_cannot_follow_the_equality_of_a_join(versioned):
+    _, db = versioned
+    db.words.create_index({"s": "text"})
+    join = {"from": "words", "as": "j", "pipeline": [{"$match": {"$text": {"$search": "word"}}}]}
+    command = aggregate({"$lookup": join | {"localField": "n", "foreignField": "n"}})
+    assert outcome(db, command) == 17313
+    assert outcome(db, command | {"aggregate": "none"}) is OK
+    assert outcome(db, aggregate({"$lookup": join})) is OK
+
+
+def test_a_missing_collection_has_no_plans(versioned):
+    _, db = versioned
+    (shard,) = db.missing.find().explain()["executionStats"]["allPlansExecution"]
+    assert shard["allPlans"] == []
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("position", range(2))
+def test_the_restrictions_of_a_7_0_cluster(position):
+    with ShardedCluster(mongodb_version=VERSIONS[position]) as cluster:
+        client = cluster.client()
+        db, admin = client.t, client.admin
+        admin.command("shardCollection", "t.s", key={"_id": "hashed"})
+        db.c.insert_one({})
+        for name, source in (("inner", "s"), ("outer", "inner"), ("plain", "c")):
+            db.create_collection(name, viewOn=source)
+
+        def join(source):
+            return {"$lookup": {"from": source, "as": "j", "pipeline": []}}
+
+        for view, code in (("inner", 3904800), ("outer", 3904800), ("plain", OK)):
+            with client.start_session() as session:
+                session.start_transaction()
+                reply = db.command(aggregate(join(view)), session=session, check=False)
+                assert reply.get("code") == (code, OK)[position]
+        stages = [
+            ({"$merge": "o"}, 20),
+            ({"$unionWith": "s"}, 20),
+            (join("c"), 20),
+            (join("s"), OK),
+        ]
+        for stage, code in stages:
+            command = aggregate(DOCUMENTS, stage) | {"aggregate": 1}
+            assert outcome(db, command) == (code, OK)[position]
+        series = {"timeField": "t", "metaField": "m"}
+        admin.command("shardCollection", "t.series", key={"m": 1}, timeseries=series)
+        reshard = {"reshardCollection": "t.series", "key": {"m": 1}}
+        assert outcome(admin, reshard) == (238, OK)[position]
+        with db.c.watch() as events:
+            (other,) = cluster.shards.keys() - {client.config.databases.find_one("t")["primary"]}
+            admin.command("movePrimary", "t", to=other)
+            db.c.insert_one({})
+            assert next(events)["operationType"] == ("drop", "insert")[position]
+        assert db.c.count_documents({}) == 2
 
 
 def test_the_filter_of_current_op_is_checked(versioned):

@@ -540,7 +540,7 @@ OPERATORS: Final[dict[str, Operator]] = {
     "$multiply": Operator(_compile_multiply),
     "$pow": binary("$pow", _pow),
     "$round": _rounding("$round", _round_double, decimal.ROUND_HALF_EVEN),
-    "$sigmoid": replace(whole_operand(_sigmoid), since=Version.V8_3),
+    "$sigmoid": replace(whole_operand(_sigmoid), api_v1=False, since=Version.V8_3),
     "$sqrt": numeric_unary("$sqrt", _sqrt),
     "$subtract": binary("$subtract", _subtract),
     "$trunc": _rounding("$trunc", _truncate_double, decimal.ROUND_DOWN),

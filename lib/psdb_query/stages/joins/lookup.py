@@ -15,6 +15,7 @@ from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr, check_user_variable, compile_expression, split_path
+from psdb_query.older_versions import source_collection
 from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.foreign import lookup_source, parse_error
@@ -115,11 +116,19 @@ class LookupStage(Stage):
     def one_to_one(self) -> bool:
         return self.unwind is None
 
+    @property
+    def _has_misplaced_text(self) -> bool:
+        """Whether `$text` follows the equality, which MongoDB reports for the first document."""
+        match = self.pipeline and self.pipeline.match
+        return bool(self.equality and match and match.is_text)
+
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         join = await plan_join(self, run)
         sizer = BatchSizer()
         async for batch in self._blocks(source, join, sizer):
             await run.ports.yield_point(len(batch))
+            if batch and self._has_misplaced_text:
+                raise MongoError(17313, "$text cannot follow the equality match of a $lookup")
             matches = await join.matches(batch, list(envs(batch, run.env)))
             self.check_sizes(matches)
             if join.builds_results:
@@ -282,7 +291,8 @@ class LookupStage(Stage):
 
 
 def _parse_lookup(spec: Any, context: StageContext) -> list[Stage]:
-    database, collection, _ = lookup_source(spec, context.database)
+    database, collection, pipeline = lookup_source(spec, context.database)
+    collection = source_collection(collection, pipeline, context.expressions)
     spec = read_object("$lookup", spec, _FIELDS, ("as",))
     return [_build(spec, database, collection, context)]
 

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
+from psdb_query.older_versions import source_collection
 from psdb_query.stages.foreign import union_source
 from psdb_query.stages.model import (
     EVERYTHING,
@@ -65,6 +66,7 @@ class UnionWithStage(Stage):
 
 def _parse_union_with(spec: Any, context: StageContext) -> list[Stage]:
     _, collection, pipeline = union_source(spec, context.database)
+    collection = source_collection(collection, pipeline, context.expressions)
     compiled = context.compile(
         pipeline,
         context.expressions,

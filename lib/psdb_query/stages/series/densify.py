@@ -20,6 +20,7 @@ from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
 from psdb_base.mongodb_versions import LATEST, Version
+from psdb_base.scheduling.pausing import paced
 from psdb_query import numeric, older_versions
 from psdb_query.accumulators.keys import key_of
 from psdb_query.dates.timezones import find_zone
@@ -322,6 +323,7 @@ def _parse_densify(spec: Any, context: StageContext) -> list[Stage]:
             "partitionByFields. You may have meant to specify 'full' bounds.",
         )
     range_ = replace(range_, version=context.expressions.version)
+    _check_overlap(spec["field"], partition, range_.version)
     if Former.DENSIFIED_BOUND.applies(range_.version) and type(range_.bounds) is tuple:
         low, high = range_.bounds
         if order.equal(low, high):  # an empty range generated its bound
@@ -395,6 +397,17 @@ def _check_pair(bounds: list[Any], step: Any, unit: str | None) -> None:
             raise MongoError(5733410, "A bounding array of dates must specify a unit")
     else:
         raise MongoError(5946800, "Explicit bounds must be numeric or dates")
+
+
+def _check_overlap(path: str, partition: list[str], version: Version) -> None:
+    """Reject a partition field that the generated values would change."""
+    may_nest = Former.NESTED_DENSIFY_FIELDS.applies(version)
+    for other in paced(partition):
+        message = f"The partition field '{other}' overlaps the densified field '{path}'"
+        if other == path or (not may_nest and other.startswith(f"{path}.")):
+            raise MongoError(8993000, message)
+        if not may_nest and path.startswith(f"{other}."):
+            raise MongoError(9554500, message)
 
 
 PARSERS: Final = {"$densify": _parse_densify}

@@ -168,10 +168,11 @@ class _PartitionBuffer:
         functions = stage.output.values()
         self._wants_values = any(function.wants_sort_values for function in functions)
         self._wants_keys = any(function.wants_sort_keys for function in functions)
+        self.partition = Partition()
         self._reset()
 
     def _reset(self) -> None:
-        self.partition = Partition()
+        self.partition = Partition(preceding=self.partition.sort_values[-1:])
         self.columns: list[list[Any]] = [[] for _ in self.stage.output]
         self.metas: list[dict[str, Any]] | None = None
 

@@ -6,6 +6,7 @@ from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Restriction
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.commands.admin.settings import copy_settings_to
 from psdb_router.commands.write_block import check_write_block
@@ -138,6 +139,17 @@ async def _unless_blocked(request: Request[Router]) -> Document:
     return await on_config(request)
 
 
+async def _reshard(request: Request[Router]) -> Document:
+    router, restriction = request.node, Restriction.RESHARDED_TIME_SERIES
+    if restriction.applies(version := router.parameters.version):
+        ns = str(request.target).replace(f".{BUCKETS}", ".", 1)
+        router.routing.forget_collection(ns)  # another router may have replaced the collection
+        placement = await router.routing.find(*split_namespace(ns))
+        if isinstance(placement, ChunkMap) and "timeseriesFields" in placement.row:
+            raise restriction.error(Code.NOT_IMPLEMENTED, version)
+    return await _unless_blocked(request)
+
+
 COMMANDS = (
     bind("abortMoveCollection", on_config),
     bind("abortReshardCollection", on_config),
@@ -168,7 +180,7 @@ COMMANDS = (
     bind("refineCollectionShardKey", _unless_blocked),
     bind("removeShard", on_config),
     bind("removeShardFromZone", on_config),
-    bind("reshardCollection", _unless_blocked),
+    bind("reshardCollection", _reshard),
     bind("rewriteCollection", _unless_blocked),
     bind("setAllowMigrations", on_config),
     bind("shardCollection", _unless_blocked),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from psdb_base.former_behavior import Restriction
+from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.events.change_stream import is_change_stream
@@ -18,6 +18,7 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
 from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import aggregate_on_shards
+from psdb_router.commands.routed.older_versions import check_placements
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
 
@@ -30,10 +31,8 @@ async def aggregate(request: Request[Router]) -> Any:
         return NotImplemented
     if request.generic.autocommit is not None:
         check_in_transaction(pipeline)
-        if Restriction.SHARDED_JOIN.applies(version := router.parameters.version):
-            for names in foreign_names(pipeline, db):
-                if isinstance(await router.routing.find(*names), ChunkMap):
-                    raise Restriction.SHARDED_JOIN.error(28769, version)
+    if router.parameters.version < LATEST:
+        await check_placements(request, pipeline)
     if is_change_stream(pipeline):
         return await routed.change_streams.open_stream(request)
     first = row_of(pipeline[0])
