@@ -8,6 +8,7 @@ statement id.
 A multi-document update or delete goes to every shard that may hold matches, and each shard handles
 the ranges that it owns under the routing version used. If only some shards are stale, the retry
 covers exactly their ranges, wherever those are now, so no document is modified twice or skipped.
+Consecutive statements share a request, unless an ordered batch must wait for several shards.
 A multi-document upsert must specify the whole shard key, and so goes to a single shard.
 
 A single-document update or delete without the shard key uses `psdb_router.writes.keyless_writes`.
@@ -21,7 +22,7 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import compress, islice
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -66,6 +67,8 @@ ROUND_STATEMENTS: Final = 8192
 ROUND_BYTES: Final = 16 * 1024 * 1024
 """A round also ends at this size, since a subrequest is in memory three times while it is sent."""
 _INDEX: Final = attrgetter("index")
+_Parts: TypeAlias = dict[str, list[ChunkRange] | None]
+"""The shards of a multi-document statement, each with its ranges, or None for all that it owns."""
 
 
 def _next_round(pending: deque[Write]) -> Iterator[Write]:
@@ -74,6 +77,10 @@ def _next_round(pending: deque[Write]) -> Iterator[Write]:
         yield write
         if (size := size + len(write.raw or b"")) >= ROUND_BYTES:
             return
+
+
+def _is_plain_multi(write: Write) -> bool:
+    return write.multi and not write.changes_shard and not write.document.get("upsert")
 
 
 class ShardedWriter(Struct, frozen=True):
@@ -179,14 +186,15 @@ class WriteBatch:
                     break
                 self.result.errors.append((write.index, error))
                 return 1, [], None
-            tracks_ranges = write.multi and not write.document.get("upsert")
-            if (
-                write.changes_shard
-                or len(shards) != 1
-                or (tracks_ranges and isinstance(placement, ChunkMap))
-            ):
+            is_multi = _is_plain_multi(write) and isinstance(placement, ChunkMap)
+            if write.changes_shard or len(shards) != 1 or is_multi:
                 if planned:
                     break
+                if write.multi and not write.changes_shard:
+                    assert isinstance(placement, ChunkMap)
+                    return await self._run_multi(
+                        placement, self._next_multi(placement, pending, shards)
+                    )
                 stale = await self._run_single(placement, write, shards)
                 return 1, [] if stale is None else [write], stale
             if self.ordered and planned and shards[0] not in planned:
@@ -313,6 +321,22 @@ class WriteBatch:
         routed: RoutingMetadata | None = None,
     ) -> tuple[list[Write], MongoError | None]:
         """Send statements to one shard; return those to retry, and the reason."""
+        try:
+            body = await self._send(placement, shard, writes, routed)
+        except MongoError as error:
+            if self._routing.invalidate_for(error, self.ns):
+                return writes, error
+            raise
+        return await self.record_reply(writes, body)
+
+    async def _send(
+        self,
+        placement: ChunkMap | Target,
+        shard: str,
+        writes: list[Write],
+        routed: RoutingMetadata | None,
+    ) -> Document:
+        """Return a shard's reply to some statements, or raise the error of the whole request."""
         kind = writes[0].kind
         if isinstance(placement, ChunkMap):
             channel = await self._routing.shard(shard)
@@ -325,11 +349,8 @@ class WriteBatch:
         reply = await self.passthrough.send(channel, self.db, command, routed, sequences)
         body = bson_codec.decode(strip_times(reply))
         if body.get("ok") != 1.0:
-            error = error_of(body)
-            if self._routing.invalidate_for(error, self.ns):
-                return writes, error
-            raise error
-        return await self.record_reply(writes, body)
+            raise error_of(body)
+        return body
 
     @pausable
     async def record_reply(
@@ -348,8 +369,7 @@ class WriteBatch:
         stale_error: MongoError | None = None
         failed: set[int] = set()
         for row in paced(body.get("writeErrors", ()), 5):
-            error = error_of({**row, "ok": 0.0})
-            error.extra.pop("index", None)
+            error = _write_error(row)
             at = int(row["index"])
             failed.add(at)
             if self._routing.invalidate_for(error, self.ns):
@@ -402,20 +422,21 @@ class WriteBatch:
                 await self._as_transaction(write)
                 return None
             assert isinstance(placement, ChunkMap)
-            if write.multi:
-                await self._multi(placement, write, shards)
-            else:
-                await self._run_keyless(placement, write, shards)
+            await self._run_keyless(placement, write, shards)
         except MongoError as error:
-            write.changes_shard = needs_transaction(error)
-            if write.changes_shard or self._routing.invalidate_for(error, self.ns):
-                return error
-            fails_transaction = type(error) is MoveInBatchError and self.passthrough.op.transaction
-            if error.code in COMMAND_ERROR_CODES or fails_transaction:
-                raise
-            self.result.errors.append((write.index, error))
-            return None
+            return self._failed(write, error)
         self.result.done.add(write.index)
+        return None
+
+    def _failed(self, write: Write, error: MongoError) -> MongoError | None:
+        """Return a statement's error if it must be retried. Otherwise record it or raise it."""
+        write.changes_shard = needs_transaction(error)
+        if write.changes_shard or self._routing.invalidate_for(error, self.ns):
+            return error
+        fails_transaction = type(error) is MoveInBatchError and self.passthrough.op.transaction
+        if error.code in COMMAND_ERROR_CODES or fails_transaction:
+            raise error
+        self.result.errors.append((write.index, error))
         return None
 
     async def _as_transaction(self, write: Write) -> None:
@@ -435,75 +456,99 @@ class WriteBatch:
         self.result, reply = await self._writer.mover.as_transaction(self.passthrough, work)
         self.result.concern_error = reply.get("writeConcernError")
 
-    async def _multi(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
-        """Run a multi-document update or delete, covering each key range exactly once.
+    @pausable
+    def _next_multi(
+        self, chunk_map: ChunkMap, pending: deque[Write], shards: list[str]
+    ) -> list[tuple[Write, _Parts]]:
+        """Return the next multi-document statements to send at once. The first targets `shards`."""
+        first = pending[0]
+        if first.remaining is not None:  # its ranges apply to a whole request
+            common = {shard: chunk_map.common(shard, first.remaining) for shard in chunk_map.owners}
+            return [(first, {shard: pieces for shard, pieces in common.items() if pieces})]
+        group: list[tuple[Write, _Parts]] = [(first, dict.fromkeys(shards))]
+        if self.passthrough.op.transaction or (self.ordered and shards[1:]):
+            return group
+        if not self._writer.contexts.optimizations.allows("statementBatches"):
+            return group
+        for write in paced(islice(_next_round(pending), 1, None), 8):
+            if not _is_plain_multi(write) or write.remaining is not None:
+                break
+            try:
+                own = self._shards(chunk_map, write)
+            except MongoError as error:
+                if is_interruption(error):
+                    raise
+                break  # the next round reports it
+            if self.ordered and own != shards:
+                break
+            group.append((write, dict.fromkeys(own)))
+        return group
 
-        If a shard is stale, records the remaining ranges in `write` and raises that shard's error.
-        """
-        parts: dict[str, list[ChunkRange] | None] = dict.fromkeys(shards)
-        if write.remaining is not None:
-            parts = {
-                shard: pieces
-                for shard in chunk_map.owners
-                if (pieces := chunk_map.common(shard, write.remaining))
-            }
-        failures: list[MongoError] = []
-        errors = await asyncio.gather(
-            *(
-                self._multi_part(chunk_map, shard, write, part, failures)
-                for shard, part in parts.items()
+    @pausable
+    async def _run_multi(
+        self, chunk_map: ChunkMap, group: list[tuple[Write, _Parts]]
+    ) -> tuple[int, list[Write], MongoError | None]:
+        """Run multi-document statements, with one request for each shard; see `_run_next`."""
+        by_shard: dict[str, list[Write]] = {}
+        for write, parts in group:
+            for shard in parts:
+                by_shard.setdefault(shard, []).append(write)
+        first, ranges = group[0]
+        try:
+            replies = await asyncio.gather(
+                *(self._multi_part(chunk_map, s, by_shard[s], ranges.get(s)) for s in by_shard)
             )
-        )
-        if failures:
-            raise _combined(failures, write.index)
-        stale = {
-            shard: error for shard, error in zip(parts, errors, strict=True) if error is not None
-        }
-        if not stale:
-            return
-        if write.remaining is not None or len(stale) < len(parts):
+        except MongoError as error:  # of a transaction, which sends one statement at a time
+            return (1, [first], error) if self._failed(first, error) else (1, [], None)
+        failures = dict(zip(by_shard, replies, strict=True))
+        retries, stale = [], None
+        for taken, (write, parts) in enumerate(paced(group, 8), 1):
+            errors = {s: failures[s][write.index] for s in parts if write.index in failures[s]}
+            if not errors:
+                self.result.done.add(write.index)
+            elif reason := self._failed(write, self._multi_error(chunk_map, write, parts, errors)):
+                retries.append(write)
+                stale = reason
+            if errors and self.ordered:  # the shard has stopped there
+                return taken, retries, stale
+        return len(group), retries, stale
+
+    def _multi_error(
+        self, chunk_map: ChunkMap, write: Write, parts: _Parts, errors: dict[str, MongoError]
+    ) -> MongoError:
+        """Return a statement's error. If shards were only stale, record their ranges in `write`."""
+        if failures := [e for e in errors.values() if not self._routing.invalidate_for(e, self.ns)]:
+            return _combined(failures, write.index)
+        if write.remaining is not None or len(errors) < len(parts):
             write.remaining = [
-                piece for shard in stale for piece in parts[shard] or chunk_map.ranges_of(shard)
+                piece for shard in errors for piece in parts[shard] or chunk_map.ranges_of(shard)
             ]
             write.collection = chunk_map.row
-        raise next(iter(stale.values()))
+        return next(iter(errors.values()))
 
     async def _multi_part(
-        self,
-        chunk_map: ChunkMap,
-        shard: str,
-        write: Write,
-        part: list[ChunkRange] | None,
-        failures: list[MongoError],
-    ) -> MongoError | None:
-        """Run one shard's part; return the error if it was stale and so had no effect.
+        self, chunk_map: ChunkMap, shard: str, writes: list[Write], part: list[ChunkRange] | None
+    ) -> dict[int, MongoError]:
+        """Run one shard's statements, and return their errors by index.
 
-        A write error is added to `failures`, so that the reply covers the work of every shard.
+        Only a transaction raises them, so that other replies cover the work of every shard.
         """
-        ranges = None if part is None else [*_bounds(part), *write.former_ranges]
-        command = self._command(write.kind, [write])
-        body = bson_codec.decode(
-            await self.passthrough.send(
-                await self._routing.shard(shard),
-                self.db,
-                command,
-                chunk_map.routed(shard, ranges),
-                [(STATEMENT_FIELDS[write.kind], [bson_codec.encode(write.document)])],
-            )
-        )
-        problem = body if body.get("ok") != 1.0 else next(iter(body.get("writeErrors", ())), None)
-        if problem is not None:
-            error = error_of({**problem, "ok": 0.0})
-            error.extra.pop("index", None)
-            if self._routing.invalidate_for(error, self.ns):
-                return error
-            if body.get("ok") != 1.0 or self.passthrough.op.transaction:
-                raise error
-            failures.append(error)
-        self._count([write], body, {})
-        if "writeConcernError" in body:
-            self.result.concern_error = body["writeConcernError"]
-        return None
+        ranges = None if part is None else [*_bounds(part), *writes[0].former_ranges]
+        try:
+            body = await self._send(chunk_map, shard, writes, chunk_map.routed(shard, ranges))
+        except MongoError as error:
+            errors = dict.fromkeys(map(_INDEX, writes), error)
+        else:
+            rows = body.get("writeErrors", ())
+            errors = {writes[int(row["index"])].index: _write_error(row) for row in rows}
+            if not (errors and self.passthrough.op.transaction):
+                self._count(writes, body, {})
+            if "writeConcernError" in body:
+                self.result.concern_error = body["writeConcernError"]
+        for failure in errors.values() if self.passthrough.op.transaction else ():
+            if not self._routing.invalidate_for(failure, self.ns):
+                raise failure
+        return errors
 
     async def _run_keyless(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
         """Update, delete or upsert one document with the two-phase protocol."""
@@ -566,6 +611,12 @@ class WriteBatch:
         if result.errors and result.errors[-1][0] == write.index:
             return True
         return result.matched + result.deleted + len(result.upserted) > before
+
+
+def _write_error(row: Document) -> MongoError:
+    error = error_of({**row, "ok": 0.0})
+    error.extra.pop("index", None)
+    return error
 
 
 def _combined(errors: list[MongoError], index: int) -> MongoError:
