@@ -19,8 +19,8 @@ from psdb_base.documents.paths import PathSet, split, values_along
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHUNK, declare_pure, pace, paced
+from psdb_query.bounds.wildcard import projected_paths
 from psdb_store.indexes.keys import KeyMaker, MultikeyPaths, WildcardPaths, make_plain, sign_of
-from psdb_store.indexes.wildcard_specifications import projected_paths
 
 declare_pure(__name__)
 

@@ -57,18 +57,6 @@ def check_wildcard(key: Document, projection: Document | None) -> None:
     _check_projection(projection)
 
 
-def projected_paths(projection: Document) -> dict[str, bool]:
-    """Flatten a `wildcardProjection` to a mapping from dotted path to whether it is included."""
-    paths: dict[str, bool] = {}
-    for name, value in projection.items():
-        if type(value) is dict:
-            inner = projected_paths(value)
-            paths |= {f"{name}.{path}": included for path, included in inner.items()}
-        else:
-            paths[name] = bool(value)
-    return paths
-
-
 def _check_regular(regular: list[str], wild: str) -> None:
     if wild == "$**":
         if regular:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from psdb_base.documents import order
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.scheduling.pausing import paced
+from psdb_query.bounds.wildcard import covers
 from psdb_query.collation import spec as collations
 from psdb_query.context import COLLATABLE_TYPES, Collation
 from psdb_query.dependencies import INDEPENDENT
@@ -33,7 +34,7 @@ _SAMPLED_VALUES: Final = 16
 def may_serve(index: Document, path: str, values: list[Any], collation: Collation | None) -> bool:
     """Return whether an index with a specification can bound a path to some values, or a range."""
     first, kind = next(iter(index["key"].items()))
-    is_wildcard = first.endswith("$**") and f"{path}.".startswith(first[:-3]) and path != "_id"
+    is_wildcard = first.endswith("$**") and path != "_id" and covers(index, first, path)
     if not (first == path or is_wildcard) or (type(kind) is str and kind != "hashed"):
         return False
     if index.get("hidden") or "partialFilterExpression" in index:

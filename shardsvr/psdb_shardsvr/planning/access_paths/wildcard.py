@@ -23,6 +23,7 @@ from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexBounds, IndexField, Predicates
 from psdb_query.bounds.intervals import FieldBounds, Interval
 from psdb_query.bounds.ranges import FieldEncoding, key_ranges
+from psdb_query.bounds.wildcard import covers
 from psdb_query.filters import tree
 from psdb_shardsvr.planning.eligibility import is_eligible
 from psdb_shardsvr.planning.indexes import (
@@ -34,7 +35,6 @@ from psdb_shardsvr.planning.indexes import (
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import is_descending
-from psdb_store.indexes.wildcard_specifications import projected_paths
 
 PATH: Final = "$_path"
 """The name that `explain` gives to the path component of a key."""
@@ -222,20 +222,3 @@ def _build_access(
         index, all_bounds, key_ranges(parts, columns), columns, exact, same_collation=False,
         pattern=pattern,
     )  # fmt: skip
-
-
-def covers(spec: dict[str, Any], wildcard: str, path: str) -> bool:
-    """Return whether a wildcard index covers a path."""
-    if any(array_index(part) is not None for part in path.split(".")):
-        return False
-    if wildcard != "$**":
-        root = wildcard[: -len(".$**")]
-        return path == root or path.startswith(root + ".")
-    paths = projected_paths(spec.get("wildcardProjection") or {})
-    with_id = paths.pop("_id", False)
-    if path == "_id" or path.startswith("_id."):
-        return with_id
-    if not paths:
-        return not with_id  # `{_id: true}` alone includes no other field
-    within = any(path == name or path.startswith(name + ".") for name in paths)
-    return within == any(paths.values())
