@@ -11,6 +11,7 @@ that the router does not read.
 | `$group` by the shard key | all of it, up to the next split point | |
 | `$sort` | sort (and limit) | merge by sort key (and limit) |
 | `$sort`, `$group` of `$first` | the first of each group, sorted | merge by sort key |
+| `$sort`, later a top-k `$sort` | both | both again |
 | `$limit` | limit | limit |
 | `$facet` of pages and counts | the page or count | merge for each sub-pipeline |
 | `$sample` | sample with random keys | select by random key |
@@ -40,7 +41,7 @@ from psdb_query.stages.grouping.facet_split import split_facet
 from psdb_query.stages.grouping.group import GroupKey, GroupStage, make_group
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.meta import SCORE_FIELD
-from psdb_query.stages.model import Stage, Transform, close
+from psdb_query.stages.model import REPLACED, Stage, Transform, close
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.search import SearchStage
@@ -52,6 +53,8 @@ from psdb_query.stages.streaming.slicing import LimitStage, SampleStage
 from psdb_query.stages.table import STAGES
 
 _MERGED_BATCH: Final = 256
+_SUMMARIZING: Final = ("$avg", "$max", "$min", "$stdDevPop", "$stdDevSamp", "$sum")
+"""The accumulators that are applied to scalars, and keep one value."""
 
 
 class SplitPipeline(Struct, frozen=True):
@@ -204,12 +207,36 @@ def _split_join(merger: Pipeline) -> tuple[Pipeline, Pipeline] | None:
         return None
     for at, stage in enumerate(stages):
         if type(stage) is GroupStage:
+            if _keeps_joined_values(stages[:at], stage):
+                return None
             split = _split_in_two(merger, at, stage)
             return merger.part(split.shard_stages), split.merger
         is_join = type(stage) is LookupStage and _reads_only_matches(stage)
         if not (is_join or (isinstance(stage, Transform) and STAGES[stage.name].on_shard)):
             return None
     return None
+
+
+def _keeps_joined_values(stages: Sequence[Stage], group: GroupStage) -> bool:
+    """Return whether partial groups may each carry a copy of a joined document.
+
+    A router that joins receives such a document once, and its groups share it.
+    """
+    joined: set[str] = set()
+
+    def reads_joined(paths: frozenset[str]) -> bool:
+        return "" in joined or any(not p or p.partition(".")[0] in joined for p in paths)
+
+    for stage in stages:
+        if stage.foreign or reads_joined(stage.reads):
+            effect = stage.modified()
+            joined |= {""} if effect is REPLACED else effect.paths
+    return any(
+        reads_joined(operand.paths)
+        for accumulator in group.accumulators.values()
+        if accumulator.name not in _SUMMARIZING
+        for operand in accumulator.operands
+    )
 
 
 def _reads_only_matches(stage: LookupStage) -> bool:
@@ -230,9 +257,25 @@ def _split_in_two(pipeline: Pipeline, at: int, stage: GroupStage | SampleStage) 
 def _split_at_sort(pipeline: Pipeline, at: int, sort: SortStage) -> SplitPipeline | None:
     if sort.implied or sort.sets_metadata:  # the next stage or the sort keys need it on the router
         return None
+    if sort.limit is None and (end := _later_top_k(pipeline, at, sort)):
+        # The router repeats both sorts on the shards' few results, and so breaks ties alike.
+        stages = pipeline.stages
+        return _plain_split(pipeline, stages[: end + 1], [sort, *stages[end:]], None)
     rest = [*([] if sort.limit is None else [LimitStage(sort.limit)]), *pipeline.stages[at + 1 :]]
     shard_stages = [*pipeline.stages[: at + 1], *_first_of_each_group(pipeline, sort, rest)]
     return _plain_split(pipeline, shard_stages, rest, sort)
+
+
+def _later_top_k(pipeline: Pipeline, at: int, sort: SortStage) -> int | None:
+    """Return the position of a top-k sort for which the sort at `at` only breaks ties, if any."""
+    paths = () if pipeline.dependencies.metadata else tuple({p.parts[0] for p in sort.sorter.parts})
+    for end, stage in enumerate(pipeline.stages[at + 1 :], at + 1):
+        if isinstance(stage, SortStage):
+            return end if paths and stage.limit is not None else None
+        if not (isinstance(stage, Transform) and STAGES[stage.name].on_shard):
+            break
+        paths = _paths_after(stage, paths)
+    return None
 
 
 def _split_at_limit(pipeline: Pipeline, at: int, _limit: LimitStage) -> SplitPipeline:

@@ -24,6 +24,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import array_of, decode_all
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.accumulators.keys import key_of
 from psdb_query.accumulators.table import UNORDERED
 from psdb_query.pipeline_split import SplitPipeline, split_join
 from psdb_query.stages.encoding import encode_batches
@@ -34,7 +35,7 @@ from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.subqueries import may_serve
 from psdb_query.stages.model import Run, close, rechunk
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, ForeignSource
 from psdb_query.stages.sources import NOT_AN_ARRAY
 from psdb_query.stages.statistics import Report
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -46,6 +47,8 @@ from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 
 _BLOCK_BYTES: Final = 128 * 1024
 _SENT_BYTES_MAX: Final = 2 * 1024 * 1024
+_SAMPLED_DOCUMENTS: Final = 100
+_MANY_MATCHES: Final = 8
 _DECLINED: Final = (Code.SHARD_NOT_FOUND, NOT_AN_ARRAY)
 """A shard with an earlier version of PSDB does not accept an encoded block."""
 _VARIABLE: Final = "psdbJoinedBlock"
@@ -65,6 +68,8 @@ class Routing(Protocol):
     passthrough: Passthrough
     routing: RoutingTable
     indexes: IndexCache
+
+    def foreign(self, database: str, collection: str) -> ForeignSource: ...
 
 
 class ShardJoin(Struct, frozen=True):
@@ -122,6 +127,13 @@ class ShardJoin(Struct, frozen=True):
         # An oversized document makes its block too large to send, so the router joins it.
         encoded = encode_batches(run.ports, source, lambda raw: (raw,))
         try:
+            first: Block = await anext(encoded, [])
+            encoded = _chained(first, encoded)
+            if await self._repeats_many_matches(first):
+                decoded = (decode_all(block) async for block in encoded)
+                async for batch in self.partial.run(decoded, run):
+                    yield batch
+                return
             async for shard, block in self._blocks(encoded):
                 cursor = None if shard == _ROUTER else await self._send(shard, block, run)
                 if cursor is None:
@@ -135,6 +147,22 @@ class ShardJoin(Struct, frozen=True):
                     await cursor.close()
         finally:
             await close(source)
+
+    async def _repeats_many_matches(self, sample: Block) -> bool:
+        """Return whether each block would fetch the same many matches, which a router caches."""
+        join, collation = self.partial.stages[0], self.partial.context.expressions.collation
+        assert isinstance(join, LookupStage)
+        local, path = join.equality or ("", "")
+        if path == "_id" or len(sample) < _SAMPLED_DOCUMENTS:
+            return False
+        documents = decode_all(sample[:_SAMPLED_DOCUMENTS])
+        values = [v for each in documents for v in local_values(each, paths.split(local))[:1]]
+        distinct = [*{key_of(value, collation): value for value in values}.values()]
+        if len(distinct) == len(values):
+            return False
+        foreign, probed = self.ports.foreign(join.database, join.collection), distinct[:4]
+        entries = await foreign.index_entries(path, probed, collation)
+        return entries is not None and entries >= _MANY_MATCHES * len(probed)
 
     async def _blocks(self, source: AsyncIterator[Block]) -> AsyncIterator[tuple[str, Block]]:
         """Regroup batches into blocks, and yield each with the server that is to join it."""
@@ -193,6 +221,13 @@ class ShardJoin(Struct, frozen=True):
                 self.partial.stages[::-1], explained["stages"][::-1], strict=False
             ):
                 run.report.add(stage, shown)
+
+
+async def _chained(first: Block, rest: AsyncIterator[Block]) -> AsyncIterator[Block]:
+    if first:
+        yield first
+    async for block in rest:
+        yield block
 
 
 def _primary_shard(placements: dict[str, ChunkMap | Target]) -> dict[str, RoutingMetadata]:
