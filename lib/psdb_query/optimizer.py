@@ -23,17 +23,18 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.paths import PathSet, array_index, overlaps
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import cannot_fail
 from psdb_query.expressions.core import compile_expression
-from psdb_query.expressions.logic.boolean import conjuncts_of, only_compares
 from psdb_query.filters import tree
+from psdb_query.filters.conditions import normal_form, only_compares, required_conditions
 from psdb_query.filters.filter import Filter, compile_filter, walk
 from psdb_query.numeric import fits_long
 from psdb_query.projection import compile_add_fields
 from psdb_query.projections.tree import Compute
+from psdb_query.sorting import compile_sort
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.union_with import UnionWithStage
@@ -50,6 +51,8 @@ from psdb_query.stages.table import STAGES
 Rule: TypeAlias = Callable[[Any, Any, StageContext], "list[Stage] | None"]
 
 _ROUNDS_PER_STAGE: Final = 64
+_UNPROJECTED_MAX: Final = 100
+"""The largest top-k sort that passes a stage which removes fields, and so has to hold those too."""
 
 
 def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
@@ -65,7 +68,7 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
         else:
             result[at : at + 2] = replaced
             at = max(0, at - 1)
-    return _prune_fields(result, context)
+    return _prune_fields(_drop_tie_breaker(result, context), context)
 
 
 def _prune_fields(stages: list[Stage], context: StageContext) -> list[Stage]:
@@ -120,7 +123,7 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
         if earlier is not None:
             moved.append(earlier)
         elif "$expr" in conjunct:
-            before, after = _split_expression(first, inputs, conjunct["$expr"], context)
+            before, after = _split_expression(first, inputs, conjunct, context)
             moved += before
             remaining.append(after if before else conjunct)
         else:
@@ -132,16 +135,17 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
 
 
 def _split_expression(
-    stage: Stage, inputs: _InputPaths, spec: Any, context: StageContext
+    stage: Stage, inputs: _InputPaths, spec: Document, context: StageContext
 ) -> tuple[list[Document], Document]:
     """Return the conjuncts of an `$expr` that can precede a stage, and a filter of the others.
 
-    A conjunct that can fail stays, because an earlier one may be its guard.
+    A conjunct that can fail passes no other, which may be its guard.
     """
     moved: list[Document] = []
-    remaining = []
-    for part in paced(conjuncts_of(spec), 50):
-        is_safe = only_compares(compile_expression(part, context.expressions))
+    remaining: list[Any] = []
+    for condition in required_conditions(compile_filter(spec, context.expressions).tree):
+        part = condition.node.spec
+        is_safe = only_compares(condition.node.expression) or (stage.one_to_one and not remaining)
         if is_safe and (earlier := _rewrite_for_input(stage, inputs, {"$expr": part}, context)):
             moved.append(earlier)
         else:
@@ -194,7 +198,7 @@ def _rewrite_for_input(
             return None
         if old != path:
             renames[path] = old
-    return _renamed(conjunct, renames) if renames else conjunct
+    return _renamed(conjunct, renames, context) if renames else conjunct
 
 
 class _InputPaths:
@@ -276,15 +280,20 @@ def _reads_only_partition_key(stage: SetWindowFieldsStage, paths: frozenset[str]
     )
 
 
-def _renamed(spec: Document, renames: Mapping[str, str]) -> Document | None:
-    """Rename the paths of a filter. Return None if it has an `$expr` or two paths would collide."""
+def _renamed(spec: Document, renames: Mapping[str, str], context: StageContext) -> Document | None:
+    """Rename the paths of a filter. Return None if that is impossible, as when two collide."""
     result: Document = {}
     for name, value in spec.items():
         if name in ("$and", "$nor", "$or"):
-            parts = [_renamed(part, renames) for part in value]
+            parts = [_renamed(part, renames, context) for part in value]
             if any(part is None for part in parts):
                 return None
             result[name] = parts
+        elif name == "$expr":
+            node = tree.ExprNode(value, compile_expression(value, context.expressions))
+            result[name] = normal_form(node).renamed(renames)
+            if result[name] is MISSING:
+                return None
         elif name.startswith("$"):
             return None
         else:
@@ -343,24 +352,44 @@ def _limit_in_sort(
     return None if sort.implied else [sort.with_limit(limit.count)]
 
 
-def _push_top_k_down(first: Stage, sort: SortStage, _context: StageContext) -> list[Stage] | None:
-    """MongoDB has this rule only for joins, so the sort passes no `$set` that could fail."""
-    if sort.limit is None or sort.sorter.needs_meta or not _only_adds_fields(first):
+def _push_top_k_down(first: Stage, sort: SortStage, context: StageContext) -> list[Stage] | None:
+    if sort.limit is None or sort.sorter.needs_meta or not _passes_top_k(first, sort.limit):
         return None
-    changed = {path.partition(".")[0] for path in paced(first.modified().paths)}
-    is_independent = all(path.partition(".")[0] not in changed for path in sort.reads)
-    return [sort, first] if is_independent else None
+    inputs = _InputPaths(first.modified())
+    spec = {inputs.source_of(path): way for path, way in sort.sorter.spec.items()}
+    if None in spec or len(spec) < len(sort.sorter.spec):
+        return None
+    if list(spec) != list(sort.sorter.spec):
+        if len(spec) > 1 and any("." in path for path in sort.sorter.spec):
+            return None  # paths through one array sort differently from paths through its copies
+        if ["_id"] in (list(spec), list(sort.sorter.spec)):
+            return None  # a sort on `_id` alone compares an array as one value
+        sort = SortStage(compile_sort(spec, context.expressions), sort.limit)
+    first.precedes_sort = True
+    return [sort, first]
 
 
-def _only_adds_fields(stage: Stage) -> bool:
-    if isinstance(stage, LookupStage):
-        return stage.one_to_one
-    if not isinstance(stage, ProjectionStage) or stage.projection.kind != "addition":
+def _passes_top_k(stage: Stage, limit: int) -> bool:
+    """MongoDB has this rule only for joins, so the sort passes no projection that could fail."""
+    if not isinstance(stage, ProjectionStage):
+        return stage.one_to_one and STAGES[stage.name].passes_filters
+    if stage.projection.kind != "addition" and limit > _UNPROJECTED_MAX:
         return False
     return all(
-        isinstance(leaf, Compute) and cannot_fail(leaf.expression)
-        for _, leaf in paced(stage.projection.leaves)
+        cannot_fail(leaf.expression) if isinstance(leaf, Compute) else "." not in path
+        for path, leaf in paced(stage.projection.leaves)
     )
+
+
+def _drop_tie_breaker(stages: list[Stage], context: StageContext) -> list[Stage]:
+    """Drop a sort of stored documents before a sort on `_id`, which leaves it no ties to break."""
+    at = int(bool(stages) and isinstance(stages[0], MatchStage))
+    match stages[at : at + 2]:
+        case [SortStage(limit=None), SortStage(sorter=sorter)] if "_id" in sorter.paths:
+            is_stored = context.place in ("internal", "top") and sorter.collation is None
+            if is_stored and context.expressions.uses("dropSort"):
+                return stages[:at] + stages[at + 1 :]
+    return stages
 
 
 def _limit_before_skip(

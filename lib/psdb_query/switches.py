@@ -18,7 +18,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "unwindInLookup": "Lets a `$lookup` unwind its own result",
     "dropSort": "Drops the first of two adjacent `$sort` stages",
     "limitInSort": "Combines `$sort` and `$limit` into a top-k sort",
-    "moveTopK": "Moves a top-k sort ahead of a stage that only adds other fields",
+    "moveTopK": "Moves a top-k sort ahead of a stage that keeps or renames its fields",
     "limitBeforeSkip": "Moves a `$limit` ahead of a `$skip`",
     "mergeLimits": "Merges adjacent `$limit` stages",
     "mergeSkips": "Merges adjacent `$skip` stages",
@@ -47,6 +47,7 @@ QUERY_OPTIMIZATIONS: Final = {
     # Joins, in `stages.joins`
     "hashJoin": "Joins by equality for many local documents at once",
     "indexJoin": "Fetches the foreign documents for those through an index",
+    "expandViews": "Joins a view through the indexes and shards of its collection",
     "plannedSubqueries": "Plans a query for each local document that has many matches",
     "uncorrelatedCache": "Runs a sub-pipeline that uses no variable once",
     "prefixCache": "Runs the stages before the first use of a variable once",

@@ -52,6 +52,9 @@ class MemoryForeign:
         self.world.foreign_runs += 1
         return pipeline.run(batches(self.docs, 3), run)
 
+    async def is_indexed(self, path: str, values: list[Any], collation: Any) -> bool:
+        return await self.index_entries(path, values, collation) is not None
+
     async def view(self) -> None:
         return None
 

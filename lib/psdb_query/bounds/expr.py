@@ -13,13 +13,11 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.documents import order
-from psdb_base.documents.values import MISSING, SCALAR_TYPES
-from psdb_base.errors import MongoError
-from psdb_base.mongodb_versions import Version
+from psdb_base.documents.values import SCALAR_TYPES
 from psdb_base.scheduling.pausing import paced
 from psdb_query.bounds.intervals import ALL, UNBOUNDED, FieldBounds, Interval, Scope, point, union
 from psdb_query.context import Env
-from psdb_query.expressions.core import Expr
+from psdb_query.filters.conditions import Comparison, Condition, Junction
 
 
 class ExprComparison(Struct, frozen=True):
@@ -44,32 +42,23 @@ class ExprComparison(Struct, frozen=True):
         return any(op != "$eq" for op, _ in paced(self.terms))
 
 
-_MIRRORED: Final = {"$eq": "$eq", "$gt": "$lt", "$gte": "$lte", "$lt": "$gt", "$lte": "$gte"}
+def comparisons(condition: Condition, env: Env) -> Iterator[ExprComparison]:
+    """Yield the comparisons that every document has to satisfy for a condition to hold."""
+    match condition:
+        case Junction(op="$and"):
+            for part in paced(condition.parts, 4):
+                for found in comparisons(part, env):
+                    yield ExprComparison(found.path, found.terms, is_whole=False)
+        case Junction():
+            yield from _of_all_branches(condition.parts, env)
+        case Comparison(is_indexable=True) if (values := condition.values(env)) is not None:
+            if condition.op != "$in":
+                yield ExprComparison(condition.path, ((condition.op, values[0]),))
+            elif None not in paced(values):  # as in MongoDB
+                yield ExprComparison(condition.path, tuple(("$eq", v) for v in paced(values)))
 
 
-def comparisons(expr: Expr, env: Env) -> Iterator[ExprComparison]:
-    """Yield the comparisons that every document has to satisfy for `$expr` to hold."""
-    name, operands = expr.operator, expr.operands
-    if name in ("$and", "$or") and len(operands) == 1:
-        yield from comparisons(operands[0], env)
-    elif name == "$and":
-        for operand in paced(operands, 4):
-            for found in comparisons(operand, env):
-                yield ExprComparison(found.path, found.terms, is_whole=False)
-    elif name == "$or":
-        yield from _of_all_branches(operands, env)
-    elif name == "$in" and expr.version >= Version.V8_3:
-        path, values = operands[0].path, _value(operands[1], env)
-        if path and type(values) is list and None not in paced(values):  # as in MongoDB
-            yield ExprComparison(path, tuple(("$eq", value) for value in paced(values)))
-    elif name in _MIRRORED:
-        left, right = operands
-        for field, other, op in ((left, right, name), (right, left, _MIRRORED[name])):
-            if field.path and (value := _value(other, env)) is not MISSING:
-                yield ExprComparison(field.path, ((op, value),))
-
-
-def _of_all_branches(branches: Sequence[Expr], env: Env) -> Iterator[ExprComparison]:
+def _of_all_branches(branches: Sequence[Condition], env: Env) -> Iterator[ExprComparison]:
     """Yield a comparison for each field that every branch of an `$or` compares."""
     by_path: dict[str, list[ExprComparison]] = {}
     for branch in paced(branches, 4):
@@ -80,19 +69,6 @@ def _of_all_branches(branches: Sequence[Expr], env: Env) -> Iterator[ExprCompari
         if len(found) == len(branches):
             terms = tuple(term for each in paced(found) for term in each.terms)
             yield ExprComparison(path, terms, all(each.is_whole for each in found))
-
-
-def _value(expr: Expr, env: Env) -> Any:
-    """Return the value that an operand has for all documents, or MISSING if there is none.
-
-    Random and slow expressions have pseudo-variables, which no environment binds.
-    """
-    if expr.paths or not expr.variables <= env.keys():
-        return MISSING
-    try:
-        return expr.evaluate({}, env)
-    except MongoError:
-        return MISSING  # the filter raises it if a document gets that far
 
 
 _NO_BOUNDS: Final = frozenset((order.RANK_ARRAY, order.RANK_UNDEFINED))

@@ -27,6 +27,7 @@ from psdb_query.bounds.intervals import (
 from psdb_query.context import Collation, Env
 from psdb_query.filters import tree
 from psdb_query.filters.branches import branches_of
+from psdb_query.filters.conditions import normal_form
 from psdb_query.filters.filter import walk
 
 
@@ -92,7 +93,7 @@ class Predicates:
             if only is not None and conjunct is not only:
                 continue
             if isinstance(conjunct, tree.ExprNode):
-                for found in comparisons(conjunct.expression, env):
+                for found in comparisons(normal_form(conjunct), env):
                     self._add(found.path, _Predicate(found, number, (), found.is_whole))
             else:
                 self._collect(conjunct, number, "", (), whole=True)

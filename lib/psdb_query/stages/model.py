@@ -138,6 +138,7 @@ class Stage:
             so the compiler enables it only if the pipeline reads the key.
         placeholders: The top-level fields that it sets to a value instead of removing them,
             because a later stage sets them again; see `psdb_query.stages.emulation.field_order`.
+        precedes_sort: Whether it precedes a sort as written, which the optimizer may have moved.
         binds_variables: Whether it may define variables for the later stages. Such a stage comes
             first, and implements `begin` instead of `run`.
     """
@@ -147,6 +148,7 @@ class Stage:
     reads_exhaustive: bool = False
     sets_metadata: bool = False
     placeholders: Mapping[str, Any] = MappingProxyType({})
+    precedes_sort: bool = False
     binds_variables: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:

@@ -65,13 +65,18 @@ class ForeignSource(Protocol):
         """
         ...
 
+    async def is_indexed(
+        self, path: str, values: list[Any], collation: Collation | None, /
+    ) -> bool:
+        """Return whether an index can bound a path to some values or, without any, to a range."""
+        ...
+
     async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None, /
     ) -> int | None:
         """Count the entries for some values in an index that starts with `path`.
 
-        None means that there is no such index. Without values, it also means that `run` is too
-        costly to call for each local document.
+        None means that there is no such index.
         """
         ...
 

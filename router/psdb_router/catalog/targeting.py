@@ -12,15 +12,14 @@ from typing import Any, Final
 from bson.regex import Regex
 
 from psdb_base.documents import order, paths
-from psdb_base.documents.values import MISSING, SCALAR_TYPES, Document, RawRegex
-from psdb_base.scheduling.pausing import paced
+from psdb_base.documents.values import MISSING, Document, RawRegex
 from psdb_base.sharding.shard_hash import hashed_key
 from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import ALL, MAX_KEY, MIN_KEY, FieldBounds
 from psdb_query.context import CompileContext, Env
-from psdb_query.expressions.core import Expr
 from psdb_query.filters import compile_filter, tree
+from psdb_query.filters.conditions import with_implied_filters
 from psdb_query.filters.normalization import fold_constants, is_known_empty
 from psdb_query.filters.shapes import parameterize_simple, simple_tree
 from psdb_query.updates.upserts import initial_document
@@ -144,7 +143,8 @@ def key_ranges(
     """Return the shard key ranges that can match a filter. Raises the filter's parse errors."""
     if not spec:
         return EVERYTHING
-    node = _with_expr_equalities(compile_filter(spec, context).tree)
+    env = {name: env[name] for name in env.keys() - {"USER_ROLES"}}  # callers pass no user
+    node = with_implied_filters(compile_filter(spec, context).tree, env)
     return _ranges_of(pattern, node, context, env)
 
 
@@ -168,31 +168,6 @@ def _without_texts(bounds: FieldBounds) -> FieldBounds:
         if type(interval.low_value) in _BY_COLLATION or type(interval.high_value) in _BY_COLLATION:
             return FieldBounds(ALL)
     return bounds
-
-
-def _with_expr_equalities(node: tree.Node) -> tree.Node:
-    """Add to each `$expr` the equalities that it implies for fields that are not arrays."""
-    if isinstance(node, (tree.And, tree.Or)):
-        return type(node)(tuple(map(_with_expr_equalities, paced(node.children))))
-    if not isinstance(node, tree.ExprNode):
-        return node
-    return tree.And((node, _implied(node.expression)))
-
-
-def _implied(expr: Expr) -> tree.Node:
-    if expr.is_constant:
-        return tree.Always(expr.value is not False)
-    if expr.operator in ("$and", "$or") and expr.operands:
-        combined = tree.And if expr.operator == "$and" else tree.Or
-        return combined(tuple(map(_implied, paced(expr.operands))))
-    if expr.operator in ("$eq", "$in") and len(expr.operands) == 2:
-        field, constant = expr.operands
-        if expr.operator == "$eq" and field.is_constant:
-            field, constant = constant, field
-        values = [constant.value] if expr.operator == "$eq" else constant.value
-        if field.path and type(values) is list and SCALAR_TYPES.issuperset(map(type, values)):
-            return tree.In(field.path, tuple(values))
-    return tree.Always(value=True)
 
 
 def _product(pattern: KeyPattern, fields: list[FieldBounds]) -> list[Range]:

@@ -20,6 +20,7 @@ from psdb_query import columnar
 from psdb_query.collation.spec import Collation as Compiled
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.dependencies import SEARCH_META
+from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.pipeline_split import SplitPipeline, merge_streams, split_pipeline
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
@@ -157,10 +158,14 @@ class RouterForeign:
     async def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:
         """Run a pipeline on the collection, split like any other.
 
-        A view or a collection of another engine receives only a leading `$match` without variables.
+        If that is impossible, as on another engine, only a leading `$match` without variables is
+        sent.
         """
         if await self._may_split(pipeline):
             batches = _run_split(self._ports, await self._command(pipeline, run.env), pipeline, run)
+        elif (expanded := await self._expanded(pipeline)) is not None:
+            stored = self._ports.foreign(self._db, expanded.context.collection or "")
+            batches = stored.run(expanded, run)
         else:
             match = pipeline.match
             spec = {} if match is None or match.filter.dependencies.names else match.spec
@@ -172,7 +177,29 @@ class RouterForeign:
         views, ns = self._ports.views, (self._db, self._name)
         if ns not in views:
             views[ns] = None if await self._is_collection() else await self._compile_view()
+        if (view := views[ns]) is not None and (grants := self._ports.op.grants) is not None:
+            grants.imply_view_sources(*ns, view.context.collection or "", list(view.spec))
         return views[ns]
+
+    async def _expanded(self, pipeline: Pipeline) -> Pipeline | None:
+        """Return a sub-pipeline on a view as one on its collection, if the router can run that."""
+        view, context = await self.view(), pipeline.context
+        if view is None or not pipeline.stages or pipeline.source_stage or view.source_stage:
+            return None
+        if view.foreign or view.dependencies.calls_scripts:
+            return None  # the view's shard may be able to run all of it
+        if view.context.expressions.collation != context.expressions.collation:
+            return None  # `read_all` reports the conflict
+        if not context.expressions.uses("expandViews"):
+            return None
+        return compile_pipeline(
+            [*view.spec, *pipeline.spec],
+            context.expressions,
+            database=self._db,
+            collection=view.context.collection,
+            place=context.place,
+            depth=context.depth,
+        )
 
     async def _compile_view(self) -> Pipeline | None:
         ports, ns = self._ports, (self._db, self._name)
@@ -222,7 +249,7 @@ class RouterForeign:
             options["collation"] = {"locale": "simple"}
         return options
 
-    async def _is_indexed(self, path: str, values: list[Any], collation: Collation | None) -> bool:
+    async def is_indexed(self, path: str, values: list[Any], collation: Collation | None) -> bool:
         specs = await self._ports.indexes.of(self._db, self._name)
         return any(may_serve(spec, path, values, collation) for spec in specs)
 
@@ -230,7 +257,7 @@ class RouterForeign:
         self, path: str, values: list[Any], context: CompileContext, run: Run
     ) -> Batch | None:
         """Fetch documents by equality on the shards; return None if no index supports that."""
-        if await self._is_indexed(path, values, context.collation) and context.uses("indexJoin"):
+        if await self.is_indexed(path, values, context.collation) and context.uses("indexJoin"):
             batches = read_all(
                 self._ports, self._db, self._name, equals_any(path, values), run.work
             )
@@ -243,7 +270,7 @@ class RouterForeign:
         """Count the matches of some values in a collection, if an index supports that."""
         if not values or not await self._is_collection():
             return None
-        if not await self._is_indexed(path, values, collation):
+        if not await self.is_indexed(path, values, collation):
             return None
         body: Document = {
             "aggregate": self._name,

@@ -282,6 +282,9 @@ class Foreign:
             (each for each in indexes if may_serve(each.spec, path, values, collation)), None
         )
 
+    async def is_indexed(self, path: str, values: list[Any], collation: Collation | None) -> bool:
+        return self.index_for(path, values, collation) is not None
+
     def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:
         """Run a compiled pipeline over the collection or view."""
         ports = self._ports

@@ -7,18 +7,22 @@ from typing import Any, Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.mongodb_versions import LATEST, Version
-from psdb_query.context import DEFAULT_CONTEXT, Collation, CompileContext
-from psdb_query.expressions.logic.boolean import TOTAL_OPERATORS
-from psdb_query.filters import Filter, compile_filter
+from psdb_base.scheduling.pausing import PAUSE_STEPS, TooLongError
+from psdb_query import steps
+from psdb_query.context import Collation, CompileContext
+from psdb_query.filters import Filter, compile_filter, tree
+from psdb_query.filters.conditions import only_compares
+from psdb_query.filters.filter import walk
 
 _VALUES_MAX: Final = 256
 
 
 def context_of(collation: Collation | None, version: Version = LATEST) -> CompileContext:
-    """Return the context for the parts of a statement that need no variables or scripts."""
-    if collation is None and version is LATEST:
-        return DEFAULT_CONTEXT
-    return CompileContext(collation, version=version)
+    """Return the context for the parts of a statement that need no variables or scripts.
+
+    Constant folding hides operators, so it accepts only those that every client may use.
+    """
+    return CompileContext(collation, api_strict=True, version=version, syntax=version)
 
 
 def cheap_filter(
@@ -28,34 +32,31 @@ def cheap_filter(
     if not _is_short(spec):
         return None
     try:
-        compiled = compile_filter(spec, context_of(collation, version))
-    except MongoError as error:
+        with steps.limited(PAUSE_STEPS):
+            compiled = compile_filter(spec, context_of(collation, version))
+    except (MongoError, TooLongError) as error:
         without_traceback(error)
+        return None
+    if compiled.has_expression and not all(
+        only_compares(node.expression)
+        for node in walk(compiled.tree)
+        if type(node) is tree.ExprNode
+    ):
         return None
     return None if compiled.is_costly or compiled.near or compiled.text else compiled
 
 
 def _is_short(spec: Document) -> bool:
-    """Return whether a filter has few values, and any `$expr` only compares them to fields."""
+    """Return whether a filter has few values."""
     level: list[Any] = [spec]
-    expressions: list[Any] = []
     left = _VALUES_MAX
     while level:
         if (left := left - sum(map(len, level))) < 0:
             return False
-        expressions += [each["$expr"] for each in level if type(each) is dict and "$expr" in each]
         level = [
             value
             for each in level
             for value in (each.values() if type(each) is dict else each)
             if type(value) in (dict, list)
         ]
-    return _only_compares(expressions)
-
-
-def _only_compares(expression: Any) -> bool:
-    if type(expression) is dict:
-        return TOTAL_OPERATORS.issuperset(expression) and _only_compares([*expression.values()])
-    if type(expression) is list:
-        return all(map(_only_compares, expression))
-    return not (type(expression) is str and expression.startswith("$$"))
+    return True

@@ -10,6 +10,7 @@ import zlib
 from typing import Any, TypeAlias
 
 from psdb_query.filters import tree
+from psdb_query.filters.conditions import normal_form
 from psdb_query.projection import Projection
 from psdb_query.sorting import Sorter
 from psdb_shardsvr.planning.query import Query
@@ -38,6 +39,8 @@ def filter_shape(node: tree.Node) -> Shape:
     if type(node) is tree.Compare:
         return ("Compare", node.path, node.op)
     kind = type(node).__name__
+    if isinstance(node, tree.ExprNode):
+        return (kind, "", normal_form(node).shape)
     if isinstance(node, tree.And):
         return (kind, "", *sorted(map(filter_shape, node.children)))
     if isinstance(node, (tree.Nor, tree.Or, tree.ElemMatchValue)):

@@ -57,6 +57,17 @@ def test_a_view_reads_sources_that_its_user_cannot(guarded, company):
         assert code_of(intern.hr.people.aggregate, [{"$lookup": BY_TEAM}]) == 13
 
 
+@pytest.mark.workload
+@pytest.mark.parametrize("view", ["people", "joined"])
+def test_a_join_uses_the_indexes_behind_a_view(guarded, company, view):
+    join = {"from": view, "localField": "_id", "foreignField": "_id", "as": "p"}
+    with logged_in(guarded, "intern") as intern:
+        for more in ({}, {"pipeline": [{"$limit": 1}]}):
+            rows = intern.hr.bare.aggregate([{"$lookup": join | more}], batchSize=0).to_list()
+            assert sorted(each["_id"] for row in rows for each in row["p"]) == list(range(8))
+            assert not any("salary" in row["p"][0] for row in rows)
+
+
 def test_a_filter_cannot_probe_a_field_that_a_view_removes(guarded, company):
     with logged_in(guarded, "intern") as intern:
         assert intern.hr.bare.count_documents({"items.0.sku": "a"}) == 0

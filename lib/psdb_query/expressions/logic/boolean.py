@@ -24,26 +24,6 @@ from psdb_query.expressions.core import (
 
 _LOOKUP_VALUES_MIN: Final = 8
 """Fewer comparisons are faster than a lookup, because they are vectorized."""
-TOTAL_OPERATORS: Final = frozenset(
-    ("$and", "$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$not", "$or")
-)
-"""The operators that accept any values."""
-
-
-def conjuncts_of(spec: Any) -> list[Any]:
-    """Split the specification of an expression into its conjuncts, flattening nested `$and`s."""
-    if type(spec) is dict and len(spec) == 1 and type(spec.get("$and")) is list:
-        return [conjunct for part in paced(spec["$and"]) for conjunct in conjuncts_of(part)]
-    return [spec]
-
-
-def only_compares(expr: Expr) -> bool:
-    """Return whether an expression only compares fields and constants, and so cannot fail."""
-    if expr.operator in TOTAL_OPERATORS or (
-        expr.operator == "$in" and type(expr.operands[1].value) is list
-    ):
-        return all(map(only_compares, paced(expr.operands)))
-    return expr.is_constant or expr.path is not None
 
 
 def _as_lookup(branches: Sequence[Expr], ctx: CompileContext) -> Expr | None:

@@ -22,9 +22,10 @@ from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.foreign import parse_from
 from psdb_query.stages.joins.hash_join import HashTable
 from psdb_query.stages.joins.lookup_plans import LOOKUP_VALUES
+from psdb_query.stages.joins.views import ExpandedView, open_foreign
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, ForeignSource
 from psdb_query.stages.streaming.match import make_match
 from psdb_query.stages.streaming.unwind import set_at
 
@@ -69,7 +70,11 @@ class GraphLookupStage(Stage):
         return True
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
-        graph = _Graph(self, run)
+        foreign = await open_foreign(run, self.context, self.database, self.collection)
+        if isinstance(foreign, ExpandedView) and foreign.stored_path("_id") != "_id":
+            # Without `_id`, a document that two lookups return would be visited twice.
+            foreign = run.ports.foreign(self.database, self.collection)
+        graph = _Graph(self, run, foreign)
         async for batch in source:
             result: Batch = []
             start = size = 0
@@ -99,11 +104,11 @@ class _Graph:
     If there is no index and the table would exceed the memory limit, each level needs a scan.
     """
 
-    def __init__(self, stage: GraphLookupStage, run: Run) -> None:
+    def __init__(self, stage: GraphLookupStage, run: Run, foreign: ForeignSource) -> None:
         self.stage = stage
         self.run = run
         self.collation = stage.context.expressions.collation
-        self.foreign = run.ports.foreign(stage.database, stage.collection)
+        self.foreign = foreign
         self.cache: dict[Any, Batch] = {}
         self.cache_bytes = 0
         self.table: HashTable | None = None

@@ -35,8 +35,8 @@ from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
 from psdb_query.dependencies import Dependencies
-from psdb_query.expressions.core import Expr, compile_expression
-from psdb_query.expressions.logic.boolean import conjuncts_of
+from psdb_query.expressions.core import Expr
+from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.joins.hash_join import (
     HashTable,
@@ -45,9 +45,10 @@ from psdb_query.stages.joins.hash_join import (
     single_values,
 )
 from psdb_query.stages.joins.subqueries import equals_any, has_many_matches, restricted
+from psdb_query.stages.joins.views import ExpandedView, open_foreign
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.ports import Batch
+from psdb_query.stages.ports import Batch, ForeignSource
 
 LOOKUP_VALUES: Final = 8192
 """The most values in one index lookup, which is planned without pause points."""
@@ -55,6 +56,8 @@ _CACHE_BYTES: Final = 8 * 1024 * 1024
 """The limit on the results of index lookups that are kept for later local documents."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
+_FEW_DOCUMENTS: Final = 3
+"""For this many local documents, even routed subqueries cost less than reading a collection."""
 _SUBQUERY_WORK: Final = 32
 """Planning a subquery counts as this many documents toward a yield."""
 
@@ -77,11 +80,13 @@ class Join:
 
     Attributes:
         block_documents: The preferred minimum number of documents per call of `matches`.
+        foreign: The joined collection or view, if there is one. `plan_join` opens it.
         builds_results: Whether each call reads or computes its results, and so should be small.
     """
 
     block_documents = 1
     builds_results = True
+    foreign: ForeignSource
 
     def __init__(self, stage: JoinStage, run: Run) -> None:
         local, self._path = stage.equality or ("", "")
@@ -94,8 +99,6 @@ class Join:
         self._run = replace(
             run, scripted=run.scripted and self._pipeline.dependencies.calls_scripts
         )
-        if stage.collection:
-            self._foreign = run.ports.foreign(stage.database, stage.collection)
         self._results: dict[bytes, Batch] = {}
         self._results_bytes = 0
 
@@ -119,7 +122,7 @@ class Join:
         run = replace(self._run, env=env)
         if not self._stage.collection:
             return pipeline.run(empty(), run)
-        return self._foreign.run(pipeline, run)
+        return self.foreign.run(pipeline, run)
 
     async def _subquery(self, env: Env, path: str, values: list[Any]) -> Batch:
         """Run the sub-pipeline as a query. With a `path`, it gets the documents with the values."""
@@ -159,10 +162,17 @@ class RandomViewJoin(Join):
 
 
 async def plan_join(stage: JoinStage, run: Run) -> Join:
-    if stage.collection:
-        view = await run.ports.foreign(stage.database, stage.collection).view()
-        if view is not None and view.dependencies.is_random:
-            return RandomViewJoin(stage, run)
+    if not stage.collection:
+        return _algorithm(stage, run)
+    foreign = await open_foreign(run, stage.context, stage.database, stage.collection)
+    view = await foreign.view()
+    is_random = view is not None and view.dependencies.is_random
+    join = RandomViewJoin(stage, run) if is_random else _algorithm(stage, run)
+    join.foreign = foreign
+    return join
+
+
+def _algorithm(stage: JoinStage, run: Run) -> Join:
     pipeline, uses = stage.pipeline, stage.context.expressions.uses
     is_search = pipeline is not None and pipeline.is_search
     if pipeline is not None and stage.equality is None:
@@ -224,7 +234,10 @@ class EqualityJoin(Join):
         pairs = (
             zip(paced(keys), own, strict=True) for keys, own in zip(wanted, values, strict=True)
         )
-        if await self._fetch(chain.from_iterable(pairs)):
+        if isinstance(self.foreign, ExpandedView) and any(len(keys) > 1 for keys in wanted):
+            if (matching := await self._fetch_together(chain.from_iterable(pairs))) is not None:
+                return [matching.find(keys) for keys in wanted]
+        elif await self._fetch(chain.from_iterable(pairs)):
             return [self._cached_matches(*each) for each in zip(values, wanted, strict=True)]
         if self._mode == "hash":
             self._table = self._table or await self._scan(None, self._run.memory_bytes)
@@ -245,7 +258,7 @@ class EqualityJoin(Join):
         for start in range(0, len(missing), LOOKUP_VALUES):
             keys = missing[start : start + LOOKUP_VALUES]
             values = list(map(wanted.__getitem__, keys))
-            found = await self._foreign.lookup(self._path, values, self._context, self._run)
+            found = await self.foreign.lookup(self._path, values, self._context, self._run)
             if found is None:
                 self._mode, self.builds_results = "hash", False
                 return False
@@ -256,6 +269,20 @@ class EqualityJoin(Join):
                     fetched[key].append(found[at])
             self._cache |= fetched
         return True
+
+    async def _fetch_together(self, pairs: Iterable[tuple[Any, Any]]) -> HashTable | None:
+        """Fetch matches in one query: a view has its own order, and its `_id` may repeat."""
+        if self._mode != "index":
+            return None
+        values, found = list(dict(pairs).values()), None
+        if len(values) <= LOOKUP_VALUES:
+            found = await self.foreign.lookup(self._path, values, self._context, self._run)
+        if found is None:
+            self._mode, self.builds_results = "hash", False
+            return None
+        return await HashTable(self._path, self._collation).load(
+            rechunk(found), self._run, None, inf
+        )
 
     def _cached_matches(self, values: list[Any], keys: list[Any]) -> Batch:
         """Return the cached matches of one document's values, in ascending order of value."""
@@ -289,7 +316,7 @@ class EqualityPipelineJoin(EqualityJoin):
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         values = [local_values(doc, self._parts) for doc in batch]
-        if await has_many_matches(self._foreign, self._pipeline, self._path, values):
+        if await has_many_matches(self.foreign, self._pipeline, self._path, values):
             return await Join.matches(self, batch, envs)
         found = await self._matches_of(values)
         self.builds_results = self.block_documents == 1
@@ -352,9 +379,9 @@ class CorrelatedJoin(Join):
     def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
         super().__init__(stage, run)
         self._at = at
-        match = self._pipeline.match if stage.collection else None
-        self._match: Document = {} if match is None else match.spec
-        self._index_keys = find_equalities(self._match, stage)
+        self._conditions = _correlated(self._pipeline, stage) if stage.collection else []
+        self._index_keys = _equalities(self._conditions, "$eq", self._collation)
+        self._documents = 0
         self._cache: _CachedInput | None = None
         # Cached documents have neither an index nor metadata.
         self._may_cache = not (
@@ -367,11 +394,12 @@ class CorrelatedJoin(Join):
             if (found := await self._by_index(self._index_keys[0], bound_envs)) is not None:
                 return found
             del self._index_keys[0]
-        if self._may_cache:
+        self._documents += len(batch)
+        if self._may_cache and await self._prefers_subqueries(bound_envs[0]):
+            self._may_cache = self._documents <= _FEW_DOCUMENTS  # more documents may still follow
+        elif self._may_cache:
             self._may_cache = False
-            if not await self._has_indexed_range(bound_envs[0]) and self._context.uses(
-                "prefixCache"
-            ):
+            if self._context.uses("prefixCache"):
                 self._cache = await self._read_uncorrelated(envs[0])
         if self._cache is not None:
             return [await self._cache.join(self._run, env) for env in bound_envs]
@@ -384,25 +412,28 @@ class CorrelatedJoin(Join):
         documents = await collect(source, self._run.memory_bytes)
         if documents is None:
             return None
-        match = spec[self._at].get("$match")
-        keys = find_equalities(match, stage) or find_equalities(match, stage, "$in")
+        rest = compile_slice(stage, spec[self._at :])
+        conditions = _correlated(rest, stage)
+        keys = [k for op in ("$eq", "$in") for k in _equalities(conditions, op, self._collation)]
         key = keys[0] if keys and self._context.uses("hashJoin") else None
-        return _CachedInput(documents, key, compile_slice(stage, spec[self._at :]), self._run.env)
+        return _CachedInput(documents, key, rest, self._run.env)
 
-    async def _has_indexed_range(self, env: Env) -> bool:
-        """Return whether an index bounds a comparison with a variable in the leading `$match`."""
-        ctx = self._stage.context.expressions.binding(*self._stage.let)
-        ranges = [
-            each.path
-            for conjunct in _expr_conjuncts(self._match)
-            if (expr := compile_expression(conjunct, ctx)).variables & self._stage.let.keys()
-            for each in comparisons(expr, env)
-            if each.has_range
-        ]
-        for path in ranges:
-            if await self._foreign.index_entries(path, [], self._collation) is not None:
+    async def _prefers_subqueries(self, env: Env) -> bool:
+        """Return whether an indexed query for each document costs less than one full read."""
+        are_few = self._documents <= _FEW_DOCUMENTS
+        for condition in self._conditions:
+            is_hashable = isinstance(condition, Comparison) and condition.op in ("$eq", "$in")
+            is_cheap = are_few or (self.foreign.query_cost == 1 and not is_hashable)
+            if is_cheap and await self._is_indexed(condition, env):
                 return True
         return False
+
+    async def _is_indexed(self, condition: Condition, env: Env) -> bool:
+        if isinstance(condition, Junction):
+            parts = [await self._is_indexed(part, env) for part in paced(condition.parts, 8)]
+            return any(parts) if condition.op == "$and" else all(parts)
+        found = next(comparisons(condition, env), None)
+        return found is not None and await self.foreign.is_indexed(found.path, [], self._collation)
 
     async def _by_index(self, key: EqualityKey, envs: list[Env]) -> list[Batch] | None:
         """Join through an index on the key's foreign path. Return None if there is none."""
@@ -410,7 +441,7 @@ class CorrelatedJoin(Join):
         assert path is not None
         if "." in path and any(type(value) is list for value in values):
             return None
-        foreign, pipeline = self._foreign, self._pipeline
+        foreign, pipeline = self.foreign, self._pipeline
         if await has_many_matches(foreign, pipeline, path, [[value] for value in values]):
             return [
                 await self._subquery(env, path, [value])
@@ -475,38 +506,16 @@ class EqualityKey:
         return None if value is MISSING else value
 
 
-def find_equalities(match: Any, stage: JoinStage, operator: str = "$eq") -> list[EqualityKey]:
-    """Return the `$eq` or `$in` conjuncts of a filter that can serve as a join key."""
-    found, is_list = [], operator == "$in"
-    ctx = stage.context.expressions.binding(*stage.let)
-    for conjunct in _expr_conjuncts(match):
-        operands = conjunct.get(operator) if type(conjunct) is dict else None
-        if type(operands) is not list or len(operands) != 2:
-            continue
-        for first, second in (operands,) if is_list else (operands, operands[::-1]):
-            if not _is_path(first):
-                continue
-            local = compile_expression(second, ctx)
-            needs = Dependencies(local.variables)
-            if not local.paths and needs.reads_any(stage.let) and not needs.is_volatile:
-                foreign = compile_expression(first, ctx)
-                found.append(EqualityKey(foreign, local, ctx.collation, is_list=is_list))
-    return found
+def _correlated(pipeline: Pipeline, stage: JoinStage) -> list[Condition]:
+    """Return the conjuncts of a leading `$match` that read a variable of the join."""
+    required = required_conditions(pipeline.match.filter.tree) if pipeline.match else ()
+    return [each for each in required if not each.node.expression.variables.isdisjoint(stage.let)]
 
 
-def _is_path(spec: Any) -> bool:
-    return type(spec) is str and spec.startswith("$") and not spec.startswith("$$")
-
-
-def _expr_conjuncts(match: Any) -> list[Any]:
-    """Return the conjuncts of a filter's `$expr` conditions, flattening nested `$and`s."""
-    if type(match) is not dict:
-        return []
-    found: list[Any] = []
-    for name, value in match.items():
-        if name == "$and" and type(value) is list:
-            for part in value:
-                found += _expr_conjuncts(part)
-        elif name == "$expr":
-            found += conjuncts_of(value)
-    return found
+def _equalities(conditions: list[Condition], op: str, collation: Any) -> list[EqualityKey]:
+    """Return the join keys among some conditions, for `$eq` or `$in`."""
+    return [
+        EqualityKey(each.field, each.operand, collation, is_list=op == "$in")
+        for each in conditions
+        if isinstance(each, Comparison) and each.op == op
+    ]

@@ -16,6 +16,7 @@ from psdb_query.bounds.index import Predicates, conjuncts
 from psdb_query.bounds.intervals import UNBOUNDED, FieldBounds, looseness
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import tree
+from psdb_query.filters.conditions import Junction, required_conditions
 from psdb_query.sorting import Sorter
 from psdb_shardsvr.planning import nodes
 from psdb_shardsvr.planning.access_paths import wildcard
@@ -210,8 +211,7 @@ def or_candidates(
 ) -> list[Candidate]:
     """Return the plans that scan an index for each `$or` branch; none if a branch has no index."""
     indexes = list(usable_indexes(query)) if hinted is None else [hinted]
-    for number, conjunct in enumerate(paced(predicates.conjuncts)):
-        branches = _alternatives(conjunct)
+    for number, conjunct, branches in _disjunctions(predicates):
         if not 0 < len(branches) <= OR_BRANCHES_MAX:
             continue
         rest = [
@@ -240,6 +240,17 @@ def _preferred_indexes(sort: Sorter | None, accesses: list[Access]) -> list[Inde
     best, *others = accesses
     ordered = [each for each in others if sort is not None and _ordered_scans(sort, each)]
     return list(dict.fromkeys(access.index for access in (best, *ordered)))
+
+
+@pausable
+def _disjunctions(predicates: Predicates) -> Iterator[tuple[int, tree.Node, Sequence[tree.Node]]]:
+    """Yield the position of each conjunct, the conjunct, and branches of which it requires one."""
+    for number, conjunct in enumerate(paced(predicates.conjuncts)):
+        yield number, conjunct, _alternatives(conjunct)
+        for condition in required_conditions(conjunct):
+            # Alternatives for one path are the bounds of a single scan.
+            if isinstance(condition, Junction) and len(condition.node.expression.paths) > 1:
+                yield number, conjunct, [part.node for part in condition.parts]
 
 
 def _alternatives(node: tree.Node) -> Sequence[tree.Node]:

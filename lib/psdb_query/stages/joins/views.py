@@ -1,0 +1,108 @@
+"""Joins into views, through the indexes of the underlying collection.
+
+A view has no indexes. But if the optimizer moves a filter on the join path ahead of all the view's
+stages, an index of its collection serves that filter, and the stages run only on the matches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any, Final
+
+from bson.objectid import ObjectId
+from msgspec.structs import replace
+
+from psdb_base.documents.values import SCALAR_TYPES
+from psdb_query.context import Collation, CompileContext
+from psdb_query.filters import tree
+from psdb_query.filters.filter import conjuncts
+from psdb_query.stages.joins.subqueries import restricted
+from psdb_query.stages.model import Run, StageContext, collect
+from psdb_query.stages.pipeline import Pipeline
+from psdb_query.stages.ports import Batch, ForeignSource
+
+_PROBE: Final = ObjectId(bytes(12))
+"""A constant that is recognized by its identity after the optimizer has moved its condition."""
+_COSTLY_LOOKUPS_MAX: Final = 2
+"""Each query of a view with joins may scan their collections, so it is soon read whole instead."""
+
+
+async def open_foreign(run: Run, context: StageContext, db: str, name: str) -> ForeignSource:
+    """Open a collection or view for one execution of a join."""
+    source = run.ports.foreign(db, name)
+    view = await source.view()
+    if view is None or view.dependencies.is_volatile or view.needs_index:
+        return source
+    if not context.expressions.uses("expandViews"):
+        return source
+    return ExpandedView(source, view, run.ports.foreign(db, view.context.collection), context)
+
+
+class ExpandedView:
+    """The `ForeignSource` of a view, with the indexes of its collection."""
+
+    def __init__(
+        self, source: ForeignSource, view: Pipeline, stored: ForeignSource, context: StageContext
+    ) -> None:
+        self._source = source
+        self._view = view
+        self._stored = stored
+        self._context = replace(context, place="$lookup", depth=context.depth + 1)
+        self._lookups = 0
+        self.query_cost = source.query_cost
+
+    def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:
+        return self._source.run(pipeline, run)
+
+    async def view(self) -> Pipeline:
+        return self._view
+
+    def stored_path(self, path: str) -> str | None:
+        """Return the path in the collection to which a filter on a path of the view moves."""
+        known: dict[str, str | None] = self._view.derived.setdefault("stored paths", {})
+        if path not in known:
+            context = self._view.context
+            match = context.compile(
+                [*self._view.spec, {"$match": {path: _PROBE}}],
+                context.expressions,
+                database=context.database,
+                collection=context.collection,
+                place=context.place,
+            ).match
+            nodes = conjuncts(match.filter.tree) if match else ()
+            moved = (n.path for n in nodes if type(n) is tree.Compare and n.value is _PROBE)
+            known[path] = next(moved, None)
+        return known[path]
+
+    async def _indexed_path(self, path: str, values: list[Any]) -> str | None:
+        if any(stage.name in ("$group", "$setWindowFields") for stage in self._view.stages):
+            if not values or not SCALAR_TYPES.issuperset(map(type, values)):
+                return None  # only comparisons with scalars pass these stages
+        await self._source.view()  # it grants a later `getMore` access to the collection
+        return self.stored_path(path)
+
+    async def is_indexed(
+        self, path: str, values: list[Any], collation: Collation | None, /
+    ) -> bool:
+        if self._view.foreign and (not values or self._lookups >= _COSTLY_LOOKUPS_MAX):
+            return False
+        stored = await self._indexed_path(path, values)
+        return stored is not None and await self._stored.is_indexed(stored, values, collation)
+
+    async def index_entries(
+        self, path: str, values: list[Any], collation: Collation | None, /
+    ) -> int | None:
+        if self._view.foreign or (stored := await self._indexed_path(path, values)) is None:
+            return None
+        return await self._stored.index_entries(stored, values, collation)
+
+    async def lookup(
+        self, path: str, values: list[Any], context: CompileContext, run: Any
+    ) -> Batch | None:
+        if not (
+            await self.is_indexed(path, values, context.collation) and context.uses("indexJoin")
+        ):
+            return await self._source.lookup(path, values, context, run)
+        self._lookups += 1
+        query = restricted(Pipeline((), (), None, self._context), path, values)
+        return await collect(self.run(query, run))
