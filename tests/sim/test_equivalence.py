@@ -8,6 +8,7 @@ import pytest
 
 from parity import itself, topologies
 from parity.reads import tester
+from parity.reads.scenarios import Scenario
 from parity.topology_commands import COMMANDS
 from psdb_router.commands.routes import ROUTES
 from support.sources import ROOT
@@ -50,3 +51,11 @@ def test_reads_can_be_compared_with_a_checkout():
     assert tester.compare_with_release(1, ROOT, totals)[1] == []
     assert totals["documents"] == totals["documents before"] > 0
     assert totals["bytes"] > 0
+
+
+@pytest.mark.workload
+@pytest.mark.timeout(300)
+def test_no_spelling_scans_a_large_collection():
+    scenarios = enumerate(map(Scenario, range(1000)))
+    seed = next(seed for seed, each in scenarios if each.is_large and not each.moves)
+    assert tester.compare(seed, Counter())[1] == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import cycle
 
 import bson
@@ -15,7 +16,22 @@ class MovingSender:
     def __init__(self, deployment, moves, counts):
         self._send, self._loop = scripts.sender(deployment), deployment.loop
         self._mover, self._moves = deployment.client("mover"), cycle(moves)
-        self._counts, self._moving = counts, None
+        self._counts, self._moving, self._deployment = counts, None, deployment
+
+    def restart(self):
+        """Restart the members, so that the next reads find no cached data."""
+        self("admin", {"ping": 1})
+        for (node,) in self._deployment.groups.values():
+            self._counts.update(node.member.optimizations.uses())
+            self._loop.run_until_complete(self._restart(node))
+        self._send = scripts.sender(self._deployment)
+
+    async def _restart(self, node):
+        await node.stop()
+        await node.start()
+        client = self._deployment.client("admin", node)
+        while not (await client.command("admin", {"hello": 1}))["isWritablePrimary"]:
+            await asyncio.sleep(0.05)
 
     def __call__(self, database, command):
         is_read = next(iter(command)) in (*scripts.READS, "getMore")

@@ -6,7 +6,9 @@ unspecified is stored in the field `UNORDERED`, which the comparison sorts.
 
 from __future__ import annotations
 
-from bson import Regex
+from datetime import UTC, datetime
+
+from bson import Binary, DBRef, Decimal128, Int64, ObjectId, Regex
 
 from parity.generators.grammar import Repeat, Weighted
 
@@ -26,6 +28,16 @@ VALUES = {
     "v": (SMALL, STRINGS, None, [1, "a"], {"$gt": 0}, {"$ne": None}, Regex("^a"), "$$x"),
 }
 """The values of each field. There are few, so that indexes have runs of equal keys."""
+_TYPED = (
+    ObjectId(bytes(12)), datetime(2024, 1, 1, tzinfo=UTC), Binary(bytes(16), 4), b"\0\xff",
+    Decimal128("2.50"), Int64(2**40), "Grüße, 世界\n",
+)  # fmt: skip
+TYPED_VALUES = {
+    "d": _TYPED,
+    "z?": (DBRef("c", 1), [Repeat({"x": _TYPED}, 1, 3)], [0.25, -1e-9, float("nan")]),
+    "loc?": [SMALL, SMALL],
+}
+"""Further fields, with the types that applications store."""
 SCALAR_PATHS = ("k", "t", "t", "s", "s", "n", "o.x", "_id")
 OTHER_PATHS = ("a", "a.0", "a.0", "r.x", "r.0.x", "v")
 RANGES = ("$gt", "$gte", "$lt", "$lte")
@@ -341,6 +353,9 @@ class Query:
         ordered: Whether the order of its results is specified.
     """
 
+    spellings = ()
+    """The ways in which it respells the previous query, if it does."""
+
     def __init__(self, source, sizes, scalars, favorite):
         self.favorite = favorite
         self.source, self.sizes, self.scalars, self.paths = source, sizes, scalars, []
@@ -387,3 +402,41 @@ class Query:
 
     def _distinct(self, built):
         return {"query": (built.filter(), {}), "key": built.path()}
+
+
+class SelectiveQuery(Query):
+    """A read of a few documents by `_id`, which no spelling should turn into a scan."""
+
+    def __init__(self, source, sizes):
+        self.name, self.paths, self.ordered = source.expand(tuple(sizes)), [], False
+        few = {"_id": (SMALL, {"$in": [Repeat(SMALL, 1, 9)]}, {("$lt", "$lte"): SMALL})}
+        filtered = [{"$match": (few, few, {"$or": [few, few]})}]
+        page = [{"$sort": {"_id": (1, -1)}}, {"$limit": (1, 5)}]
+        same = {"$match": {"$expr": {"$eq": ["$_id", "$$x"]}}}
+        by = (
+            {"localField": ("k", "r.x"), "foreignField": "_id"},
+            {"let": {"x": "$k"}, "pipeline": [same]},
+        )
+        join = {"$lookup": {"from": tuple(sizes), "...": by, "as": UNORDERED}}
+        stages = source.expand((filtered, filtered, page)) + source.expand(([], [join]))
+        self.command = {"aggregate": self.name, "pipeline": stages, "cursor": {}}
+
+
+class HeavyQuery(Query):
+    """A read with a small result, whose intermediate documents may exceed 16 MiB."""
+
+    def __init__(self, source, name, heavy):
+        self.name, self.paths, self.ordered = name, [], False
+        join = {
+            "from": heavy,
+            "localField": ("k", "t"),
+            "foreignField": ("_id", "t", "t"),
+            "as": "j",
+        }
+        stages = [
+            {"$lookup": join},
+            {"$group": {"_id": (None, None, "$t"), "e": {("$push", "$addToSet"): "$$ROOT"}}},
+            Repeat({"$sort": {"_id": 1}}, 0, 1),
+            {"$project": {UNORDERED: "$e._id"}},
+        ]
+        self.command = {"aggregate": name, "pipeline": source.expand(stages), "cursor": {}}

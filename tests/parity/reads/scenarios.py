@@ -10,20 +10,25 @@ from parity.reads.queries import (
     OTHER_DATABASE,
     SCALAR_PATHS,
     STAGES,
+    TYPED_VALUES,
     VALUES,
+    HeavyQuery,
     Pipeline,
     Query,
+    SelectiveQuery,
 )
 from parity.reads.scripts import DATABASE
+from parity.reads.spellings import Speller
 
 SIMPLE = {"locale": "simple"}
-ROUNDS, QUERIES = 8, 25
+ROUNDS, QUERIES = 6, 25
 """A round replaces the indexes and runs its queries."""
 _OF_VIEW_SOURCES = {"locale": "en", "strength": 2}
 LEADING = (Pipeline.match, Pipeline.group, Pipeline.group_ends)
 """The first stages whose plans depend most on the indexes."""
 LARGE = 1100
 """Beyond a shard's first batch, and the sizes from which plans use columns."""
+HEAVY_BYTES = 800_000
 
 
 class Scenario:
@@ -31,13 +36,15 @@ class Scenario:
 
     Attributes:
         plain: The script for a reference, which has no shards and no secondary indexes.
-        placed: The script with the same queries for the subject.
+        placed: The script with the same queries for the subject, each also in another spelling.
         descriptions: The placement and the indexes at each query.
+        restart_at: The number of reads after which the subject's members restart, or None.
         moves: The `moveRange` commands to repeat in turn while the subject reads.
     """
 
     def __init__(self, seed):
         self._source = source = Source({}, f"reads {seed}")
+        self._variation = Source({}, f"variations {seed}")
         self.sharded, self.is_large = source.chance(0.7), source.chance(0.08)
         self.plain, self.placed, self.queries, self.descriptions = [], [], [], []
         self._sizes = source.expand({"c": (6, 12, 24), "f": LARGE if self.is_large else (4, 8, 16)})
@@ -53,6 +60,12 @@ class Scenario:
             self._create(name, own, is_view=has_views and source.chance(0.6))
         for _ in range(1 if self.is_large else ROUNDS):
             self._add_round()
+        variation = self._variation
+        for _ in range(30 if self.is_large else 3):
+            self._add_query(SelectiveQuery(variation, self._sizes), {})
+        if variation.chance(0.1):
+            self._add_heavy_round()
+        self.restart_at = variation.random.randrange(QUERIES) if variation.chance(0.3) else None
 
     def is_caseless(self, query):
         return query.command.get("collation", self._collations[query.name]) == CASELESS
@@ -70,6 +83,7 @@ class Scenario:
         documents = [
             {"_id": number}
             | source.expand({f: v for f, v in VALUES.items() if f == "k" or source.chance(0.93)})
+            | self._variation.expand(TYPED_VALUES)
             for number in source.random.sample(range(self._sizes[name]), self._sizes[name])
         ]
         # A view never inherits its source's collation, so the two differ.
@@ -80,7 +94,10 @@ class Scenario:
         self._both(insert=stored, documents=documents)
         if is_view:
             stages = source.expand(([], [{"$match": {"k": {"$ne": 1}}}], [{"$unset": "o"}]))
+            stages += self._variation.expand(([], [{"$sort": {("t", "s"): (1, -1)}}]))
             self._both(create=name, viewOn=stored, pipeline=stages, collation=collation)
+        same = self._variation.expand(([], [{"$unset": "absent"}], [{"$sort": {"t": 1}}]))
+        self._both(create=f"{name}_view", viewOn=name, pipeline=same, collation=collation)
         self._placements[stored] = self.sharded and self._place(stored), collation["locale"]
 
     def _place(self, name):
@@ -113,6 +130,7 @@ class Scenario:
     def _add_round(self):
         source = self._source
         scalars = tuple(source.random.sample(SCALAR_PATHS, source.expand((2, 3, 5))))
+        scalars += ("d",) * self._variation.chance(0.2)
         favorite = source.random.choice([*STAGES, *LEADING * 5])
         queries = [Query(source, self._sizes, scalars, favorite) for _ in range(QUERIES)]
         indexes = {stored: self._indexes(name, queries) for name, stored in self._stored.items()}
@@ -120,12 +138,34 @@ class Scenario:
         for name, specs in indexes.items():
             self.placed.append((DATABASE, {"createIndexes": name, "indexes": specs}))
         for query in queries:
-            self._both(**query.command)
+            self._add_query(query, indexes)
         for name, specs in indexes.items():
             names = [spec["name"] for spec in specs]
             self.placed.append((DATABASE, {"dropIndexes": name, "index": names}))
-        self.queries += queries
-        self.descriptions += [f"{self._placements} {indexes}"] * QUERIES
+
+    def _add_query(self, query, indexes):
+        collation = CASELESS if self.is_caseless(query) else SIMPLE
+        views = {name: f"{name}_view" for name, own in self._collations.items() if own == collation}
+        self.plain.append((DATABASE, query.command))
+        for each in filter(None, (query, Speller(self._variation, query, views).respelled())):
+            self.placed.append((DATABASE, each.command))
+            self.queries.append(each)
+            self.descriptions.append(f"{self._placements} {indexes}")
+
+    def with_spellings(self, answers):
+        """Return the expected answer to each of `queries`, given the answers to `plain`."""
+        found = []
+        for query in self.queries:
+            found.append(found[-1] if query.spellings else next(answers))
+        return found
+
+    def _add_heavy_round(self):
+        documents = [{"_id": n, "k": n, "t": 1, "text": str(n) * HEAVY_BYTES} for n in range(3)]
+        self._both(create="heavy", collation=self._collations["c"])
+        self._both(insert="heavy", documents=documents)
+        self._both(createIndexes="heavy", indexes=[{"key": {"t": 1}, "name": "t"}])
+        for _ in range(3):
+            self._add_query(HeavyQuery(self._variation, "c", "heavy"), {})
 
     def _indexes(self, name, queries):
         source, found = self._source, {}
@@ -142,4 +182,21 @@ class Scenario:
             options = Weighted((10, {}), (1, partial), ("$**" not in key, {"sparse": True}))
             spec = {"key": key, "...": options, "collation": (CASELESS, SIMPLE)}
             found[repr(key)] = source.expand(spec)
+        if self._variation.chance(0.4):
+            found["special"] = self._special_index()
         return [spec | {"name": f"i{number}"} for number, spec in enumerate(found.values())]
+
+    def _special_index(self):
+        """Return an index that omits documents or fields, or that has a rare option."""
+        path = self._variation.expand(("t", "s", "n"))
+        kinds = (
+            {"key": {path: 1, "loc": "2dsphere"}},
+            {"key": {"loc": "2d", path: 1}},
+            {"key": {path: 1, "d": "text"}},
+            {"key": {path: 1, "o.$**": 1}},
+            {"key": {"$**": -1}, "wildcardProjection": {path: (0, 1)}},
+            {"key": {path: 1, "d": "hashed"}, "hidden?": True},
+            {"key": {"loc": 1}, "expireAfterSeconds": 1},
+            {"key": {path: 1, "loc": 1, "_id": 1}, "unique": not self.sharded},
+        )
+        return self._variation.expand(kinds) | {"collation": SIMPLE}

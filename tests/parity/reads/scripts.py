@@ -56,25 +56,31 @@ def sender(deployment):
 def measure(script, sharded):
     """Return each read's answer, with the documents examined and the bytes between servers."""
     with simulated(sharded=sharded) as (deployment, _):
-        send, cost, found = sender(deployment), Counter(), []
-        members = deployment.primaries
+        return list(run_measured(sender(deployment), script, lambda: work_of(deployment)))
 
-        def totals():
-            return Counter(
-                documents=sum(member.operations.counters.docs for member in members),
-                bytes=sum(map(_traffic, members)) if sharded else 0,
-            )
 
-        def measured(database, command):
-            before, reply = totals(), send(database, command)
-            if next(iter(command)) in (*READS, "getMore"):
-                cost.update(totals() - before)
-            return reply
+def run_measured(send, script, totals):
+    """Yield each read's answer, and how much it has increased the counters of `totals()`."""
+    cost = Counter()
 
-        for answer in run(measured, script):
-            found.append((answer, cost.copy()))
-            cost.clear()
-        return found
+    def measured(database, command):
+        before, reply = totals(), send(database, command)
+        if next(iter(command)) in (*READS, "getMore"):
+            cost.update(totals() - before)
+        return reply
+
+    for answer in run(measured, script):
+        yield answer, cost.copy()
+        cost.clear()
+
+
+def work_of(deployment):
+    members = deployment.primaries
+    return Counter(
+        documents=sum(member.operations.counters.docs for member in members),
+        bytes=sum(map(_traffic, members)) if members[1:] else 0,
+        vectorized=sum(member.optimizations.uses().get("vectorized", 0) for member in members),
+    )
 
 
 def _traffic(member):

@@ -3,7 +3,8 @@
     PYTHONPATH=tests python -m parity.reads.tester --first 1000 --count 300
 
 The reference is one member with every switch off, and optionally MongoDB too. With `--release`, it
-is another checkout in the same placement, which must not have done much less work.
+is another checkout in the same placement, which must not have done much less work. With
+`--subject`, such a checkout is tested instead of this one.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ import random
 import subprocess
 import sys
 from collections import Counter
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 from parity.reads import scripts
 from parity.reads.migrations import MovingSender
-from parity.reads.queries import UNORDERED
+from parity.reads.queries import UNORDERED, SelectiveQuery
 from parity.reads.scenarios import Scenario
 from parity.seeds import run_seeds
 from parity.servers import MongoDB
@@ -31,8 +32,10 @@ from psdb_server.optimizations import DISABLED, SWITCHES
 from support.mongodb import find_mongod
 from support.thresholds import draw_thresholds, shrunk
 
-SLACK = {"documents": 50, "bytes": 4000}
-"""A read may cost twice as much as in the release, plus this."""
+SLACK = {"documents": 256, "bytes": 4000}
+"""A read may cost twice as much as its baseline, plus this. A plan reads up to one batch ahead."""
+COLUMNAR_FACTOR = 10
+"""A scan of columns may examine this many times as much, because it decodes no documents."""
 OF_READS = (
     "psdb_query",
     "psdb_router.pipelines",
@@ -43,7 +46,7 @@ OF_READS = (
 """The prefixes of the thresholds to shrink. Those of storage would only slow the setup down."""
 
 
-def compare(seed, uses, mongodb=None):
+def compare(seed, uses, mongodb=None, *, examined=False):
     """Return the number of cases and the differences. Add the subject's optimizations to `uses`."""
     scenario, rng = Scenario(seed), random.Random(f"switches {seed}")
     references = {"the reference": _reference(scenario)}
@@ -54,12 +57,62 @@ def compare(seed, uses, mongodb=None):
     parameters = {DISABLED: rng.sample(sorted(SWITCHES), rng.choice([0, 0, 0, 5]))}
     with shrunk(thresholds), simulated(sharded=scenario.sharded, parameters=parameters) as running:
         subject = running[0]
-        actual = list(scripts.run(MovingSender(subject, scenario.moves, uses), scenario.placed))
+        send, actual = MovingSender(subject, scenario.moves, uses), []
+        for row in scripts.run_measured(send, scenario.placed, lambda: scripts.work_of(subject)):
+            actual.append(row)
+            if len(actual) == scenario.restart_at:
+                send.restart()
         for node in subject.primaries + [subject.entry.node] * scenario.sharded:
             uses.update(node.optimizations.uses())
-    return len(actual), [
+    differences = _wrong_answers(scenario, actual, references)
+    if not scenario.moves and not parameters[DISABLED]:
+        differences += _costly_spellings(scenario, actual)
+        if examined and not scenario.sharded:
+            differences += _costlier_than_mongodb(scenario, actual, mongodb.client)
+    return len(actual), differences
+
+
+def compare_subject(seed, checkout):
+    """Test another checkout against this one's reference."""
+    scenario = Scenario(seed)
+    actual = _on_checkout(scenario, checkout)
+    wrong = _wrong_answers(scenario, actual, {"the reference": _reference(scenario)})
+    return len(actual), wrong + _costly_spellings(scenario, actual)
+
+
+def _exceeds(cost, baseline, name="documents"):
+    factor = COLUMNAR_FACTOR if name == "documents" and cost["vectorized"] else 2
+    return cost[name] > factor * baseline[name] + SLACK[name]
+
+
+def _costly_spellings(scenario, actual):
+    """Compare selective reads only: as in MongoDB, fewer kinds of index serve an `$expr`."""
+    return [
+        _describe(scenario, at, "the plain spelling", actual[at - 1][1], actual[at][1])
+        for at, query in enumerate(scenario.queries)
+        if query.spellings
+        and type(query) is SelectiveQuery
+        and _exceeds(actual[at][1], actual[at - 1][1])
+    ]
+
+
+def _costlier_than_mongodb(scenario, actual, client):
+    def totals():
+        metrics = client.admin.command("serverStatus")["metrics"]
+        return Counter(documents=metrics["queryExecutor"]["scannedObjects"])
+
+    with _mongodb_sender(client) as send:
+        return [
+            _describe(scenario, at, "MongoDB", cost, actual[at][1])
+            for at, (_, cost) in enumerate(scripts.run_measured(send, scenario.placed, totals))
+            if _exceeds(actual[at][1], cost)
+        ]
+
+
+def _wrong_answers(scenario, actual, references):
+    return [
         _describe(scenario, at, name, expected[at], answer)
-        for at, answer in enumerate(actual)
+        for at, (answer, _) in enumerate(actual)
         for name, expected in references.items()
         if not _agree(scenario, at, expected[at], answer)
         and not (name == "MongoDB" and _meets_bug_of_mongodb(scenario, scenario.queries[at]))
@@ -68,39 +121,45 @@ def compare(seed, uses, mongodb=None):
 
 def _meets_bug_of_mongodb(scenario, query):
     """Recognize the `$in` that ignores a collation; see docs/reference/differences-appendix.md."""
-    return scenario.is_caseless(query) and "{'$expr': {'$in'" in repr(query.command)
+    return scenario.is_caseless(query) and "{'$in': ['$" in repr(query.command)
 
 
 def _reference(scenario):
     with simulated(sharded=False, parameters={DISABLED: sorted(SWITCHES)}) as (deployment, _):
-        return list(scripts.run(scripts.sender(deployment), scenario.plain))
+        return scenario.with_spellings(scripts.run(scripts.sender(deployment), scenario.plain))
+
+
+@contextmanager
+def _mongodb_sender(client):
+    client.drop_database(scripts.DATABASE)
+    with client.start_session() as session:
+        yield lambda db, command: client[db].command(command, check=False, session=session)
 
 
 def _on_mongodb(client, scenario):
-    client.drop_database(scripts.DATABASE)
-    with client.start_session() as session:
-
-        def send(database, command):
-            return client[database].command(command, check=False, session=session)
-
-        return list(scripts.run(send, scenario.plain))
+    with _mongodb_sender(client) as send:
+        return scenario.with_spellings(scripts.run(send, scenario.plain))
 
 
-def compare_with_release(seed, checkout, totals):
-    """Compare answers and costs with a checkout's, wherever the reference confirms its answer."""
-    scenario, differences = Scenario(seed), []
+def _on_checkout(scenario, checkout):
     roots = ("tests", ".", "lib", "router", "shardsvr", "configsvr")
     output = subprocess.check_output(
         [sys.executable, scripts.__file__],
         input=pickle.dumps((scenario.placed, scenario.sharded)),
         env=os.environ | {"PYTHONPATH": os.pathsep.join(str(checkout / root) for root in roots)},
     )
+    return pickle.loads(output)
+
+
+def compare_with_release(seed, checkout, totals):
+    """Compare answers and costs with a checkout's, wherever the reference confirms its answer."""
+    scenario, differences = Scenario(seed), []
     ours = scripts.measure(scenario.placed, scenario.sharded)
-    rows = zip(pickle.loads(output), ours, _reference(scenario), strict=True)
+    rows = zip(_on_checkout(scenario, checkout), ours, _reference(scenario), strict=True)
     for at, ((old, old_cost), (new, cost), right) in enumerate(rows):
         if _agree(scenario, at, old, new):
             totals.update(cost + Counter({f"{name} before": n for name, n in old_cost.items()}))
-            if any(cost[name] > 2 * old_cost[name] + slack for name, slack in SLACK.items()):
+            if any(_exceeds(cost, old_cost, name) for name in SLACK):
                 differences.append(_describe(scenario, at, "the release", old_cost, cost))
         elif _agree(scenario, at, right, new):
             totals["corrected answers"] += 1
@@ -139,7 +198,7 @@ def _describe(scenario, at, name, expected, actual):
     )
     wanted, got = (text[start : start + 300] for text in texts)
     return (
-        f"query {at}: {query.command}\n  on {scenario.descriptions[at]}\n"
+        f"query {at} {list(query.spellings)}: {query.command}\n  on {scenario.descriptions[at]}\n"
         f"  {name}: {wanted}\n  PSDB: {got}"
     )
 
@@ -148,17 +207,26 @@ def main(arguments, *, needs_all=True):
     parser = argparse.ArgumentParser(add_help=False)
     parser.add_argument("--mongodb", action="store_true")
     parser.add_argument("--release", type=Path)
+    parser.add_argument("--subject", type=Path)
+    parser.add_argument("--examined", action="store_true")
     (options, arguments), counts = parser.parse_known_args(arguments), Counter()
+    for checkout in filter(None, (options.release, options.subject)):
+        if not (checkout / "shardsvr").is_dir():
+            parser.error(f"{checkout} is not a checkout of PSDB")
+    if options.examined and not options.mongodb:
+        parser.error("--examined needs --mongodb")
+    if options.subject:
+        return int(run_seeds(__doc__, arguments, lambda n: compare_subject(n, options.subject)))
     if options.release:
-        if not (options.release / "shardsvr").is_dir():
-            parser.error(f"{options.release} is not a checkout of PSDB")
         failed = run_seeds(
             __doc__, arguments, lambda seed: compare_with_release(seed, options.release, counts)
         )
         print("Totals:", dict(counts))
         return int(failed)
     with MongoDB(Topology.STANDALONE, find_mongod()) if options.mongodb else nullcontext() as other:
-        failed = run_seeds(__doc__, arguments, lambda seed: compare(seed, counts, other))
+        failed = run_seeds(
+            __doc__, arguments, lambda seed: compare(seed, counts, other, examined=options.examined)
+        )
     print({name: counts[name] for name in ("migrations", "reads during migrations")})
     print("Uses:", {name: int(counts[name]) for name in QUERY_OPTIMIZATIONS})
     if unused := [name for name in QUERY_OPTIMIZATIONS if not counts[name]]:
