@@ -28,7 +28,7 @@ LEADING = (Pipeline.match, Pipeline.group, Pipeline.group_ends)
 """The first stages whose plans depend most on the indexes."""
 LARGE = 1100
 """Beyond a shard's first batch, and the sizes from which plans use columns."""
-HEAVY_BYTES = 800_000
+HEAVY_BYTES = 1_200_000
 
 
 class Scenario:
