@@ -25,6 +25,7 @@ async def validated(engine, c):
         validators=SimpleNamespace(filter_of=lambda _: None),
     )
     op = SimpleNamespace(yield_point=lambda _: asyncio.sleep(0))
+    member.optimizations = SimpleNamespace(vectorizes=True)
     validation = Validation(SimpleNamespace(op=op, node=member, args={}), c)
     await validation.run()
     return validation.reply()
@@ -32,7 +33,7 @@ async def validated(engine, c):
 
 @pytest.mark.parametrize("rid", [1, 256, 65535, 65536, 70_000, 2**40 + 513])
 def test_an_unmatched_key_makes_its_record_suspect(rid):
-    checksums = key_checksums.KeyChecksums()
+    checksums = key_checksums.KeyChecksums(vectorizes=True)
     for name in "ab":  # equal keys of two indexes must not cancel out
         checksums.add_keys(name, [key(1)], rid)
     assert checksums.is_suspect(rid)
@@ -40,6 +41,14 @@ def test_an_unmatched_key_makes_its_record_suspect(rid):
     for name in "ab":
         checksums.add_entries(name, [key(1) + rid.to_bytes(8)])
     assert not checksums.has_suspects
+
+
+def test_a_batch_of_entries_cancels_single_keys():
+    checksums, rids = key_checksums.KeyChecksums(vectorizes=True), range(65_400, 65_700)
+    checksums.add_entries("a", [key(rid) + rid.to_bytes(8) for rid in rids])
+    for rid in rids[:-1]:
+        checksums.add_keys("a", [key(rid)], rid)
+    assert list(filter(checksums.is_suspect, rids)) == [rids[-1]]
 
 
 @pytest.mark.parametrize("groups", [1, 7, 65536])

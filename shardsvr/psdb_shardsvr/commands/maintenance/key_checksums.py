@@ -9,8 +9,12 @@ from __future__ import annotations
 from array import array
 from typing import Final
 
+from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import chunks, pausable
+from psdb_store import columns
 
+_VECTORIZED_MIN: Final = 200
+_WORD: Final = 2**64 - 1
 _GROUPS: Final = 65536
 """The number of checksums. Records share one if the last two bytes of their ids are congruent."""
 
@@ -22,8 +26,9 @@ def _group(rid: int) -> int:
 class KeyChecksums:
     """An entry that is added twice, for its record and for its index, cancels out."""
 
-    def __init__(self) -> None:
-        self._sums = array("q", [0]) * _GROUPS
+    def __init__(self, *, vectorizes: bool) -> None:
+        self._vectorizes = vectorizes
+        self._sums = array("Q", [0]) * _GROUPS
         self._suspects: set[int] = set()
 
     @pausable
@@ -34,9 +39,13 @@ class KeyChecksums:
 
     def add_entries(self, index_name: str, entries: list[bytes]) -> None:
         """Add a batch of encoded entries."""
-        sums, groups = memoryview(self._sums), _GROUPS  # a view stores faster than its array
+        factor = hash(index_name) & _WORD | 1
+        sums = memoryview(self._sums)  # a view stores faster than its array
+        if self._vectorizes and len(entries) >= _VECTORIZED_MIN and has_numpy():
+            columns.entry_hashes.add_hashes(sums, entries, factor)
+            return
         for entry in entries:
-            sums[(entry[-2] * 256 + entry[-1]) % groups] ^= hash((index_name, entry))
+            sums[(entry[-2] * 256 + entry[-1]) % _GROUPS] ^= hash(entry) * factor & _WORD
 
     def suspect(self, rid: int) -> None:
         """Have a record checked, whatever its checksum is."""
@@ -44,7 +53,7 @@ class KeyChecksums:
 
     @property
     def has_suspects(self) -> bool:
-        return bool(self._suspects) or self._sums != array("q", [0]) * _GROUPS
+        return bool(self._suspects) or self._sums != array("Q", [0]) * _GROUPS
 
     def is_suspect(self, rid: int) -> bool:
         return (group := _group(rid)) in self._suspects or bool(self._sums[group])

@@ -135,7 +135,7 @@ class Validation:
         self.indexes = dict(collection.indexes)
         self.problems: dict[str, list[str]] = {name: [] for name in self.indexes}
         self.duplicates = dict.fromkeys(self.indexes, 0)
-        self._checksums = KeyChecksums()
+        self._checksums = KeyChecksums(vectorizes=self._member.optimizations.vectorizes)
         # An `_id` index in memory is a hash table, which a scan would have to sort.
         self._hashed = collection.id_index if collection.pages is None else None
         self._many_keys: dict[tuple[Index, Record], set[bytes]] = {}
