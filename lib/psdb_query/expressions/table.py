@@ -202,6 +202,7 @@ VECTORIZED: Final[dict[str, str]] = {
     "$dateAdd": "dates",
     "$dateDiff": "dates",
     "$dateSubtract": "dates",
+    "$dateToParts": "dates",
     "$dateToString": "dates",
     "$dateTrunc": "dates",
     "$dayOfMonth": "dates",

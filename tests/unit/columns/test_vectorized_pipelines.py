@@ -107,6 +107,27 @@ def test_generated_pipelines_agree(seed, monkeypatch):
     assert counts["encoded"]
 
 
+@pytest.mark.parametrize("zone", ["UTC", "+05:45", "America/Sao_Paulo"])
+def test_date_parts_and_fields_of_variables_agree(zone):
+    parts = {"$dateToParts": {"date": "$at", "timezone": zone}}
+    rebuilt = {"$dateFromParts": {"year": "$$p.year", "hour": "$$p.hour"}}
+    spec = [{"$set": {"parts": parts, "start": {"$let": {"vars": {"p": parts}, "in": rebuilt}}}}]
+    for start in (-(10**8), 1_541_200_000_000):  # around 1970, and a change of the offset
+        documents = [{"at": DatetimeMS(start + n * 3_456_789)} for n in range(DOCUMENTS - 1)]
+        counts = Counter()
+        asyncio.run(compare(Generator(0), [*documents, {}], spec, counts, is_sliced=False))
+        assert counts["vectorized"] == DOCUMENTS
+
+
+def test_the_results_of_a_group_by_a_concatenation_stay_in_columns():
+    key = {"$concat": ["$s", "|", {"$toString": "$n"}]}
+    totals = {"_id": key, "bytes": {"$avg": {"$strLenBytes": "$s"}}, "count": {"$sum": 1}}
+    spec = [{"$group": totals}, {"$sort": {"count": -1, "bytes": 1}}]
+    documents, counts = [{"s": "é" * (n % 4), "n": n % 7 - 3} for n in range(DOCUMENTS)], Counter()
+    asyncio.run(compare(Generator(0), documents, spec, counts, is_sliced=False))
+    assert counts["vectorized"] == DOCUMENTS + 28
+
+
 @pytest.mark.parametrize("operator", ["$add", "$multiply"])
 @pytest.mark.parametrize("first", [[1], "a", DatetimeMS(1)])
 def test_a_later_null_hides_no_error(operator, first):

@@ -117,7 +117,9 @@ def by_rows(expr: Expr, scope: Scope) -> Column:
     """Run the row implementation once for each distinct combination of inputs."""
     documents, inputs = pruned(scope.documents, expr.paths)
     bound = {name: column for name, column in scope.variables.items() if name in expr.variables}
-    groups, first = distinct_inputs([*inputs, *bound.values()], len(scope))
+    for name, column in bound.items():
+        inputs += pruned(column, _paths_in(name, expr))[1]
+    groups, first = distinct_inputs(inputs, len(scope))
     envs = [scope.env] * len(first)
     for name, column in bound.items():
         values = column.take(first).values()
@@ -130,6 +132,16 @@ def by_rows(expr: Expr, scope: Scope) -> Column:
         size += len(some) * memory_of(some[0])
         require(size <= _VALUE_BYTES_MAX)
     return Column.of(results).take(groups)
+
+
+def _paths_in(variable: str, root: Expr) -> set[str]:
+    """Return the paths that an expression may read in a variable; "" means its whole value."""
+    paths, readers = set(), [root]
+    for expr in readers:
+        readers += (inner := [each for each in expr.operands if variable in each.variables])
+        if not inner:
+            paths.add(".".join(expr.argument[1]) if expr.operator == rows.VARIABLE else "")
+    return paths
 
 
 def truth(column: Column) -> Mask:

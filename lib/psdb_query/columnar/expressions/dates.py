@@ -13,9 +13,10 @@ from typing import Any, Final, TypeAlias
 
 from psdb_base.former_behavior import Former
 from psdb_base.numpy_import import np
-from psdb_query.columnar.column import DATE, INTEGERS, LONG, NULL, NULLISH, Column
+from psdb_query.columnar.column import DATE, INT, INTEGERS, LONG, NULL, NULLISH, Column
 from psdb_query.columnar.expressions.core import Kernel, Scope, by_rows, evaluate, nullish
 from psdb_query.columnar.fallback import require
+from psdb_query.columnar.nested import with_fields
 from psdb_query.columnar.segments import Ints, factorize
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE
 from psdb_query.dates.format import ISO_UTC, TO_STRING_LETTERS, parse_format
@@ -46,6 +47,12 @@ _MINUTE_OF_HOUR: Final = _every(MS_MINUTE, 60)
 _SECOND_OF_MINUTE: Final = _every(1000, 60)
 _MILLISECOND_OF_SECOND: Final = _every(1, 1000)
 
+_TIME_PARTS: Final = {
+    "hour": _HOUR_OF_DAY,
+    "minute": _MINUTE_OF_HOUR,
+    "second": _SECOND_OF_MINUTE,
+    "millisecond": _MILLISECOND_OF_SECOND,
+}
 _OF_SPECIFIER: Final[dict[str, Period]] = {
     **dict.fromkeys("BYbm", _month),
     **dict.fromkeys("GUVZdjuwz", _DAY),
@@ -74,17 +81,33 @@ def _options(expr: Expr) -> dict[str, Any]:
     return options
 
 
-def _by_period(periods: list[Period], expr: Expr, scope: Scope) -> Column:
+def _local_times(expr: Expr, scope: Scope) -> tuple[Ints, list[Ints]]:
+    """Return the local time of each date, and the other keys on which a result depends."""
     options = _options(expr)
     varying = [operand for operand in expr.operands if not operand.is_constant]
     require(len(varying) == 1)
     dates = _dates(varying[0], scope)
-    local, keys = dates.data, [dates.tags]
-    if "timezone" in options:
-        offsets = _offsets(zone_operand(options["timezone"]), dates.data)
-        local, keys = local + offsets, [*keys, offsets]
-    groups, first = factorize([*keys, *(period(local) for period in periods)], len(dates))
+    if "timezone" not in options:
+        return dates.data, [dates.tags]
+    offsets = _offsets(zone_operand(options["timezone"]), dates.data)
+    return dates.data + offsets, [dates.tags, offsets]
+
+
+def _by_keys(keys: list[Ints], expr: Expr, scope: Scope) -> Column:
+    groups, first = factorize(keys, len(scope))
     return by_rows(expr, scope.take(first)).take(groups)
+
+
+def _by_period(periods: list[Period], expr: Expr, scope: Scope) -> Column:
+    local, keys = _local_times(expr, scope)
+    return _by_keys([*keys, *(period(local) for period in periods)], expr, scope)
+
+
+def _to_parts(expr: Expr, scope: Scope) -> Column:
+    local, keys = _local_times(expr, scope)
+    days = _by_keys([*keys, _DAY(local)], expr, scope)
+    times = {name: Column.uniform(INT, period(local)) for name, period in _TIME_PARTS.items()}
+    return with_fields(days, times).blank(nullish(days), NULL)
 
 
 def _offsets(zone: Zone, instants: Ints) -> Ints:
@@ -170,6 +193,7 @@ KERNELS: Final[dict[str, Kernel]] = {
     "$dateAdd": partial(_add, 1),
     "$dateDiff": _difference,
     "$dateSubtract": partial(_add, -1),
+    "$dateToParts": _to_parts,
     "$dateToString": _to_string,
     "$dateTrunc": _truncate,
     "$dayOfMonth": partial(_by_period, [_DAY]),
