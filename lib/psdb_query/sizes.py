@@ -33,8 +33,6 @@ _REPEATING: Final = frozenset(("$concatArrays", "$map", "$setWindowFields", "$zi
 """The operators and stages whose result may hold one value any number of times."""
 _PROJECTING: Final = ("$addFields", "$project", "$set")
 _NODES_PER_DOCUMENT: Final = 64
-_is_object: Final = dict.__instancecheck__
-_is_array: Final = list.__instancecheck__
 
 
 def size_of(value: Any) -> int:
@@ -96,8 +94,8 @@ def check_array_length(elements: int, operator: str) -> None:
 
 
 def repeats(spec: Any) -> bool:
-    """Return whether an expression reads the same path or variable more than once."""
-    references = list(_references(spec))
+    """Return whether an expression may hold the same path or variable more than once."""
+    references = list(_references(spec, skips_summaries=True))
     return len(set(references)) < len(references)
 
 
@@ -147,14 +145,15 @@ def _has_repeating_operator(spec: Any) -> bool:
     return False
 
 
-def _references(spec: Any) -> Iterator[str]:
+def _references(spec: Any, *, skips_summaries: bool = False) -> Iterator[str]:
     """Yield the paths and variables that an expression reads."""
     pending = [spec]
     while pending:
         pace(1)
         part = pending.pop()
         if type(part) is dict and "$literal" not in part:
-            pending += part.values()
+            if not (skips_summaries and _SUMMARIZING.issuperset(part)):
+                pending += part.values()
         elif type(part) is list:
             pending += part
         elif type(part) is str and part.startswith("$"):
@@ -173,11 +172,13 @@ def _text_bytes(parts: Iterable[Any]) -> int:
 def _count_if_small(value: Any, nodes_max: int) -> int | None:
     """Count every occurrence of each node, or return None if a value has many or large ones.
 
-    Each level of nesting takes a few calls, whose loops run in C.
+    Each level of nesting takes a few calls.
     """
     level, nodes, length = [value], 1, 0
     while level:
-        objects, arrays = [*filter(_is_object, level)], [*filter(_is_array, level)]
+        kinds = set(map(type, level))
+        objects = [each for each in level if type(each) is dict] if dict in kinds else []
+        arrays = [each for each in level if type(each) is list] if list in kinds else []
         nodes += sum(map(len, objects + arrays))
         length += sum(map(length_hint, level))
         if nodes > nodes_max or length > EXPANDED_BYTES_MAX:
@@ -187,12 +188,15 @@ def _count_if_small(value: Any, nodes_max: int) -> int | None:
     return nodes
 
 
-def check_results(documents: list[Document]) -> None:
-    """Apply `check_expanded` to documents that are about to be encoded."""
+def check_results(documents: list[Document], operator: str = "The pipeline") -> int:
+    """Apply `check_expanded` to many documents at once, and count the nodes of all."""
+    total = 0
     for part in chunks(documents, _NODES_PER_DOCUMENT // 8):
-        if _count_if_small(part, _NODES_PER_DOCUMENT * CHUNK) is None:
-            for document in part:
-                check_expanded(document, "The pipeline")
+        nodes = _count_if_small(part, _NODES_PER_DOCUMENT * CHUNK)
+        total += (
+            sum(check_expanded(each, operator) for each in part) if nodes is None else nodes - 1
+        )
+    return total
 
 
 def check_expanded(value: Any, operator: str) -> int:

@@ -19,7 +19,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_query.context import CompileContext, Env
-from psdb_query.sizes import check_expanded, sizes_of
+from psdb_query.sizes import check_results, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.meta import MetaBatch, cut, per_document
 from psdb_query.stages.ports import Batch, PipelinePorts
@@ -203,6 +203,11 @@ class Transform(Stage):
         """Whether its output may repeat parts of its input."""
         return True
 
+    @property
+    def may_be_slow(self) -> bool:
+        """Whether it needs the thread of a pipeline that has scripts or loops."""
+        return True
+
     def split(self, batch: Batch) -> Iterable[Batch]:
         """Split a large batch, such as the output of a sort, so that other tasks can run."""
         if len(batch) <= YIELD_DOCUMENTS or type(batch) is MetaBatch:
@@ -239,13 +244,12 @@ class Transform(Stage):
         if type(batch) is MetaBatch:
             work: Callable[[], Batch] = partial(per_document, self.transform, batch, run.env)
             result = await run.ports.apply(work) if run.scripted else work()
-        elif run.scripted:
+        elif run.scripted and self.may_be_slow:
             result = await run.ports.apply(partial(self.transform, batch, run.env))
         else:
             result = self.transform(batch, run.env)
         if self.checks_expansion:
-            for document in result:
-                check_expanded(document, self.name)
+            check_results(result, self.name)
         return result
 
 

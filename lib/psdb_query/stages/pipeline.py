@@ -12,7 +12,7 @@ from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.dependencies import INDEPENDENT, Dependencies
 from psdb_query.sizes import check_results, may_multiply
-from psdb_query.stages.model import Run, Stage, StageContext, close
+from psdb_query.stages.model import Run, Stage, StageContext, Transform, close
 from psdb_query.stages.ports import Batch, EncodedBatch
 from psdb_query.stages.statistics import Work
 from psdb_query.stages.table import STAGES
@@ -101,7 +101,7 @@ class Pipeline(Struct, frozen=True):
                 if multiplies and stage is self.writes:
                     streams.append(_checked(streams[-1]))
                 streams += run.streams(stage, stage.run, streams[-1])
-            if multiplies:
+            if multiplies and not _check_their_output(stages):
                 streams.append(_checked(streams[-1]))
             async for batch in streams[-1]:
                 yield batch
@@ -121,6 +121,14 @@ class Pipeline(Struct, frozen=True):
         """Return a pipeline of stages that do a part of this one's work, with its dependencies."""
         spec = tuple(spec for stage in stages for spec in stage.wire())
         return Pipeline(tuple(stages), spec, needed_paths(stages), self.context, self.dependencies)
+
+
+def _check_their_output(stages: Sequence[Stage]) -> bool:
+    """Return whether the last stage that may repeat values checks their expanded size itself."""
+    for stage in reversed(stages):
+        if not isinstance(stage, Transform) or stage.may_expand:
+            return isinstance(stage, Transform) and stage.checks_expansion
+    return False
 
 
 def wants_bson(stages: Sequence[Stage]) -> bool:

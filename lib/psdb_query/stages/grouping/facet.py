@@ -11,7 +11,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import hosted, paced, yield_point
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import check_field_name
-from psdb_query.sizes import check_expanded, sizes_of
+from psdb_query.sizes import check_results, sizes_of
 from psdb_query.stages.model import REPLACED, ModifiedPaths, Run, Stage, StageContext, close
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
@@ -128,8 +128,8 @@ class _Output:
             await self._turn.begin()
             async for batch in self._stream:
                 self.documents += batch
-                checked = batch if self._stage.checks_expansion else ()
-                parts = sum(check_expanded(document, "$facet") for document in checked)
+                checked = batch if self._stage.checks_expansion else []
+                parts = check_results(checked, "$facet")
                 if parts > _PARTS_COUNTED:
                     self.size_bytes += parts * _PART_BYTES
                 else:

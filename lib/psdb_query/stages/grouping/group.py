@@ -31,7 +31,8 @@ from psdb_query.accumulators.core import (
     values_of,
 )
 from psdb_query.accumulators.keys import keys_of, numbered
-from psdb_query.context import SLOT_BASED, CompileContext, Env
+from psdb_query.accumulators.table import VECTORIZED
+from psdb_query.context import SCRIPT, SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
@@ -158,6 +159,15 @@ class GroupStage(Stage):
         """Whether its expressions may create values that are far larger than a document."""
         arguments = [accumulator.argument for accumulator in self.accumulators.values()]
         return not self.merging and builds_values([self.key.spec, *arguments])
+
+    @cached_property
+    def may_be_slow(self) -> bool:
+        """See `Transform.may_be_slow`. Other accumulators may evaluate more than `operands`."""
+        accumulators = self.accumulators.values()
+        if not all(accumulator.name in VECTORIZED for accumulator in accumulators):
+            return True
+        operands = [operand for accumulator in accumulators for operand in accumulator.operands]
+        return any(SCRIPT in each.variables for each in (*self.key.expressions, *operands))
 
     def split_for_shards(self) -> tuple[GroupStage, GroupStage]:
         """Return the shard stage and the merging stage."""
@@ -289,14 +299,14 @@ class GroupTable:
 
     async def _take_part(self, batch: Batch, env: Env) -> None:
         """Add a batch, off the event loop if JavaScript may run."""
-        if self.run.scripted:
+        if self.run.scripted and self.stage.may_be_slow:
             await self.run.ports.apply(partial(self.add, batch, env))
         else:
             self.add(batch, env)
 
     async def finish_slots(self, slots: range) -> Batch:
         """Return the results of a range of slots, off the event loop if JavaScript may run."""
-        if self.run.scripted:
+        if self.run.scripted and self.stage.may_be_slow:
             return await self.run.ports.apply(partial(self.finish, slots))
         return self.finish(slots)
 

@@ -26,6 +26,10 @@ class MatchStage(Transform):
     def spec(self) -> Document:
         return self.filter.spec
 
+    @property
+    def may_be_slow(self) -> bool:
+        return self.filter.is_scripted or self.filter.is_costly
+
     def transform(self, batch: Batch, env: Env) -> Batch:
         return self.filter.batch(batch, env)
 

@@ -10,7 +10,7 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Values, values_of
-from psdb_query.context import Env
+from psdb_query.context import SCRIPT, Env
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
@@ -184,6 +184,14 @@ class ReplaceRootStage(Transform):
     @cached_property
     def builds_values(self) -> bool:
         return builds_values(self.spec)
+
+    @property
+    def may_expand(self) -> bool:
+        return self.expression.path is None
+
+    @property
+    def may_be_slow(self) -> bool:
+        return SCRIPT in self.expression.variables
 
     def transform(self, batch: Batch, env: Env) -> Batch:
         evaluate = self.expression.evaluate

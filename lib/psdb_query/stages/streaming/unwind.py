@@ -42,6 +42,7 @@ class UnwindStage(Transform):
     """
 
     name = "$unwind"
+    may_be_slow = may_expand = False
 
     def __init__(
         self,
