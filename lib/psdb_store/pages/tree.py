@@ -233,20 +233,25 @@ class PagedTree:
         fences, pending, at = self._fences, self._pending, 0
         if ordered:
             self._latest.append((ordered, sign))
-        while at < len(ordered):
-            number = bisect_right(fences, ordered[at])
-            end = bisect_left(ordered, fences[number], at) if number < len(fences) else len(ordered)
-            part, at = ordered[at:end], end
-            size = sum(map(len, part))
-            count = self._counts[number] + sign * len(part)  # an empty page must be removed
-            is_certain = is_certain and self._rebuilt_in != self._store.epoch
-            if is_certain and count > 0 and len(pending[number]) + size <= _PENDING_BYTES_MAX:
-                pending[number] += b"".join([_LENGTH.pack(sign * len(e)) + e for e in part])
-                self._counts[number] = count
-                self.count += sign * len(part)
-                self.size_bytes += sign * size
+        counts, total, pack = self._counts, len(ordered), _LENGTH.pack
+        is_certain = is_certain and self._rebuilt_in != self._store.epoch
+        while at < total:
+            start, number = at, bisect_right(fences, entry := ordered[at])
+            at = bisect_left(ordered, fences[number], at + 1) if number < len(fences) else total
+            added = sign * (at - start)
+            size = len(entry) if added == sign else sum(map(len, ordered[start:at]))
+            is_emptied = counts[number] + added <= 0  # such a page must be removed
+            if not is_certain or is_emptied or len(pending[number]) + size > _PENDING_BYTES_MAX:
+                self._rewrite(number, ordered[start:at], sign)
+                is_certain = is_certain and self._rebuilt_in != self._store.epoch
+                continue
+            if added == sign:  # random keys rarely share a page
+                pending[number] += pack(sign * size) + entry
             else:
-                self._rewrite(number, part, sign)
+                pending[number] += b"".join([pack(sign * len(e)) + e for e in ordered[start:at]])
+            counts[number] += added
+            self.count += added
+            self.size_bytes += sign * size
 
     def _rewrite(self, number: int, ordered: list[bytes], sign: int) -> None:
         """Make a page dirty, and add or remove entries. This cannot fail: an undo depends on it."""
