@@ -208,6 +208,22 @@ def test_text_cannot_follow_the_equality_of_a_join(versioned):
     assert outcome(db, aggregate({"$lookup": join})) is OK
 
 
+@pytest.mark.slow
+def test_null_joins_undefined_before_8_0(versioned):
+    position, db = versioned
+    values = [{"v": UNDEFINED}, {"v": None}, {}, {"v": []}, {"v": [UNDEFINED, 1]}]
+    rows = [RawBSONDocument(bson_codec.encode({"_id": n, **v})) for n, v in enumerate(values)]
+    for count, former in ((3, [0, 1, 2]), (5, [0, 1, 2, 4])):
+        foreign = db[f"undefined{count}"]
+        foreign.insert_many(rows[:count])
+        join = {"from": foreign.name, "as": "j", "localField": "none", "foreignField": "v"}
+        for _ in range(2):
+            for more in ({}, {"pipeline": [{"$project": {"_id": 1}}]}):
+                joined = next(db.c.aggregate([{"$lookup": join | more}]))["j"]
+                assert sorted(row["_id"] for row in joined) == ([1, 2] if position else former)
+            foreign.create_index("v")
+
+
 def test_a_missing_collection_has_no_plans(versioned):
     _, db = versioned
     (shard,) = db.missing.find().explain()["executionStats"]["allPlansExecution"]

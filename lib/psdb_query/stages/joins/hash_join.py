@@ -1,7 +1,8 @@
 """The hash table for equality joins, with the semantics of the filter `{path: value}`.
 
 Keys come from `psdb_query.accumulators.keys`. Null and a missing field share the key None, because
-a filter on null matches both.
+a filter on null matches both. With `undefined_is_null`, as in MongoDB 7.0, an undefined foreign
+value has that key too.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
 from psdb_base.documents import paths
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.context import Collation
@@ -35,16 +36,18 @@ def local_values(doc: Document, parts: tuple[str, ...]) -> list[Any]:
 
 
 def foreign_keys(
-    doc: Document, parts: tuple[str, ...], collation: Collation | None
+    doc: Document, parts: tuple[str, ...], collation: Collation | None, undefined_is_null: bool
 ) -> Iterable[Any]:
     """Return the distinct keys of all values that a filter on the path would compare."""
     if len(parts) == 1:
         value = doc.get(parts[0], MISSING)
-        if type(value) is not list:
+        if type(value) is not list and value is not UNDEFINED:
             return (None if value is MISSING else key_of(value, collation),)
     found: dict[Any, None] = {}
     for value in paced(paths.values_along(doc, parts)):
         found[None if value is MISSING else key_of(value, collation)] = None
+        if value is UNDEFINED and undefined_is_null:
+            found[None] = None
     return found
 
 
@@ -57,13 +60,22 @@ def single_values(batch: Batch, parts: tuple[str, ...]) -> list[Any] | None:
 
 
 def keys_by_position(
-    batch: Batch, parts: tuple[str, ...], collation: Collation | None, start: int = 0
+    batch: Batch,
+    parts: tuple[str, ...],
+    collation: Collation | None,
+    undefined_is_null: bool,
+    start: int = 0,
 ) -> Iterable[tuple[int, Any]]:
     """Return the `foreign_keys` of all documents, each with the position of its document."""
-    if (column := single_values(batch, parts)) is not None:
+    column = single_values(batch, parts)
+    if column is not None and not (undefined_is_null and type(UNDEFINED) in map(type, column)):
         return enumerate(paced(keys_of(column, collation)), start)
     documents = enumerate(paced(batch), start)
-    return ((at, key) for at, doc in documents for key in foreign_keys(doc, parts, collation))
+    return (
+        (at, key)
+        for at, doc in documents
+        for key in foreign_keys(doc, parts, collation, undefined_is_null)
+    )
 
 
 class _SearchCache(dict[Any, Batch]):
@@ -87,9 +99,12 @@ class _SearchCache(dict[Any, Batch]):
 class HashTable:
     """Documents indexed by join key, in insertion order."""
 
-    __slots__ = ("_cache", "_collation", "_parts", "_positions", "documents")
+    __slots__ = ("_cache", "_collation", "_parts", "_positions", "_undefined_is_null", "documents")
 
-    def __init__(self, path: str, collation: Collation | None) -> None:
+    def __init__(
+        self, path: str, collation: Collation | None, undefined_is_null: bool = False
+    ) -> None:
+        self._undefined_is_null = undefined_is_null
         self._parts = paths.split(path)
         self._collation = collation
         self._positions: dict[Any, list[int]] = {}
@@ -97,12 +112,14 @@ class HashTable:
         self._cache = _SearchCache(self.documents, self._positions)
 
     def keys_of(self, doc: Document) -> Iterable[Any]:
-        return foreign_keys(doc, self._parts, self._collation)
+        return foreign_keys(doc, self._parts, self._collation, self._undefined_is_null)
 
     def add(self, batch: Batch) -> None:
         positions = self._positions
         self._cache.clear()
-        for at, key in keys_by_position(batch, self._parts, self._collation, len(self.documents)):
+        for at, key in keys_by_position(
+            batch, self._parts, self._collation, self._undefined_is_null, len(self.documents)
+        ):
             positions.setdefault(key, []).append(at)
         self.documents += batch
 

@@ -29,6 +29,7 @@ from msgspec.structs import replace
 from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
+from psdb_base.former_behavior import Former
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.keys import key_of, keys_of
@@ -94,6 +95,7 @@ class Join:
         self._stage = stage
         self._context = stage.context.expressions
         self._collation = self._context.collation
+        self._undefined_is_null = Former.NULL_MATCHES_UNDEFINED.applies(self._context.version)
         self._pipeline = stage.pipeline or self._full_scan
         # Loops over arrays have pause points, and a thread for each document would cost more.
         self._run = replace(
@@ -116,6 +118,9 @@ class Join:
     def _full_scan(self) -> Pipeline:
         context = self._stage.context
         return Pipeline((), (), None, replace(context, place="$lookup", depth=context.depth + 1))
+
+    def _new_table(self) -> HashTable:
+        return HashTable(self._path, self._collation, self._undefined_is_null)
 
     def _read(self, pipeline: Pipeline, env: Env) -> AsyncIterator[Batch]:
         """Run a pipeline over the foreign collection, or without input if there is none."""
@@ -264,7 +269,9 @@ class EqualityJoin(Join):
                 return False
             self._cache_bytes += sizes_of(found)
             fetched: dict[Any, Batch] = {key: [] for key in keys}
-            for at, key in keys_by_position(found, paths.split(self._path), self._collation):
+            for at, key in keys_by_position(
+                found, paths.split(self._path), self._collation, self._undefined_is_null
+            ):
                 if key in fetched:
                     fetched[key].append(found[at])
             self._cache |= fetched
@@ -280,9 +287,7 @@ class EqualityJoin(Join):
         if found is None:
             self._mode, self.builds_results = "hash", False
             return None
-        return await HashTable(self._path, self._collation).load(
-            rechunk(found), self._run, None, inf
-        )
+        return await self._new_table().load(rechunk(found), self._run, None, inf)
 
     def _cached_matches(self, values: list[Any], keys: list[Any]) -> Batch:
         """Return the cached matches of one document's values, in ascending order of value."""
@@ -296,7 +301,7 @@ class EqualityJoin(Join):
 
     async def _scan(self, keys: set[Any] | None, bytes_max: float) -> HashTable | None:
         source = self._read(self._full_scan, self._run.env)
-        return await HashTable(self._path, self._collation).load(source, self._run, keys, bytes_max)
+        return await self._new_table().load(source, self._run, keys, bytes_max)
 
 
 def _deduplicate(documents: Batch) -> Batch:
@@ -349,7 +354,7 @@ class DocumentsJoin(Join):
 
     async def _table(self, env: Env) -> HashTable:
         if self._generated is None or self._is_correlated:
-            self._generated = HashTable(self._path, self._collation)
+            self._generated = self._new_table()
             self._generated.add(await collect(self._read(self._generator, env)) or [])
         return self._generated
 
