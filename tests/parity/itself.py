@@ -9,6 +9,7 @@ A seed of the area `pipelines` also runs `parity.reads.tester`.
 
 from __future__ import annotations
 
+import argparse
 import random
 import sys
 from collections import Counter
@@ -24,6 +25,7 @@ from psdb.compat.cases import DATABASE, Case, Effect, Leeway, Step, View
 from psdb.compat.comparison import first_difference
 from psdb.compat.report import describe
 from psdb.compat.runner import SetupError
+from psdb_base.mongodb_versions import CHOICES, FLAG
 from psdb_server.optimizations import OPTIMIZATIONS
 from support.thresholds import draw_store_options, draw_thresholds, shrunk
 
@@ -33,7 +35,7 @@ ROTATION = (
     *("output-stages", "text-and-geo", "queries", "transactions", "change-streams"),
 )
 VERSIONS = ("8.3", "7.0", "8.3", "8.0")
-"""The selected version of MongoDB in consecutive rotations."""
+"""The version of MongoDB in consecutive rotations, unless `--mongodb-version` names one."""
 ALWAYS_SHARDED = (7, 10)
 """The positions in the rotation that always run through a router: pipelines and queries."""
 OF_ROUTER = ("plainMerges", "preparedStatements", "requestTemplates")
@@ -44,13 +46,14 @@ LEARN_EVERY = "psdb_server.dispatch.templates.LEARN_EVERY"
 SORT_MEMORY = "internalQueryMaxBlockingSortMemoryUsageBytes"
 
 
-def compare(seed, uses):
+def compare(seed, uses, version=None):
     """Return the number of cases and the differences. Add the subject's optimizations to `uses`."""
     rng, area = random.Random(f"itself {seed}"), ROTATION[seed % len(ROTATION)]
     sharded = rng.random() < 0.2 or seed % len(ROTATION) in ALWAYS_SHARDED
     batch = generate(area, f"itself{seed}", sharded=sharded, areas=AREAS | OWN_AREAS)
     cases = [_watched(case) if area in WATCHED and not sharded else case for case in batch.cases]
-    selected = {"mongodbVersion": VERSIONS[seed // len(ROTATION) % len(VERSIONS)]}
+    version = version or VERSIONS[seed // len(ROTATION) % len(VERSIONS)]
+    selected = {"mongodbVersion": version}
     parameters = {"disabledOptimizations": sorted(OPTIMIZATIONS), **selected}
     with simulated(sharded=sharded, parameters=parameters) as reference:
         try:
@@ -85,7 +88,7 @@ def compare(seed, uses):
         if sharded:
             routed = subject[0].entry.node.optimizations.uses()
             uses.update({f"{name} on a router": routed[name] for name in OF_ROUTER})
-    reads, others = tester.compare(seed, uses) if area == "pipelines" else (0, [])
+    reads, others = tester.compare(seed, uses, version=version) if area == "pipelines" else (0, [])
     return len(cases) + reads, differences + others
 
 
@@ -136,8 +139,10 @@ def _has_no_errors(answers):
 
 
 def main(arguments):
-    uses = Counter()
-    failed = run_seeds(__doc__, arguments, lambda seed: compare(seed, uses))
+    parser = argparse.ArgumentParser(add_help=False)
+    parser.add_argument(FLAG, choices=CHOICES, dest="version")
+    (options, arguments), uses = parser.parse_known_args(arguments), Counter()
+    failed = run_seeds(__doc__, arguments, lambda seed: compare(seed, uses, options.version))
     print("Uses:", dict(uses))
     expected = [name for name in OPTIMIZATIONS if name != OF_ROUTER[0]]
     expected += [f"{name} on a router" for name in OF_ROUTER]

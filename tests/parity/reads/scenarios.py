@@ -19,6 +19,8 @@ from parity.reads.queries import (
 )
 from parity.reads.scripts import DATABASE
 from parity.reads.spellings import Speller
+from psdb_base.mongodb_versions import LATEST, parse
+from psdb_server.declarations.table import DECLARATIONS
 
 SIMPLE = {"locale": "simple"}
 ROUNDS, QUERIES = 6, 25
@@ -42,7 +44,8 @@ class Scenario:
         moves: The `moveRange` commands to repeat in turn while the subject reads.
     """
 
-    def __init__(self, seed):
+    def __init__(self, seed, version=LATEST):
+        self._can_move = parse(version) >= DECLARATIONS["moveCollection"].since
         self._source = source = Source({}, f"reads {seed}")
         self._variation = Source({}, f"variations {seed}")
         self.sharded, self.is_large = source.chance(0.7), source.chance(0.08)
@@ -104,6 +107,8 @@ class Scenario:
         """Move all or half of a loaded collection to the second shard, or leave it."""
         ns, source = f"{DATABASE}.{name}", self._source
         kind = source.expand(Weighted((3, "primary"), (1, "moved"), (3, 1), (3, "hashed")))
+        if kind == "moved" and not self._can_move:
+            kind = "primary"
         if kind == "moved":
             self._admin(moveCollection=ns, toShard="shard1")
         if kind in ("primary", "moved"):

@@ -27,6 +27,7 @@ from parity.seeds import run_seeds
 from parity.servers import MongoDB
 from parity.simulated import simulated
 from psdb.compat.cases import Topology
+from psdb_base.mongodb_versions import CHOICES, FLAG, LATEST, PARAMETER
 from psdb_query.switches import QUERY_OPTIMIZATIONS
 from psdb_server.optimizations import DISABLED, SWITCHES
 from support.mongodb import find_mongod
@@ -46,15 +47,16 @@ OF_READS = (
 """The prefixes of the thresholds to shrink. Those of storage would only slow the setup down."""
 
 
-def compare(seed, uses, mongodb=None, *, examined=False):
+def compare(seed, uses, mongodb=None, *, examined=False, version=LATEST):
     """Return the number of cases and the differences. Add the subject's optimizations to `uses`."""
-    scenario, rng = Scenario(seed), random.Random(f"switches {seed}")
-    references = {"the reference": _reference(scenario)}
+    scenario, rng = Scenario(seed, version), random.Random(f"switches {seed}")
+    references = {"the reference": _reference(scenario, version)}
     if mongodb is not None:
         references["MongoDB"] = _on_mongodb(mongodb.client, scenario)
     drawn = {} if scenario.is_large or rng.random() < 0.3 else draw_thresholds(rng)
     thresholds = {name: value for name, value in drawn.items() if name.startswith(OF_READS)}
     parameters = {DISABLED: rng.sample(sorted(SWITCHES), rng.choice([0, 0, 0, 5]))}
+    parameters[PARAMETER] = str(version)
     with shrunk(thresholds), simulated(sharded=scenario.sharded, parameters=parameters) as running:
         subject = running[0]
         send, actual = MovingSender(subject, scenario.moves, uses), []
@@ -124,8 +126,9 @@ def _meets_bug_of_mongodb(scenario, query):
     return scenario.is_caseless(query) and "{'$in': ['$" in repr(query.command)
 
 
-def _reference(scenario):
-    with simulated(sharded=False, parameters={DISABLED: sorted(SWITCHES)}) as (deployment, _):
+def _reference(scenario, version=LATEST):
+    parameters = {DISABLED: sorted(SWITCHES), PARAMETER: str(version)}
+    with simulated(sharded=False, parameters=parameters) as (deployment, _):
         return scenario.with_spellings(scripts.run(scripts.sender(deployment), scenario.plain))
 
 
@@ -209,7 +212,10 @@ def main(arguments, *, needs_all=True):
     parser.add_argument("--release", type=Path)
     parser.add_argument("--subject", type=Path)
     parser.add_argument("--examined", action="store_true")
+    parser.add_argument(FLAG, choices=CHOICES, dest="version")
     (options, arguments), counts = parser.parse_known_args(arguments), Counter()
+    if options.version and (options.release or options.subject):
+        parser.error(f"{FLAG} applies only to this checkout")
     for checkout in filter(None, (options.release, options.subject)):
         if not (checkout / "shardsvr").is_dir():
             parser.error(f"{checkout} is not a checkout of PSDB")
@@ -225,7 +231,11 @@ def main(arguments, *, needs_all=True):
         return int(failed)
     with MongoDB(Topology.STANDALONE, find_mongod()) if options.mongodb else nullcontext() as other:
         failed = run_seeds(
-            __doc__, arguments, lambda seed: compare(seed, counts, other, examined=options.examined)
+            __doc__,
+            arguments,
+            lambda seed: compare(
+                seed, counts, other, examined=options.examined, version=options.version or LATEST
+            ),
         )
     print({name: counts[name] for name in ("migrations", "reads during migrations")})
     print("Uses:", {name: int(counts[name]) for name in QUERY_OPTIMIZATIONS})
