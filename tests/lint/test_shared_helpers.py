@@ -8,8 +8,11 @@ import re
 from support.sources import ROOT
 
 TESTS = ROOT / "tests"
-INSPECTS_TESTS = {"lint/test_finding_kinds.py"}
-"""This check reads the decorators of the tests themselves."""
+INSPECTS_TESTS = {
+    "lint/test_finding_kinds.py",  # reads their decorators
+    "unit/aggregation/test_agg_clusters.py",  # repeats their cases on clusters
+}
+"""The modules whose input is the other tests themselves."""
 
 
 def imports_a_test(source):
