@@ -114,6 +114,8 @@ class Module:
                 yield from named(one)
         elif isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
             self.attributes.add(node.attr)
+        elif isinstance(node, ast.MatchClass):
+            self.attributes.update(node.kwd_attrs)
         elif isinstance(node, ast.Attribute):
             yield node.lineno, node.attr
 
