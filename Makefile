@@ -15,7 +15,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 # The tests start hundreds of processes. Without cached bytecode, each would recompile its modules.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-image test-windows coverage replay soak compat \
+.PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay soak compat \
   parity tools lint format docs bench bench-scale lock clean
 
 help:
@@ -27,6 +27,7 @@ help:
 	@echo "make test-slice   run the workloads and a quarter of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
 	@echo "make test-lowest  run make quick and the fixtures' tests with the lowest allowed dependencies"
+	@echo "make test-release compare answers with the latest release, and upgrade from each release"
 	@echo "make test-image   build the container image, and test it with compose.yaml"
 	@echo "make test-windows run the tests of Windows support under Wine"
 	@echo "make coverage     run make test and report branch coverage, including servers"
@@ -104,6 +105,14 @@ test-slice: install
 
 test-all: lint tools
 	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
+
+RELEASE = $(shell PYTHONPATH=tests $(BIN)/python -c "from support.releases import RELEASES; print([*RELEASES.values()][0])")
+test-release: install
+	rm -rf .cache/release && mkdir -p .cache/release
+	git archive $(RELEASE) | tar -x -C .cache/release
+	$(MAKE) -C .cache/release install
+	PYTHONPATH=tests $(BIN)/python -m parity.reads.tester --release .cache/release $(or $(ARGS),--count 10)
+	PSDB_WHOLE=1 $(PYTEST) tests/e2e/formats/test_rolling_upgrade.py
 
 # The lowest versions shadow the locked ones, also in the servers that the tests start.
 test-lowest: install .cache/lowest

@@ -17,8 +17,8 @@ import signal
 import statistics
 import sys
 import tempfile
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -178,13 +178,11 @@ def costs(server: Server, raws: list[bytes]) -> dict[str, float]:
     return server.cpu
 
 
-def compare(
-    mongod: Path, kinds: tuple[str, ...] = KINDS, megabytes: int = 30, cache_mb: int = 2048
-) -> dict[str, dict[str, float]]:
-    """Print and return PSDB's CPU time over MongoDB's, by step and kind."""
+@contextmanager
+def server_pair(mongod: Path, cache_mb: int = 2048) -> Iterator[list[Server]]:
+    """Run PSDB and MongoDB, in that order."""
     psdb = [sys.executable, "-m", "psdb", "up", "--replset=rs0", "--replicas=1"]
     mongodb = [str(mongod), "--replSet=rs0", "--nounixsocket"]
-    ratios: dict[str, dict[str, float]] = {step: {} for step in STEPS}
     with ExitStack() as stack:
         servers: list[Server] = []
         for command in (
@@ -195,6 +193,15 @@ def compare(
             server.start(initiate=bool(servers))
             stack.callback(server.stop, signal.SIGKILL)
             servers.append(server)
+        yield servers
+
+
+def compare(
+    mongod: Path, kinds: tuple[str, ...] = KINDS, megabytes: int = 30, cache_mb: int = 2048
+) -> dict[str, dict[str, float]]:
+    """Print and return PSDB's CPU time over MongoDB's, by step and kind."""
+    ratios: dict[str, dict[str, float]] = {step: {} for step in STEPS}
+    with server_pair(mongod, cache_mb) as servers:
         print(f"{'CPU seconds':11}", *(f"{step:>17}" for step in STEPS))
         for kind in kinds:
             raws = Generator(kind).documents(kind, megabytes * 2**20)
