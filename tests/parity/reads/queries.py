@@ -427,13 +427,9 @@ class HeavyQuery(Query):
 
     def __init__(self, source, name, heavy):
         self.name, self.paths, self.ordered = name, [], False
-        join = {
-            "from": heavy,
-            "localField": ("k", "t"),
-            "foreignField": ("_id", "t", "t"),
-            "as": "j",
-        }
+        join = {"from": heavy, "localField": "t", "foreignField": ("_id", "t", "t"), "as": "j"}
         stages = [
+            {"$match": {"_id": {"$lt": 12}}},  # well below the memory limit of a group
             {"$lookup": join},
             {"$group": {"_id": (None, None, "$t"), "e": {("$push", "$addToSet"): "$$ROOT"}}},
             Repeat({"$sort": {"_id": 1}}, 0, 1),

@@ -162,7 +162,9 @@ def compare_with_release(seed, checkout, totals):
     for at, ((old, old_cost), (new, cost), right) in enumerate(rows):
         if _agree(scenario, at, old, new):
             totals.update(cost + Counter({f"{name} before": n for name, n in old_cost.items()}))
-            if any(_exceeds(cost, old_cost, name) for name in SLACK):
+            # The counters of 0.5.0 omit the documents that a `getMore` examines.
+            known = ["bytes"] if old_cost["getMore"] else SLACK
+            if any(_exceeds(cost, old_cost, name) for name in known):
                 differences.append(_describe(scenario, at, "the release", old_cost, cost))
         elif _agree(scenario, at, right, new):
             totals["corrected answers"] += 1
