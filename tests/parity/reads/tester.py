@@ -30,6 +30,7 @@ from psdb.compat.cases import Topology
 from psdb_base.mongodb_versions import CHOICES, FLAG, LATEST, PARAMETER
 from psdb_query.switches import QUERY_OPTIMIZATIONS
 from psdb_server.optimizations import DISABLED, SWITCHES
+from psdb_store.options import StoreOptions
 from support.mongodb import find_mongod
 from support.thresholds import draw_thresholds, shrunk
 
@@ -37,6 +38,8 @@ SLACK = {"documents": 256, "bytes": 4000}
 """A read may cost twice as much as its baseline, plus this. A plan reads up to one batch ahead."""
 COLUMNAR_FACTOR = 10
 """A scan of columns may examine this many times as much, because it decodes no documents."""
+PAGED = StoreOptions(eager_documents=0, unpaged_ratio=0)
+"""With these options, a restart leaves even a small collection on disk."""
 OF_READS = (
     "psdb_query",
     "psdb_router.pipelines",
@@ -57,7 +60,8 @@ def compare(seed, uses, mongodb=None, *, examined=False, version=LATEST):
     thresholds = {name: value for name, value in drawn.items() if name.startswith(OF_READS)}
     parameters = {DISABLED: rng.sample(sorted(SWITCHES), rng.choice([0, 0, 0, 5]))}
     parameters[PARAMETER] = str(version)
-    with shrunk(thresholds), simulated(sharded=scenario.sharded, parameters=parameters) as running:
+    options = {"parameters": parameters, "store_options": PAGED if scenario.restart_at else None}
+    with shrunk(thresholds), simulated(sharded=scenario.sharded, **options) as running:
         subject = running[0]
         send, actual = MovingSender(subject, scenario.moves, uses), []
         for row in scripts.run_measured(send, scenario.placed, lambda: scripts.work_of(subject)):
