@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError, without_traceback
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_base.scheduling.pausing import PAUSE_STEPS, TooLongError
@@ -15,6 +17,7 @@ from psdb_query.filters.conditions import only_compares
 from psdb_query.filters.filter import walk
 
 _VALUES_MAX: Final = 256
+_REMEMBERED_BYTES_MAX: Final = 2048
 
 
 def context_of(collation: Collation | None, version: Version = LATEST) -> CompileContext:
@@ -31,6 +34,19 @@ def cheap_filter(
     """Compile a filter, or return None unless it is valid and cheap."""
     if not _is_short(spec):
         return None
+    source = bson_codec.encode(spec) if "$expr" in spec and collation is None else b""
+    if 0 < len(source) <= _REMEMBERED_BYTES_MAX:
+        return _remembered(source, version)
+    return _compiled(spec, collation, version)
+
+
+@lru_cache(maxsize=8)
+def _remembered(source: bytes, version: Version) -> Filter | None:
+    """Only compilation rejects an expression, and each shortcut of one request would repeat it."""
+    return _compiled(bson_codec.decode(source), None, version)
+
+
+def _compiled(spec: Document, collation: Collation | None, version: Version) -> Filter | None:
     try:
         with steps.limited(PAUSE_STEPS):
             compiled = compile_filter(spec, context_of(collation, version))
