@@ -63,6 +63,12 @@ def check_authenticated(
         raise _needs_authentication(command)
 
 
+def admin_only_error(command: Command) -> MongoError:
+    return MongoError(
+        Code.UNAUTHORIZED, f"{command.name} may only be run against the admin database."
+    )
+
+
 def authorize(request: Request) -> Awaitable[None] | None:
     """Raise Unauthorized (13) unless the client may run the command.
 
@@ -73,9 +79,7 @@ def authorize(request: Request) -> Awaitable[None] | None:
     if command.rule is INTERNAL and not from_server:
         raise not_authorized(request)
     if command.admin_only and request.db != "admin":
-        raise MongoError(
-            Code.UNAUTHORIZED, f"{command.name} may only be run against the admin database."
-        )
+        raise admin_only_error(command)
     if from_server or not node.enforces_auth or _is_public(node.parameters, command):
         return None
     account = connection.account

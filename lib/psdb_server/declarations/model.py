@@ -76,6 +76,19 @@ class Direct(Enum):
     REFUSED = auto()
 
 
+class FirstError(Enum):
+    """Which fault MongoDB reports if a request has several."""
+
+    ARGUMENTS = auto()
+    """The command's own arguments, in their order."""
+    OPTIONS = auto()
+    """Any other argument before the first field."""
+    GENERIC = auto()
+    """A generic argument, such as `maxTimeMS`."""
+    DATABASE = auto()
+    """The first field, a generic argument, and then a database other than `admin`."""
+
+
 class _Named(Struct, frozen=True):
     name: str
     help: str
@@ -120,8 +133,7 @@ class Declaration(_Named, frozen=True, kw_only=True):
     """Rejects unknown fields."""
     rejects_dollar: bool = False
     """Rejects a collection name with `$`. To other commands, that collection is missing."""
-    max_time_first: bool = False
-    """Reports an invalid generic argument, such as `maxTimeMS`, before its own arguments."""
+    first_error: FirstError = FirstError.ARGUMENTS
     statements: str = ""
     """The field that holds a batch of statements, each of which has its own result."""
     defers_replacements: bool = False

@@ -9,7 +9,7 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.stages.table import has_output_stage
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.rules import derived, on_collection, on_database, on_namespace
-from psdb_server.declarations.model import Direct, InTransaction, Resend, Role, read
+from psdb_server.declarations.model import Direct, FirstError, InTransaction, Resend, Role, read
 
 
 def _ends_with_output(body: Document) -> bool:
@@ -80,7 +80,7 @@ COMMANDS: Final = (
         api_v1=True,
         target="collection",
         rejects_dollar=True,
-        max_time_first=True,
+        first_error=FirstError.GENERIC,
         has_expressions=True,
         raw_data=True,
         read_concern=True,
@@ -137,7 +137,7 @@ COMMANDS: Final = (
         names_collection=True,
         target="collection",
         rejects_dollar=True,
-        max_time_first=True,
+        first_error=FirstError.GENERIC,
         has_expressions=True,
         raw_data=True,
         query_settings=True,

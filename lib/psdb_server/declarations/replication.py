@@ -6,7 +6,7 @@ from typing import Final
 
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.rules import on_cluster
-from psdb_server.declarations.model import Role, control, internal
+from psdb_server.declarations.model import FirstError, Role, control, internal
 
 COMMANDS: Final = (
     internal(
@@ -67,6 +67,7 @@ COMMANDS: Final = (
         "Add a no-op entry to the oplog.",
         (Field("data", "object", required=True), Field("maxClusterTime", "timestamp")),
         rule=on_cluster("appendOplogNote"),
+        first_error=FirstError.DATABASE,
         admin_only=True,
         writes=True,
         write_concern=True,

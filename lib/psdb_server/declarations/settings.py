@@ -7,7 +7,7 @@ from typing import Final
 from psdb_base.mongodb_versions import Version
 from psdb_server.arguments.fields import Field
 from psdb_server.auth.rules import derived, on_cluster, on_collection
-from psdb_server.declarations.model import Direct, control
+from psdb_server.declarations.model import Direct, FirstError, control
 
 COMMANDS: Final = (
     control(
@@ -77,6 +77,7 @@ COMMANDS: Final = (
         "Set a database's profiling level.",
         (Field("slowms", "int"), Field("sampleRate", "number"), Field("filter")),
         rule=derived("server_rules", "require_profile"),
+        first_error=FirstError.OPTIONS,
         target="int",
     ),
     control(

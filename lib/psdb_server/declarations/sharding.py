@@ -15,7 +15,15 @@ from psdb_server.auth.rules import (
     on_namespace,
     on_resource,
 )
-from psdb_server.declarations.model import Declaration, Direct, Kind, Resend, Role, control
+from psdb_server.declarations.model import (
+    Declaration,
+    Direct,
+    FirstError,
+    Kind,
+    Resend,
+    Role,
+    control,
+)
 
 _on_config: Final = partial(
     Declaration,
@@ -35,6 +43,7 @@ COMMANDS: Final = (
         "abortMoveCollection",
         "Abort a running moveCollection.",
         rule=on_namespace("moveCollection"),
+        first_error=FirstError.DATABASE,
         since=Version.V8_0,
         resend=Resend.NEVER,
     ),
@@ -48,6 +57,7 @@ COMMANDS: Final = (
         "abortRewriteCollection",
         "Abort a running rewriteCollection.",
         rule=on_namespace("rewriteCollection"),
+        first_error=FirstError.DATABASE,
         since=Version.V8_3,
         resend=Resend.NEVER,
     ),
@@ -55,6 +65,7 @@ COMMANDS: Final = (
         "abortUnshardCollection",
         "Abort a running unshardCollection.",
         rule=on_namespace("unshardCollection"),
+        first_error=FirstError.DATABASE,
         since=Version.V8_0,
         resend=Resend.NEVER,
     ),
@@ -71,6 +82,7 @@ COMMANDS: Final = (
             Field("authSource", "string"),
         ),
         rule=on_cluster("addShard"),
+        first_error=FirstError.DATABASE,
         lowercase=True,
     ),
     _control(
@@ -107,12 +119,14 @@ COMMANDS: Final = (
         "Enable the balancer.",
         (Field("maxTimeMS"),),
         rule=on_resource(("config", "settings"), "update"),
+        first_error=FirstError.DATABASE,
         target="any",
     ),
     _control(
         "balancerStatus",
         "Report the balancer's state.",
         rule=on_resource(("config", "settings"), "find"),
+        first_error=FirstError.DATABASE,
         target="any",
         writes=False,
         write_concern=False,
@@ -122,6 +136,7 @@ COMMANDS: Final = (
         "Disable the balancer.",
         (Field("maxTimeMS"),),
         rule=on_resource(("config", "settings"), "update"),
+        first_error=FirstError.DATABASE,
         target="any",
     ),
     control(
@@ -155,6 +170,7 @@ COMMANDS: Final = (
         "Clear a chunk's jumbo flag.",
         (Field("find", "object"), Field("bounds", "array")),
         rule=on_namespace("clearJumboFlag"),
+        first_error=FirstError.DATABASE,
     ),
     _control(
         "commitReshardCollection",
@@ -165,6 +181,7 @@ COMMANDS: Final = (
         "commitShardRemoval",
         "Remove a drained shard.",
         rule=on_cluster("removeShard"),
+        first_error=FirstError.DATABASE,
         since=Version.V8_3,
     ),
     _control(
@@ -199,6 +216,7 @@ COMMANDS: Final = (
         "flushRouterConfig",
         "Clear this router's routing cache.",
         rule=on_cluster("flushRouterConfig"),
+        first_error=FirstError.DATABASE,
         lowercase=True,
         admin_only=True,
     ),
@@ -206,6 +224,7 @@ COMMANDS: Final = (
         "getShardMap",
         "List the hosts of each shard.",
         rule=on_cluster("getShardMap"),
+        first_error=FirstError.DATABASE,
         admin_only=True,
     ),
     control(
@@ -213,6 +232,7 @@ COMMANDS: Final = (
         "Return the shard's version of a collection.",
         (Field("fullMetadata", "safe bool"),),
         rule=on_namespace("getShardVersion"),
+        first_error=FirstError.DATABASE,
         admin_only=True,
         direct=Direct.DATA,
         target="string",
@@ -222,6 +242,7 @@ COMMANDS: Final = (
         "listShards",
         "List the shards.",
         rule=on_cluster("listShards"),
+        first_error=FirstError.DATABASE,
         roles=Role.ROUTER,
         admin_only=True,
     ),
@@ -301,13 +322,18 @@ COMMANDS: Final = (
         awaits_range_deletion=True,
     ),
     _control(
-        "removeShard", "Drain and remove a shard.", rule=on_cluster("removeShard"), lowercase=True
+        "removeShard",
+        "Drain and remove a shard.",
+        rule=on_cluster("removeShard"),
+        first_error=FirstError.DATABASE,
+        lowercase=True,
     ),
     _control(
         "removeShardFromZone",
         "Remove a shard from a zone.",
         (Field("zone", "string", required=True),),
         rule=on_cluster("enableSharding"),
+        first_error=FirstError.DATABASE,
     ),
     _ddl(
         "reshardCollection",
@@ -355,12 +381,14 @@ COMMANDS: Final = (
             Field("enforceUniquenessCheck", "safe bool"),
         ),
         rule=on_namespace("enableSharding"),
+        first_error=FirstError.DATABASE,
         lowercase=True,
     ),
     _control(
         "shardDrainingStatus",
         "Report what a shard still has.",
         rule=on_cluster("shardDrainingStatus"),
+        first_error=FirstError.DATABASE,
         since=Version.V8_3,
     ),
     control(
@@ -375,6 +403,7 @@ COMMANDS: Final = (
         "Split a chunk.",
         (Field("find", "object"), Field("bounds", "array"), Field("middle", "object")),
         rule=on_namespace("splitChunk"),
+        first_error=FirstError.DATABASE,
         write_concern=False,
         resend=Resend.NEVER,
     ),
@@ -399,12 +428,14 @@ COMMANDS: Final = (
         "startShardDraining",
         "Start to drain a shard.",
         rule=on_cluster("removeShard"),
+        first_error=FirstError.DATABASE,
         since=Version.V8_3,
     ),
     _control(
         "stopShardDraining",
         "Stop draining a shard.",
         rule=on_cluster("removeShard"),
+        first_error=FirstError.DATABASE,
         since=Version.V8_3,
     ),
     _control(

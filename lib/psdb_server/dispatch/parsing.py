@@ -11,13 +11,15 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import PIPELINE_STAGES_MAX
 from psdb_base.scheduling.pausing import LARGE_BYTES, paced, pausable
+from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.arguments.generic import GENERIC_FIELDS, parse_generic
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.arguments.replacements import without_large_replacement
 from psdb_server.arguments.writes import check_batch_size
-from psdb_server.auth.authorization import check_authenticated
+from psdb_server.auth.authorization import admin_only_error, check_authenticated
 from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.session_ownership import bind_sessions
+from psdb_server.declarations.model import FirstError
 from psdb_server.declarations.table import ALIASES
 from psdb_server.dispatch.aliases import canonical
 from psdb_server.dispatch.command import Command
@@ -135,8 +137,8 @@ class CommandParser:
             if documents:
                 check_batch_size(len(documents))  # before they are decoded or forwarded
         sequences: dict[str, list[bytes]] = {}
-        if command.forwarded and not is_authorized_here:
-            # The shard validates the command's own arguments.
+        if command.forwarded and not (is_authorized_here or (command.admin_only and db != "admin")):
+            # The request reaches a shard, which validates the command's own arguments.
             generic = message.generic or parse_generic(command, body)
             args, target = body, next(iter(body.values()))
         else:
@@ -161,7 +163,14 @@ def _validate(
         except MongoError:
             _raise_earlier_error(command, body)
             raise
-    args = command.field_set.parse(body, GENERIC_FIELDS)
+    try:
+        args = command.field_set.parse(body, GENERIC_FIELDS)
+    except MongoError:
+        if command.first_error in (FirstError.DATABASE, FirstError.OPTIONS):
+            _check_early_arguments(command, body)
+        if command.first_error is FirstError.DATABASE and body["$db"] != "admin":
+            raise admin_only_error(command) from None
+        raise
     if args.get(command.name) is None and command.target != "any":
         where = f"{command.name}.{command.name}"
         raise MongoError(40414, f"BSON field '{where}' is missing but a required field")
@@ -174,8 +183,8 @@ _VALIDATED_LATE: Final = frozenset({"maxTimeMS", "readConcern", "txnNumber", "wr
 
 def _raise_earlier_error(command: Command, body: Document) -> None:
     """Raise any error that MongoDB reports before an invalid argument in `_VALIDATED_LATE`."""
-    if command.max_time_first or "autocommit" in body:  # `autocommit` needs its `txnNumber`
-        return
+    if command.first_error is FirstError.GENERIC or "autocommit" in body:
+        return  # `autocommit` needs its `txnNumber`
     before = list(body)
     if command.name == "find" and "maxTimeMS" in body:
         before = before[: before.index("maxTimeMS")]
@@ -185,9 +194,19 @@ def _raise_earlier_error(command: Command, body: Document) -> None:
     parse_generic(
         command, {name: value for name, value in body.items() if name not in _VALIDATED_LATE}
     )
-    command.field_set.parse({name: body[name] for name in before}, GENERIC_FIELDS)
+    _check_early_arguments(command, {name: body[name] for name in before})
     if "writeConcern" in body:
         parse_generic(command, {name: body[name] for name in body if name != "writeConcern"})
+
+
+def _check_early_arguments(command: Command, body: Document) -> None:
+    """Validate those of a command's own arguments whose errors precede the others."""
+    fields = command.field_set
+    if command.first_error is FirstError.DATABASE:
+        fields = FieldSet(command.name, (Field(command.name, command.target),), strict=False)
+    elif command.first_error is FirstError.OPTIONS:
+        body = {name: value for name, value in body.items() if name != command.name}
+    fields.parse(body, GENERIC_FIELDS)
 
 
 @pausable

@@ -56,3 +56,28 @@ async def test_the_statistics_of_buckets_cover_all_shards(cluster):
     stages = [{"$collStats": {"count": {}}}]
     reply = await cluster.data(aggregate="system.buckets.c", pipeline=stages, cursor={})
     assert [row["count"] for row in reply["cursor"]["firstBatch"]] == [2, 2]
+
+
+DATABASE_FIRST = """
+    abortMoveCollection abortRewriteCollection abortUnshardCollection addShard appendOplogNote
+    balancerStart balancerStatus balancerStop clearJumboFlag commitShardRemoval flushRouterConfig
+    getShardMap getShardVersion listShards removeShard removeShardFromZone shardCollection
+    shardDrainingStatus split startShardDraining stopShardDraining
+"""
+FIELD_FIRST = "abortReshardCollection bulkWrite mergeChunks profile renameCollection"
+FIRST_ERRORS = [
+    *(({name: NS, "unknown": 1}, 13) for name in DATABASE_FIRST.split()),
+    *(({name: NS, "unknown": 1}, 40415) for name in FIELD_FIRST.split()),
+    ({"addShard": 1, "unknown": 1}, 14),
+    ({"shardCollection": NS}, 13),
+    ({"renameCollection": NS}, 40414),
+    ({"compact": 1, "unknown": 1}, 115),
+    ({"profile": NS, "writeConcern": {"w": 1}}, 72),
+]
+"""The codes of mongos 8.3 on a database other than `admin`."""
+
+
+@scripted
+async def test_the_first_of_several_faults_is_that_of_mongos(cluster):
+    for command, code in FIRST_ERRORS:
+        assert (await cluster.reply(DB, None, **command))["code"] == code, command

@@ -49,7 +49,7 @@ def test_only_known_bindings_depart_from_their_declaration():
         if getattr(row, field) != getattr(DECLARATIONS[name], field)
     }
     backup = {"_psdbBackupBegin", "_psdbBackupEnd", "_psdbBackupRead"}
-    assert departing == {*backup, "applyOps", "replSetGetStatus"}
+    assert departing == {*backup, "applyOps", "compact", "replSetGetStatus"}
 
 
 def test_the_protocols_between_servers_are_closed_to_clients():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bson.int64 import Int64
+from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -116,7 +117,8 @@ async def append_oplog_note(request: Request[Router]) -> Reply:
 
 COMMANDS = (
     bind("appendOplogNote", append_oplog_note),
-    bind("compact", compact),
+    # It is refused whatever its arguments are.
+    replace(bind("compact", compact), target="any", fields=(), strict=False),
     bind("fsync", fsync),
     bind("fsyncUnlock", fsync_unlock),
     bind("lockInfo", lock_info),
