@@ -30,3 +30,13 @@ def test_sort_keys_and_random_values_reach_later_stages(spread: Any) -> None:
 def test_the_router_generates_identifiers(spread: Any) -> None:
     stages = [{"$group": {"_id": "$a"}}, {"$set": {"u": {"$createUUID": {}}}}]
     assert len({row["u"] for row in spread.aggregate(stages)}) == 20
+
+
+def test_automatic_buckets_read_metadata(spread: Any) -> None:
+    key = {"$first": {"$meta": "sortKey"}}
+    buckets = {"groupBy": key, "buckets": 2, "output": {"keys": {"$push": key}}}
+    rows = spread.aggregate([{"$sort": {"a": 1}}, {"$limit": 4}, {"$bucketAuto": buckets}])
+    assert list(rows) == [
+        {"_id": {"min": -19, "max": -17}, "keys": [-19, -18]},
+        {"_id": {"min": -17, "max": -16}, "keys": [-17, -16]},
+    ]

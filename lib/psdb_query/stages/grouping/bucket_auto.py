@@ -11,12 +11,14 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Accumulator, compile_accumulator, null_if_missing
 from psdb_query.context import Env
+from psdb_query.dependencies import META
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.numeric import as_int32, is_number
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.grouping.bucket import check_group_by
 from psdb_query.stages.grouping.granularity import Rounder, find_rounder
+from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import REPLACED, ModifiedPaths, Run, Stage, StageContext, rechunk
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.spilling import ExternalSort, Record
@@ -64,7 +66,7 @@ class BucketAutoStage(Stage):
             builder = _BucketBuilder(self, run, total)
             async for records in entries.sorted():
                 for _, record in records:
-                    builder.add(record["v"], record["d"])
+                    builder.add(record["v"], record["d"], record.get("m"))
             async for part in rechunk(builder.finish()):
                 yield part
         finally:
@@ -72,11 +74,15 @@ class BucketAutoStage(Stage):
 
     def _records(self, batch: Batch, env: Env) -> list[Record]:
         evaluate = self.group_by.evaluate
-        values = [null_if_missing(evaluate(doc, env)) for doc in batch]
-        return [
+        values = [null_if_missing(value) for value in map(evaluate, batch, envs(batch, env))]
+        records: list[Record] = [
             (order.key(value, self.collation), {"v": value, "d": doc})
             for value, doc in zip(values, batch, strict=True)
         ]
+        if type(batch) is MetaBatch:
+            for (_, record), meta in zip(records, batch.meta, strict=True):
+                record["m"] = meta
+        return records
 
     def modified(self) -> ModifiedPaths:
         return REPLACED
@@ -100,7 +106,7 @@ class _BucketBuilder:
         self.greatest: Any = None
         self.boundary: Any = MISSING
 
-    def add(self, value: Any, doc: Document) -> None:
+    def add(self, value: Any, doc: Document, meta: Document | None) -> None:
         """Add a document to the current bucket, or start the next bucket with it."""
         if self.count and not self._belongs(value):
             self._close(value)
@@ -108,6 +114,11 @@ class _BucketBuilder:
             self._open(value)
         self.count += 1
         self.greatest = value
+        if meta is not None:
+            self._flush()
+            for column in paced(self.columns, 10):
+                column.take([0], [doc], {**self.env, META: meta})
+            return
         self.pending.append(doc)
         if len(self.pending) >= 256:
             self._flush()
