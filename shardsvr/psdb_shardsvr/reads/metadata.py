@@ -9,7 +9,7 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.dependencies import META
@@ -36,9 +36,7 @@ def check_available(chosen: Filter, sorter: Sorter | None, projection: Projectio
         check_distance(wanted)
     check_search_scores(wanted)
     if "sortKey" in wanted and sorter is None:
-        raise MongoError(
-            _NOT_AVAILABLE, "query requires sort key metadata, but it is not available"
-        )
+        raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
 
 
 def check_distance(wanted: AbstractSet[str]) -> None:

@@ -80,6 +80,7 @@ def filling(*times):
 STRICT = {"apiVersion": "1", "apiStrict": True}
 DOCUMENTS = {"$documents": [{"_id": 7}]}
 CHANGED = [
+    ({"find": "c", "projection": {"k": {"$meta": "sortKey"}}}, 2, 2, 2),
     (computing(SIGMOID) | STRICT, 168, 168, 323),
     (computing({"$bitAnd": "$n"}) | STRICT, 323, OK, OK),
     (computing({"$meta": "indexKey"}) | STRICT, 323, 323, 323),
