@@ -275,9 +275,12 @@ OF_ADMIN: Final[dict[str, Privileges]] = {
     "userAdminAnyDatabase": _USER_ADMIN_ANY,
 }
 
-ALL_ACTIONS: Final = frozenset().union(*_ROOT.values()) | _actions(
-    "anyAction changeOwnCustomData changeOwnPassword getChangeStreamState impersonate internal "
-    "operationMetrics runTenantMigration setChangeStreamState"
+OBSOLETE_ACTIONS: Final = _actions(
+    "getChangeStreamState operationMetrics runTenantMigration setChangeStreamState"
+)
+"""The actions that a client can grant only before 8.3. Stored grants can always be revoked."""
+ALL_ACTIONS: Final = OBSOLETE_ACTIONS.union(*_ROOT.values()) | _actions(
+    "anyAction changeOwnCustomData changeOwnPassword impersonate internal"
 )
 
 ACTIONS_SINCE: Final = dict.fromkeys(

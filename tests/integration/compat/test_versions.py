@@ -183,10 +183,16 @@ def test_each_version_has_its_own_rejections(versioned):
 def test_newer_actions_and_roles_cannot_be_granted(versioned):
     position, db = versioned
     admin = db.client.admin
-    for action, codes in (("querySettings", (2, OK, OK)), ("listExtensions", (2, 2, OK))):
+    for action, codes in (
+        ("querySettings", (2, OK, OK)),
+        ("listExtensions", (2, 2, OK)),
+        ("operationMetrics", (OK, OK, 2)),
+    ):
         privileges = [{"resource": {"cluster": True}, "actions": [action]}]
         command = {"createRole": action, "privileges": privileges, "roles": []}
         assert outcome(admin, command) == codes[position]
+    assert outcome(admin, {"createRole": "empty", "privileges": [], "roles": []}) == OK
+    assert outcome(admin, {"revokePrivilegesFromRole": "empty", "privileges": privileges}) == OK
     command = {"createRole": "search", "privileges": [], "roles": ["searchCoordinator"]}
     assert outcome(admin, command) == (31, OK, OK)[position]
 

@@ -6,6 +6,7 @@ from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.mongodb_versions import Version
 from psdb_base.version_errors import unavailable
 from psdb_server.auth.accounts import (
     EffectiveRoles,
@@ -15,7 +16,7 @@ from psdb_server.auth.accounts import (
     requested_names,
     role_documents,
 )
-from psdb_server.auth.builtin_roles import ACTIONS_SINCE, builtin_role, names_of
+from psdb_server.auth.builtin_roles import ACTIONS_SINCE, OBSOLETE_ACTIONS, builtin_role, names_of
 from psdb_server.auth.resources import Privileges, merge
 from psdb_server.auth.restrictions import check_restrictions
 from psdb_server.auth.role_documents import describe, read_privileges
@@ -65,13 +66,15 @@ def _existing(store: AccountStore, role: Name, *, update: bool = False) -> Docum
     return document
 
 
-def _given_privileges(request: Request[Member]) -> Privileges:
-    """Parse a command's `privileges`. Raises BadValue (2) for an action of a later version."""
+def _given_privileges(request: Request[Member], *, revokes: bool = False) -> Privileges:
+    """Parse a command's `privileges`. Raises BadValue (2) for an action of another version."""
     privileges = read_privileges(request.args["privileges"])
     version = request.node.parameters.version
     for action in sorted(frozenset().union(*privileges.values())):
         if version < (since := ACTIONS_SINCE.get(action, version)):
             raise unavailable(Code.BAD_VALUE, f"The action {action}", since, version)
+        if action in OBSOLETE_ACTIONS and version >= Version.V8_3 and not revokes:
+            raise MongoError(Code.BAD_VALUE, f"The action {action} does not exist in MongoDB 8.3")
     return privileges
 
 
@@ -155,7 +158,7 @@ async def change_privileges(request: Request[Member]) -> Reply:
     store, role, kind = store_of(request), Name(request.db, request.target), request.command.name
     if not request.args["privileges"]:
         raise MongoError(Code.BAD_VALUE, f'{kind} command requires a non-empty "privileges" array')
-    changed = _given_privileges(request)
+    changed = _given_privileges(request, revokes=kind.startswith("revoke"))
     collection = await store.ready(ROLES)
     document = _existing(store, role)
     own = read_privileges(document["privileges"]) if document["privileges"] else {}
