@@ -8,6 +8,7 @@ stopped: it waits for its collection, asks the planner for its matches, and yiel
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
@@ -46,8 +47,13 @@ Profile: TypeAlias = Callable[[Operation, Document], Callable[[Result], None]]
 """Called at the start of a statement. Returns the function that receives its result."""
 _EXAMINED_MAX: Final = 1024
 """A shared unit does not yield, so it ends once its lookups have examined this many documents."""
+_CLUSTER_TIME: Final = re.compile(rb"\$\$CLUSTER_TIME")
 _UPDATING: Final[dict[Record, asyncio.Event]] = {}
 """The large versions that are being updated. Only one update of a version can succeed."""
+
+
+def _may_read_cluster_time(request: Request) -> bool:
+    return _CLUSTER_TIME.search(request.message.raw) is not None
 
 
 class StatementExecutor(Struct):
@@ -208,6 +214,11 @@ class StatementRun:
         self._collections.check_granted(op, request.db, c.name, Access.WRITE)
         return c if has_lookups(c) else None
 
+    def _needs_new_time(self) -> bool:
+        """Return whether the unit must end, so that the next `$$CLUSTER_TIME` is a later one."""
+        has_read_time = self._is_bulk_write and self._op.moment is not None
+        return has_read_time and self._request.once(_may_read_cluster_time)
+
     def _share_unit(self, first: Statement, c: Collection) -> Statement | None:
         """Execute statements in one unit. Return the one that has to wait, or raise its error."""
         writer, state = self._writer, self._collections.state_of(self._op, c)
@@ -226,7 +237,7 @@ class StatementRun:
                     )
                     statement = None
                     is_full = size >= units.BYTES_MAX or examined >= _EXAMINED_MAX
-                    if at < end and not (is_full or Pause.is_overdue):
+                    if at < end and not (is_full or Pause.is_overdue or self._needs_new_time()):
                         statement = within_slice(self._compile, at, first)
             except TooLongError:  # `run` compiles that statement with pauses
                 pass

@@ -81,3 +81,17 @@ FIRST_ERRORS = [
 async def test_the_first_of_several_faults_is_that_of_mongos(cluster):
     for command, code in FIRST_ERRORS:
         assert (await cluster.reply(DB, None, **command))["code"] == code, command
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+@scripted
+async def test_each_operation_of_a_bulk_write_has_its_own_cluster_time(cluster, is_sharded):
+    if is_sharded:
+        await cluster.admin(shardCollection=NS, key={"_id": "hashed"})
+    await cluster.data(insert="c", documents=[{"_id": n} for n in range(6)])
+    stamp = [{"$set": {"t": "$$CLUSTER_TIME"}}]
+    ops = [{"update": 0, "filter": {"_id": n}, "updateMods": stamp} for n in range(6)]
+    await cluster.admin(bulkWrite=1, ops=ops, nsInfo=[{"ns": NS}])
+    assert len((await cluster.data(distinct="c", key="t"))["values"]) == 6
+    await cluster.data(update="c", updates=[{"q": {"_id": n}, "u": stamp} for n in range(6)])
+    assert len((await cluster.data(distinct="c", key="t"))["values"]) == 1

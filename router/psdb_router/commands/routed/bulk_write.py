@@ -118,6 +118,7 @@ async def _by_operation(request: Request[Router]) -> RawReply:
         writes = [_write(kind, number, operations[number]) for number in range(at, end)]
         batch = WriteBatch(router.writer, passthrough, *namespaces[namespace][:2], options)
         batch.size = len(operations)
+        request.op.moment = request.generic.moment  # each operation has its own time
         result = await batch.all(writes)
         if result.concern_error is not None:
             concern = {"writeConcernError": result.concern_error}
