@@ -53,7 +53,17 @@ def list_collections(database: Database[Document], condition: Document) -> list[
 def statistics(database: Database[Document], name: str) -> Document:
     """Return a collection's sizes. It is given by name, because PyMongo rejects some valid ones."""
     stats = _stats(database, name)
+    if stats.get("sharded"):
+        stats |= _without_orphans(database, name, stats)
     return {field: int(stats[field]) for field in _SIZES if field in stats}
+
+
+def _without_orphans(database: Database[Document], name: str, stats: Document) -> Document:
+    """Return the count and size without the copies that a migration leaves on the donor."""
+    for reply in _if_available(lambda: [database.command("count", name)]):
+        if reply["n"] < stats.get("count", 0):
+            return {"count": reply["n"], "size": stats["size"] * reply["n"] // stats["count"]}
+    return {}
 
 
 def indexes(session: Session, request: Document) -> Document:

@@ -16,15 +16,18 @@ def read_balance(client: MongoClient[Document], namespaces: list[str]) -> Docume
     """Return the report of `psdb.tools.balancing`, with the sizes that the user may read.
 
     `sizes` has the bytes of all documents by shard. `owned` has those of each sharded collection by
-    shard, without orphans, which are what the balancer compares.
+    shard, which are what the balancer compares. Neither includes orphans.
     """
     shards = topology.shards(client)
     owned = {}
+    orphaned: Counter[str] = Counter()
     with suppress(OperationFailure):
         for row in client.admin.aggregate([{"$shardedDataDistribution": {}}]) if namespaces else ():
             owned[row["ns"]] = {one["shardName"]: one["ownedSizeBytes"] for one in row["shards"]}
+            orphaned.update({one["shardName"]: one["orphanedSizeBytes"] for one in row["shards"]})
     report = balancing.report(client, namespaces, shards)
-    return report | {"sizes": _sizes(client, shards), "owned": owned}
+    sizes = {name: max(0, size - orphaned[name]) for name, size in _sizes(client, shards).items()}
+    return report | {"sizes": sizes, "owned": owned}
 
 
 def _sizes(client: MongoClient[Document], shards: list[topology.ServerGroup]) -> dict[str, int]:
