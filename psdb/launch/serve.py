@@ -238,7 +238,7 @@ async def _serve(
     front.server = server = Server(
         world,
         front.handler,
-        quiet=front.parameters["quiet"],
+        quiet=front.parameters["quiet"] or _hides_connections(options),
         connections_max=descriptors.client_limit(limit, options.maxConns),
         enforces_auth=front.enforces_auth,
         rate_limiter=RateLimiter(front.connection_rate_limit, world.clock.monotonic),
@@ -370,9 +370,19 @@ async def _trim_memory(world: World) -> None:
         collector.collect()
 
 
+def _logs_to_terminal(options: argparse.Namespace) -> bool:
+    return not options.logpath and sys.stdout is not None and sys.stdout.isatty()
+
+
+def _hides_connections(options: argparse.Namespace) -> bool:
+    """Return whether a dashboard's connections would scroll the addresses off a terminal."""
+    has_dashboard = getattr(options, "dashboard", None) is not None
+    return has_dashboard and not options.verbose and _logs_to_terminal(options)
+
+
 def _open_log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
     """Open the log: JSON for a file or pipe, human-readable lines for a terminal."""
-    is_terminal = not options.logpath and stdout is not None and sys.stdout.isatty()
+    is_terminal = _logs_to_terminal(options)
     Output.renames = options.logRotate != "reopen" and not options.syslog
     return RealLog(
         RealClock(),

@@ -188,6 +188,8 @@ def _store_client_metadata(request: Request) -> None:
             "bytes",
         )
     request.connection.client = client
+    if request.node.server is not None and request.node.server.quiet:
+        return
     request.log.bind(component="NETWORK").info(
         51800,
         "client metadata",
