@@ -157,6 +157,11 @@ def test_commit_quorum(db: Db, quorum: Any, code: int) -> None:
         assert db.command(command)["numIndexesAfter"] == 2
 
 
+def test_the_shard_of_one_process_reports_the_default_commit_quorum(db: Db) -> None:
+    reply = db.command("createIndexes", "c", indexes=[{"key": {"a": 1}, "name": "a"}])
+    assert reply["commitQuorum"] == "votingMembers"
+
+
 DROPS = [("a_1", ["b_1", "c_1"]), ({"b": 1}, ["a_1", "c_1"]), (["a_1", "c_1"], ["b_1"]),
          ("*", []), (["*", "a_1"], []), (["a_1", "none", "a_1"], ["b_1", "c_1"]),
          ("none", ["a_1", "b_1", "c_1"]), ({"x": 1}, ["a_1", "b_1", "c_1"])]  # fmt: skip

@@ -187,9 +187,11 @@ def _reply(
         "createdCollectionAutomatically": not existed,
     }
     is_unchanged = reply["numIndexesAfter"] == reply["numIndexesBefore"]
+    # In MongoDB, every shard is a replica set.
+    has_quorum = request.node.replica_set is not None or request.node.identity.is_shard
     if is_unchanged and existed:
         del reply["createdCollectionAutomatically"]
-    elif "commitQuorum" in request.args or request.node.replica_set is not None:
+    elif "commitQuorum" in request.args or has_quorum:
         reply["commitQuorum"] = request.args.get("commitQuorum", "votingMembers")
     if is_unchanged:
         reply["note"] = "all indexes already exist"
