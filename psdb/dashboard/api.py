@@ -21,6 +21,7 @@ from psdb.dashboard.data import (
     files,
     query_help,
     schema,
+    slow_operations,
 )
 from psdb.dashboard.errors import BadRequestError
 from psdb.dashboard.sessions import Session
@@ -64,6 +65,7 @@ CALLS: Final[dict[str, Call]] = {
     "document": editing.load,
     "documents": browse.documents,
     "explain": browse.explain,
+    "slowShapes": slow_operations.shapes,
     "fields": charting.fields,
     "files": gridfs_files.list_files,
     "indexes": collection_info.indexes,

@@ -5,13 +5,16 @@ Documents are returned as canonical Extended JSON, so that the page can show exa
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 from bson import json_util
 
 from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.editing import document_key
-from psdb.dashboard.data.index_advice import suggest_indexes
+from psdb.dashboard.data.index_advice import advise, suggest_indexes
+from psdb.dashboard.data.index_review import review
+from psdb.dashboard.data.plans import problem_of, summarize
 from psdb.dashboard.data.queries import QUERY_MS, Query, query_of
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
@@ -86,7 +89,7 @@ def count(session: Session, request: Document) -> Document:
 
 
 def explain(session: Session, request: Document) -> Document:
-    """Return the plan and execution statistics, and the indexes that would avoid a scan."""
+    """Return the output of `explain`, its summary, and the indexes that would reduce the work."""
     query = query_of(session, request)
     name = query.collection.name
     if query.pipeline is not None:
@@ -94,12 +97,16 @@ def explain(session: Session, request: Document) -> Document:
     else:
         parts = {"filter": query.filter, "sort": query.sort, "projection": query.projection}
         command = {"find": name} | {part: value for part, value in parts.items() if value}
+    began = time.monotonic()
     reply = query.collection.database.command(
         {"explain": command, "verbosity": "executionStats", "maxTimeMS": QUERY_MS}
     )
+    summary = summarize(reply, round((time.monotonic() - began) * 1000))
     for field in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
         reply.pop(field, None)
     return {
+        **summary,
+        "advice": review(query.collection.database, advise(name, command, problem_of(summary))),
         "plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS),
         "suggestedIndexes": suggest_indexes(command),
     }

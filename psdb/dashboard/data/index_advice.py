@@ -1,10 +1,15 @@
-"""Index suggestions for collection scans, by the equality, sort, range (ESR) rule."""
+"""Index advice for a query and its joins, by the equality, sort, range (ESR) rule.
+
+The advice depends only on the query and on the problem that its plan shows. `index_review` then
+compares it with the collection.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Iterator, Mapping
+from enum import StrEnum
+from typing import Any, Final, NamedTuple
 
 from bson.regex import Regex
 
@@ -12,21 +17,103 @@ from psdb.dashboard.data.document_text import format_value
 from psdb_base.documents.values import Document
 
 _FIELDS_MAX: Final = 6
+_WASTE_RATIO: Final = 5
+_WASTE_MIN: Final = 100
 _EQUALITY: Final = frozenset({"$all", "$eq", "$in"})
 _RANGE: Final = frozenset({"$gt", "$gte", "$lt", "$lte"})
 _PREFIX_PATTERN: Final = re.compile(r"\^\w(?![*?{])[^|]*")
 
 
-def suggest_indexes(query: Document) -> list[str]:
-    """Return the key patterns that together avoid a scan, or none if an index cannot help.
+class Reason(StrEnum):
+    SCAN = "scan"
+    WASTE = "waste"
+    SORT = "sort"
+    JOIN = "join"
+
+
+class Pattern(NamedTuple):
+    """The three parts of a key pattern, which share no field."""
+
+    equal: dict[str, int]
+    sort: dict[str, int]
+    ranges: dict[str, int]
+
+    @property
+    def key(self) -> Document:
+        return dict(list((self.equal | self.sort | self.ranges).items())[:_FIELDS_MAX])
+
+    def is_sorted_by(self, key: Mapping[str, Any]) -> bool:
+        """Return whether an index, read in either direction, returns the documents in order."""
+        rest = [item for item in key.items() if item[0] not in self.equal][: len(self.sort)]
+        return any(
+            rest == [(path, sign * order) for path, order in self.sort.items()] for sign in (1, -1)
+        )
+
+    def is_served_by(self, key: Mapping[str, Any]) -> bool:
+        """Return whether an index is as good as this pattern."""
+        paths = list(key)
+        return (
+            set(paths[: len(self.equal)]) == self.equal.keys()
+            and self.is_sorted_by(key)
+            and set(paths[: len(self.key)]) == self.key.keys()
+            and all(key.get(path) in (1, -1) for path in self.ranges)
+        )
+
+
+class Advice(NamedTuple):
+    collection: str
+    pattern: Pattern
+    reason: Reason
+
+
+def advise(collection: str, query: Document, problem: Reason | None) -> list[Advice]:
+    """Return the indexes that remove the problem of a query's plan, and those for its joins."""
+    own = [Advice(collection, one, problem) for one in patterns_of(query)] if problem else []
+    return own if query.get("collation") else [*own, *for_joins(query.get("pipeline"))]
+
+
+def is_wasteful(examined: int, returned: int) -> bool:
+    return examined >= max(_WASTE_MIN, _WASTE_RATIO * returned)
+
+
+def patterns_of(query: Document) -> list[Pattern]:
+    """Return the patterns that together serve a query, or none if an index cannot help.
 
     `query` has a `pipeline`, or a `filter` and a `sort`. Only `$or` needs more than one index.
     """
     if query.get("collation"):  # the index would need the same collation
         return []
-    condition, sort = _filter_and_sort(query)
-    patterns = dict.fromkeys(format_value(key) for key in _patterns(condition, sort))
+    return _patterns(*_filter_and_sort(query))
+
+
+def suggest_indexes(query: Document) -> list[str]:
+    """Return the patterns of a query as text."""
+    patterns = dict.fromkeys(format_value(pattern.key) for pattern in patterns_of(query))
     return [pattern for pattern in patterns if pattern != "{ _id: 1 }"]
+
+
+def filtered_fields(query: Document) -> frozenset[str]:
+    return frozenset(path for path, _ in _conjuncts(_filter_and_sort(query)[0], ""))
+
+
+def for_joins(pipeline: Any) -> Iterator[Advice]:
+    """Yield the indexes for the other collections that a pipeline reads, at any depth."""
+    for stage in pipeline if isinstance(pipeline, list) else ():
+        for name, spec in stage.items() if isinstance(stage, dict) else ():
+            if name == "$facet" and isinstance(spec, dict):
+                for branch in spec.values():
+                    yield from for_joins(branch)
+            elif name in ("$lookup", "$graphLookup", "$unionWith") and isinstance(spec, dict):
+                yield from _for_join(spec)
+
+
+def _for_join(spec: Document) -> Iterator[Advice]:
+    collection = spec.get("from", spec.get("coll"))
+    field = spec.get("foreignField", spec.get("connectToField"))
+    if isinstance(collection, str):
+        query = {"filter": {field: None}} if isinstance(field, str) else spec
+        yield from (Advice(collection, pattern, Reason.JOIN) for pattern in patterns_of(query))
+    yield from for_joins(spec.get("pipeline"))
 
 
 def _filter_and_sort(query: Document) -> tuple[Any, Any]:
@@ -45,8 +132,10 @@ def _filter_and_sort(query: Document) -> tuple[Any, Any]:
     return {"$and": matches}, sort
 
 
-def _patterns(condition: Any, sort: Any) -> list[Document]:
+def _patterns(condition: Any, sort: Any) -> list[Pattern]:
     predicates = list(_conjuncts(condition, ""))
+    if any(path == "$text" or _is_proximity(value) for path, value in predicates):
+        return []  # these operators determine the index
     fields = [(path, _bounds(value)) for path, value in predicates if not path.startswith("$")]
     equal = {path: 1 for path, bounds in fields if bounds == "equality"}
     ranges = {path: 1 for path, bounds in fields if bounds == "range"}
@@ -56,12 +145,15 @@ def _patterns(condition: Any, sort: Any) -> list[Document]:
                 patterns = [_patterns(branch, None) for branch in branches]
                 if all(patterns):
                     return [key for branch in patterns for key in branch]
-    key = dict(equal)
+    ordered = {}
     if isinstance(sort, dict) and all(order in (1, -1) for order in sort.values()):
-        key |= {path: int(order) for path, order in sort.items() if path not in key}
-    key |= {path: 1 for path in ranges if path not in key}
-    key.pop("$natural", None)
-    return [dict(list(key.items())[:_FIELDS_MAX])] if key else []
+        ordered = {path: int(sort[path]) for path in sort if path not in (*equal, "$natural")}
+    pattern = Pattern(equal, ordered, {path: 1 for path in ranges if path not in equal | ordered})
+    return [pattern] if pattern.key else []
+
+
+def _is_proximity(condition: Any) -> bool:
+    return isinstance(condition, dict) and ("$near" in condition or "$nearSphere" in condition)
 
 
 def _conjuncts(condition: Any, prefix: str) -> Iterator[tuple[str, Any]]:
@@ -70,6 +162,8 @@ def _conjuncts(condition: Any, prefix: str) -> Iterator[tuple[str, Any]]:
         if name == "$and" and isinstance(value, list):
             for part in value:
                 yield from _conjuncts(part, prefix)
+        elif name == "$expr":
+            yield from _comparisons(value)
         elif name.startswith("$"):
             if not prefix:
                 yield name, value
@@ -79,6 +173,20 @@ def _conjuncts(condition: Any, prefix: str) -> Iterator[tuple[str, Any]]:
             yield from _conjuncts(value["$elemMatch"], f"{prefix}{name}.")
         else:
             yield prefix + name, value
+
+
+def _comparisons(expression: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the conjuncts of `$expr` that compare a field with a constant or a variable."""
+    for name, operands in expression.items() if isinstance(expression, dict) else ():
+        if not isinstance(operands, list):
+            continue
+        if name == "$and":
+            for operand in operands:
+                yield from _comparisons(operand)
+        elif name in {"$eq", *_RANGE} and not any(isinstance(one, dict | list) for one in operands):
+            paths = [one for one in operands if isinstance(one, str) and re.match(r"\$[^$]", one)]
+            if len(paths) == 1:
+                yield paths[0][1:], {name: None}
 
 
 def _bounds(condition: Any) -> str | None:

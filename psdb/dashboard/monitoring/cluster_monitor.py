@@ -22,6 +22,7 @@ from psdb.dashboard.monitoring.server_monitor import (
     ServerMonitor,
     with_current_health,
 )
+from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
 from psdb.tools import topology
 from psdb_base.documents.values import Document
@@ -200,6 +201,9 @@ class ClusterMonitor:
         point["writeMs"] = _mean(total["writeMicros"], total["writes"])
         return point
 
+    def slow_entries(self) -> list[Entry]:
+        return [entry for server in tuple(self._servers.values()) for entry in tuple(server.slow)]
+
     def _findings(self) -> list[findings.Finding]:
         if self._has_router():
             return findings.parse(self._health)
@@ -210,7 +214,7 @@ class ClusterMonitor:
         self._is_loading = self._is_loading and not self._is_discovered()
         servers = self._servers.values()
         slow = sorted(
-            without_router_copies(row for server in servers for row in tuple(server.slow)),
+            without_router_copies(entry.row for entry in self.slow_entries()),
             key=lambda row: str(row["at"]),
         )
         events = [row for server in servers for row in tuple(server.history.events)]

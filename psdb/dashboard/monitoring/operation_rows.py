@@ -54,7 +54,7 @@ def slow_row(line: Document, address: str) -> Document:
     """Convert a "Slow query" entry to a row. It has no filter if it comes from PSDB's log."""
     attr: Document = line["attr"]
     command = attr.get("command", "")
-    query = _query(attr.get("query", command if isinstance(command, dict) else {}))
+    query = logged_query(line)
     shown = query.get("pipeline", query.get("filter"))
     plan = attr.get("planSummary", "")
     name = command if isinstance(command, str) else next(iter(command), "")
@@ -76,10 +76,12 @@ def slow_row(line: Document, address: str) -> Document:
     }
 
 
-def _query(extended_json: Document) -> Document:
+def logged_query(line: Document) -> Document:
     """Decode a logged query. Its filter is in `filter`, whatever the command calls it."""
+    attr = line["attr"]
+    logged = attr.get("query", attr.get("originatingCommand", attr.get("command")))
     try:
-        query = extjson.from_json(extended_json)
+        query = extjson.from_json(logged if isinstance(logged, dict) else {})
     except MongoError:
         return {}
     filters = [query[name] for name in _FILTER_FIELDS if name in query]
@@ -103,12 +105,12 @@ def without_router_copies(rows: Iterable[Document]) -> list[Document]:
         if row["plan"]:
             # A router forwards some writes without decoding them, so its row may lack the filter.
             for identity in (_identity(row), _identity(row | {"filter": ""})):
-                ends.setdefault(identity, []).append(_end_ms(row))
+                ends.setdefault(identity, []).append(end_ms(row))
     return [
         row
         for row in rows
         if row["plan"]
-        or not any(0 <= _end_ms(row) - end <= row["ms"] for end in ends.get(_identity(row), ()))
+        or not any(0 <= end_ms(row) - end <= row["ms"] for end in ends.get(_identity(row), ()))
     ]
 
 
@@ -116,7 +118,7 @@ def _identity(row: Document) -> tuple[str, ...]:
     return row["ns"], row["command"], row["filter"]
 
 
-def _end_ms(row: Document) -> float:
+def end_ms(row: Document) -> float:
     return datetime.fromisoformat(row["at"]).timestamp() * 1000
 
 

@@ -30,9 +30,9 @@ from psdb.dashboard.monitoring.operation_rows import (
     is_user_command,
     is_user_operation,
     operation_row,
-    slow_row,
 )
 from psdb.dashboard.monitoring.schedule import Step
+from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import ServerHistory
 from psdb.tools import balancing, topology
 from psdb_base.documents.values import Document
@@ -107,7 +107,7 @@ class ServerMonitor:
         self.hello: Document = {}
         self.name = address
         self.rates: dict[str, float] = {}
-        self.slow: deque[Document] = deque(maxlen=SLOW_KEPT)
+        self.slow: deque[Entry] = deque(maxlen=SLOW_KEPT)
         self.history = ServerHistory(address)
         self.operations: list[Document] | None = None
         self.requires_login = False
@@ -225,8 +225,12 @@ class ServerMonitor:
         slow_lines = [line for line in new_lines if _SLOW_QUERY_ID in line]
         if lines:
             self._last_line = lines[-1]
-        rows = [slow_row(json.loads(line), self.address) for line in reversed(slow_lines)]
-        self.slow.extend(row for row in rows if is_user_command(row["command"]))
+        is_router = topology.is_router(self.hello)
+        entries = [
+            Entry.of(json.loads(line), self.address, is_router=is_router)
+            for line in reversed(slow_lines)
+        ]
+        self.slow.extend(entry for entry in entries if is_user_command(entry.command))
 
 
 _NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)

@@ -1,5 +1,6 @@
 // The cluster view: load, members, chunks, balancing, events, and running and slow operations.
 
+import {callApi} from "./api.js";
 import {empty, h, loading, replace} from "./dom.js";
 import {bytes, duration} from "./format.js";
 import {runningOperations, slowOperations} from "./operations.js";
@@ -9,6 +10,7 @@ import {timeline} from "./timeline.js";
 const KEPT = 300;
 const GOOD = new Set(["PRIMARY", "SECONDARY", "ARBITER", "ROUTER", "STANDALONE"]);
 const SEGMENTS_MAX = 400;
+const SLOW_REFRESH_MS = {changed: 2000, unchanged: 15000};
 
 const sum = (...names) => (point) => names.reduce((total, name) => total + point[name], 0);
 
@@ -32,6 +34,7 @@ export class ClusterView {
     this.slow = h("section", {class: "card", "aria-label": "Slow operations"});
     this.events = h("section", {class: "card", "aria-label": "Events"});
     this.drawn = new Map();
+    this.slowRead = {at: 0, entries: ""};
     this.node = h("div", {class: "cluster"}, loading("Connecting to the servers…"));
   }
 
@@ -54,7 +57,19 @@ export class ClusterView {
     this.drawIfChanged(this.balancer, balancer, enabled, pending, problems);
     this.drawIfChanged(this.events, timeline, state.events);
     this.drawIfChanged(this.operations, runningOperations, state.operations, state.mayWrite);
-    this.drawIfChanged(this.slow, slowOperations, state.slow);
+    this.drawSlow(JSON.stringify(state.slow));
+  }
+
+  /** Reads the query shapes. Their advice also changes without new entries, when an index is built. */
+  async drawSlow(entries) {
+    if (Date.now() - this.slowRead.at < SLOW_REFRESH_MS[entries === this.slowRead.entries ? "unchanged" : "changed"]) return;
+    this.slowRead.at = Infinity; // one call at a time
+    try {
+      this.drawIfChanged(this.slow, slowOperations, (await callApi("slowShapes", {})).shapes);
+    } catch (error) {
+      this.drawIfChanged(this.slow, (text) => h("p", {class: "notice"}, `Slow operations: ${text}`), error.message);
+    }
+    this.slowRead = {at: Date.now(), entries};
   }
 
   /** Redraws a section only if its data has changed, and keeps its scroll position. */
@@ -80,7 +95,9 @@ export class ClusterView {
       const counts = new Map(state.shards.map((shard) => [shard, 0]));
       item.chunks.forEach((chunk) => counts.set(chunk.shard, (counts.get(chunk.shard) || 0) + 1));
       const every = Math.ceil(item.chunks.length / SEGMENTS_MAX);
-      const strip = item.chunks.filter((_, at) => at % every === 0).map((chunk) => {
+      const shown = item.chunks.filter((_, at) => at % every === 0);
+      const widths = chunkWidths(shown, state.balance?.owned[item.ns] || {});
+      const strip = shown.map((chunk) => {
         const place = `${item.ns} ${chunk.min}`;
         const before = this.owners.get(place);
         const now = Date.now();
@@ -88,8 +105,10 @@ export class ClusterView {
           this.owners.set(place, {shard: chunk.shard, since: before ? now : 0});
         }
         const moved = now - this.owners.get(place).since < 8000;
-        return h("i", {class: color(chunk.shard) + (moved ? " moved" : ""),
+        const segment = h("i", {class: color(chunk.shard) + (moved ? " moved" : ""),
           title: `${chunk.shard}: ${chunk.min} up to ${chunk.max}`});
+        segment.style.flexGrow = widths.get(chunk.shard);
+        return segment;
       });
       const size = (shard) => state.balance?.owned[item.ns] && h("small", {}, bytes(state.balance.owned[item.ns][shard] ?? 0));
       const zones = state.zones.filter((range) => range.ns === item.ns).map((range) => h("li", {},
@@ -101,9 +120,17 @@ export class ClusterView {
           h("i", {class: color(shard)}), shard, h("b", {}, String(count)), size(shard)))),
         zones.length > 0 && h("ul", {class: "zones", "aria-label": "Zones"}, zones));
     });
-    this.chunks.replaceChildren(h("h2", {}, "Chunks", h("small", {}, "in shard key order")),
+    this.chunks.replaceChildren(h("h2", {}, "Chunks", h("small", {}, "in shard key order, each shard as wide as its data")),
       state.catalogError ? h("p", {class: "error"}, state.catalogError) : "", ...pictures);
   }
+}
+
+/** Returns the relative width of a chunk by shard. Only the sum of a shard's chunk sizes is known. */
+function chunkWidths(chunks, owned) {
+  const counts = new Map();
+  chunks.forEach(({shard}) => counts.set(shard, (counts.get(shard) || 0) + 1));
+  const hasData = chunks.some(({shard}) => owned[shard]);
+  return new Map(Array.from(counts, ([shard, count]) => [shard, hasData ? (owned[shard] || 0) / count : 1]));
 }
 
 function findings(items) {

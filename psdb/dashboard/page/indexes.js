@@ -7,10 +7,17 @@ import {checkbox, empty, h, input, table} from "./dom.js";
 import {bytes, full, moment} from "./format.js";
 import {link} from "./routes.js";
 
-/** Renders links to the Indexes tab that fill in the given key patterns. */
-export function indexSuggestions(target, patterns) {
-  return h("span", {class: "suggestion"}, patterns.length > 1 ? "Suggested indexes: " : "Suggested index: ",
-    patterns.map((keys, at) => [at > 0 && " and ", h("a", {href: link(target, "indexes", {create: keys})}, h("code", {}, keys))]));
+const REASONS = {
+  scan: "The query scans the whole collection.",
+  waste: "The query examines far more than it returns.",
+  sort: "The query sorts in memory.",
+  join: "A joined collection lacks an index.",
+};
+
+/** Renders advice with a link to the Indexes tab that fills in the key pattern. */
+export function indexAdvice(db, {collection, keys, reason}) {
+  return h("span", {class: "suggestion"}, `${REASONS[reason]} Suggested index on ${collection}: `,
+    h("a", {href: link({db, collection}, "indexes", {create: keys})}, h("code", {}, keys)));
 }
 
 export async function indexesTab(view, signal) {

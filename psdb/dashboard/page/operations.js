@@ -4,7 +4,7 @@ import {callApi} from "./api.js";
 import {toast} from "./controls.js";
 import {h, table} from "./dom.js";
 import {full, moment} from "./format.js";
-import {indexSuggestions} from "./indexes.js";
+import {indexAdvice} from "./indexes.js";
 import {link, targetOf} from "./routes.js";
 
 export function runningOperations(operations, mayWrite) {
@@ -29,15 +29,18 @@ async function stop(button, row) {
   }
 }
 
-export function slowOperations(operations) {
-  const rows = operations.map((row) => h("tr", {},
-    h("td", {class: "n"}, `${full(row.ms)} ms`), h("td", {}, row.ns), h("td", {}, row.command, row.error && h("small", {class: "error"}, ` ${row.error}`)),
+export function slowOperations(shapes) {
+  const rows = shapes.map((row) => h("tr", {},
+    h("td", {class: "n"}, `${full(row.totalMs)} ms`), h("td", {}, row.ns),
+    h("td", {}, row.command, row.errors.map((name) => h("small", {class: "error"}, ` ${name}`))),
     h("td", {class: "filter"}, filter(row)),
-    h("td", {class: /COLLSCAN/.test(row.plan) ? "plan scan" : "plan"}, row.plan || "–"),
-    h("td", {class: "n wide"}, examined(row)), h("td", {class: "wide"}, row.server), h("td", {class: "n"}, moment(row.at))));
+    h("td", {class: row.advice.length || row.plans.includes("COLLSCAN") ? "plan scan" : "plan", title: row.servers.join(", ")}, row.plans.join(", ") || "–"),
+    h("td", {class: "n", "data-label": "runs"}, full(row.count)), h("td", {class: "n wide"}, `${full(row.maxMs)} ms`),
+    h("td", {class: "n wide"}, examined(row)), h("td", {class: "n"}, moment(row.at))));
+  const headings = ["Total", "Collection", "Command", "Slowest example", "Plan", "Runs", "Longest", "Examined → returned", "Latest"];
   return [
-    h("h2", {}, "Slow operations", h("small", {}, "latest first")),
-    h("div", {class: "slow stacked"}, table(["Duration", "Collection", "Command", "Filter", "Plan", "Examined → returned", "Server", "Time"], rows, "No slow operations.")),
+    h("h2", {}, "Slow operations", h("small", {}, "by query shape, largest total time first")),
+    h("div", {class: "slow stacked"}, table(headings, rows, "No slow operations.")),
   ];
 }
 
@@ -50,7 +53,7 @@ function filter(row) {
   const href = target.collection && link(target, "plan", {query: row.filter, sort: row.sort});
   return [
     h(href ? "a" : "span", {href, title: text}, h("code", {}, text)),
-    row.suggestedIndexes.length > 0 && indexSuggestions(target, row.suggestedIndexes),
+    row.advice.map((item) => indexAdvice(target.db, item)),
   ];
 }
 

@@ -1,0 +1,68 @@
+"""The review of index advice against the collections: only new, buildable indexes remain."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from pymongo.database import Database
+from pymongo.errors import PyMongoError
+
+from psdb.dashboard.data.document_text import format_value
+from psdb.dashboard.data.index_advice import Advice, Pattern
+from psdb_base.documents.values import Document
+
+_SAMPLE_DOCUMENTS: Final = 100
+
+
+def review(database: Database[Document], advice: Iterable[Advice]) -> list[Document]:
+    """Return the advice that still applies, as rows for the page."""
+    rows: dict[tuple[str, str], Document] = {}
+    for name, pattern, reason in advice:
+        try:
+            indexes = list(database[name].list_indexes())
+            if not indexes or _exists(pattern, indexes):
+                continue
+            buildable = _without_parallel_arrays(database, name, pattern)
+        except PyMongoError:  # a view, a missing privilege or an unavailable shard
+            continue
+        if not _exists(buildable, indexes):
+            keys = format_value(buildable.key)
+            rows.setdefault((name, keys), {"collection": name, "keys": keys, "reason": reason})
+    return list(rows.values())
+
+
+def _exists(pattern: Pattern, indexes: list[Any]) -> bool:
+    """Return whether an index serves the pattern, or has the name that a new one would get."""
+    default_collation = indexes[0].get("collation")
+    return any(
+        list(index["key"].items()) == list(pattern.key.items())
+        or (
+            not any(map(index.get, ("hidden", "sparse", "partialFilterExpression")))
+            and index.get("collation") == default_collation
+            and pattern.is_served_by(index["key"])
+        )
+        for index in indexes
+    )
+
+
+def _without_parallel_arrays(database: Database[Document], name: str, pattern: Pattern) -> Pattern:
+    """Keep the fields of only one array, because an index cannot hold those of two."""
+    if len(pattern.key) == 1:
+        return pattern
+    projection = {path.partition(".")[0]: 1 for path in pattern.key}
+    sample = list(database[name].find({}, projection, limit=_SAMPLE_DOCUMENTS))
+    arrays = {path: max((_array_on(d, path) for d in sample), default="") for path in pattern.key}
+    first = next(filter(None, arrays.values()), "")
+    kept = {path for path, array in arrays.items() if array in ("", first)}
+    return Pattern(*({path: part[path] for path in part if path in kept} for part in pattern))
+
+
+def _array_on(value: Any, path: str) -> str:
+    """Return the shortest prefix of a path that holds an array, or "" if there is none."""
+    names = path.split(".")
+    for length, name in enumerate(names, 1):
+        value = value.get(name) if isinstance(value, dict) else None
+        if isinstance(value, list):
+            return ".".join(names[:length])
+    return ""

@@ -1,0 +1,52 @@
+"""The grouping of slow operations by query shape."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from psdb.dashboard.monitoring.slow_shapes import Entry, group, shape_of
+
+
+def entry(
+    second: int, ms: int, query: Any, plan: str = "", *, is_router: bool = True, **attr: Any
+) -> Entry:
+    command = "aggregate" if "pipeline" in query else "find"
+    attr = {"ns": "d.c", "command": command, "query": query, "planSummary": plan} | attr
+    time = {"$date": f"2026-01-01T00:00:{second:02}+00:00"}
+    return Entry.of({"t": time, "attr": attr | {"durationMillis": ms}}, "a:1", is_router=is_router)
+
+
+def test_a_shape_ignores_constants_but_not_names() -> None:
+    assert shape_of({"from": "x", "b": {"$in": [1]}}) == shape_of({"b": {"$in": [2, 3]}, "from": 1})
+    assert shape_of({"a": 1}) != shape_of({"a": {"$gt": 1}})
+    assert shape_of([{"$lookup": {"from": "a"}}]) != shape_of([{"$lookup": {"from": "b"}}])
+
+
+def test_shapes_are_ordered_by_the_time_that_clients_waited() -> None:
+    entries = [entry(9, 500, {"filter": {"b": 1}}, "COLLSCAN")]
+    for n in range(3):
+        query = {"filter": {"a": n}}
+        entries += [entry(n, 200, query), *(entry(n, 150, query, "COLLSCAN") for _ in range(2))]
+    entries.append(entry(5, 100, {"filter": {"a": 2}}, "COLLSCAN", command="getMore"))
+    assert [(row["count"], row["totalMs"]) for row, _ in group(entries)] == [(3, 700), (1, 500)]
+
+
+def test_a_command_without_a_plan_counts_once() -> None:
+    shards = [entry(1, 150, {}, command="insert", is_router=False) for _ in range(2)]
+    ((row, _),) = group([entry(1, 200, {}, command="insert"), *shards])
+    assert (row["count"], row["totalMs"], row["plans"]) == (1, 200, [])
+
+
+def test_the_reads_of_a_join_belong_to_its_pipeline() -> None:
+    join = entry(2, 1500, {"pipeline": [{"$lookup": {"from": "f", "foreignField": "k"}}]})
+    read = entry(1, 300, {"filter": {}}, "COLLSCAN", ns="d.f", docsExamined=900)
+    unrelated = entry(1, 300, {"filter": {"z": 1}}, "COLLSCAN", ns="d.f")
+    (row, (advice,)), _ = group([join, read, unrelated])
+    assert (row["docs"], advice.collection, advice.pattern.key) == (900, "f", {"k": 1})
+
+
+def test_a_sort_is_reported_unless_the_index_provides_it() -> None:
+    query = {"filter": {"a": 1}, "sort": {"b": -1}}
+    for plan, reasons in {"IXSCAN { a: 1 }": ["sort"], "IXSCAN { a: 1, b: 1 }": []}.items():
+        ((_, advice),) = group([entry(1, 200, query, plan)])
+        assert [one.reason for one in advice] == reasons
