@@ -248,9 +248,9 @@ def _growth_sections(settled: dict[str, Any], moved: dict[str, Any]) -> str:
             "request",
             "one shard",
             "gain",
-            "MongoDB's",
-            "with orphans",
-            "MongoDB's",
+            "MongoDB's gain",
+            "gain with orphans",
+            "MongoDB's gain with orphans",
             "router",
             "mongos",
         ],
@@ -287,6 +287,8 @@ def _growth_sections(settled: dict[str, Any], moved: dict[str, Any]) -> str:
 data to new shards. If every server has its own core, the busiest one limits the cluster. A *gain*
 is that shard's CPU time for a request with one shard, over its time with {most}. The chart shows
 the geometric mean of the first six rows, with and without the orphans that donors keep for an hour.
+The last two columns are the CPU time for a request on the *router*, the server that forwards it
+to the shards and merges their results. MongoDB's router is `mongos`.
 
 {gains}
 

@@ -485,6 +485,9 @@ def _anchor(title: str) -> str:
     return kept.replace(" ", "-")
 
 
+_SEARCH_NOTE = "[supported](search.md)"
+
+
 def _section_text(section: Section) -> str:
     parts = [f"\n## {section.title}\n"]
     yes = _by_group(section.of("yes"))
@@ -496,9 +499,11 @@ def _section_text(section: Section) -> str:
     missing = [(code(entry.name), entry.note) for _group, entry in section.of("no")]
     if missing:
         parts.append(_table("Unsupported", "Note", missing))
-    beyond = [f"{code(entry.name)} ({entry.note})" for _group, entry in section.of("beyond")]
-    if beyond:
-        parts.append(f"Not counted: {', '.join(beyond)}.\n")
+    beyond = [entry for _group, entry in section.of("beyond")]
+    if search := [code(entry.name) for entry in beyond if entry.note == _SEARCH_NOTE]:
+        parts.append(f"Also supported, for [search](search.md): {', '.join(search)}.\n")
+    if rest := [f"{code(one.name)} ({one.note})" for one in beyond if one.note != _SEARCH_NOTE]:
+        parts.append(f"Not counted: {', '.join(rest)}.\n")
     return "\n".join(parts)
 
 
