@@ -1,4 +1,4 @@
-"""Geospatial and text queries over the wire: cases of the manual's pages and their edges."""
+"""Geospatial and text queries over the wire."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from support.errors import code_of
 Db = Database[dict[str, Any]]
 
 PLACES = [
-    {"_id": 1, "name": "Central Park", "category": "Parks",
-     "location": {"type": "Point", "coordinates": [-73.97, 40.77]}},
-    {"_id": 2, "name": "Sara D. Roosevelt Park", "category": "Parks",
-     "location": {"type": "Point", "coordinates": [-73.9928, 40.7193]}},
-    {"_id": 3, "name": "Polo Grounds", "category": "Stadiums",
-     "location": {"type": "Point", "coordinates": [-73.9375, 40.8303]}},
+    {"_id": 1, "name": "Old Pier", "category": "piers",
+     "location": {"type": "Point", "coordinates": [24.951, 60.139]}},
+    {"_id": 2, "name": "South Pier", "category": "piers",
+     "location": {"type": "Point", "coordinates": [24.902, 60.085]}},
+    {"_id": 3, "name": "North Light", "category": "beacons",
+     "location": {"type": "Point", "coordinates": [25.01, 60.195]}},
     {"_id": 4, "name": "nowhere"},
 ]  # fmt: skip
-HERE = {"type": "Point", "coordinates": [-73.9667, 40.78]}
+HERE = {"type": "Point", "coordinates": [24.96, 60.15]}
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ NEAR = [
     ({"$nearSphere": {"$geometry": HERE, "$maxDistance": 5000}}, [1]),
     ({"$near": {"$geometry": HERE, "$minDistance": 1000, "$maxDistance": 5000}}, [1]),
     ({"$near": {"$geometry": HERE, "$minDistance": 5000}}, [3, 2]),
-    ({"$nearSphere": [-73.9667, 40.78], "$maxDistance": 0.0005}, [1]),
+    ({"$nearSphere": [24.96, 60.15], "$maxDistance": 0.0005}, [1]),
     ({"$nearSphere": HERE, "$maxDistance": 7000}, [1, 3]),
 ]
 
@@ -44,19 +44,19 @@ NEAR = [
 @pytest.mark.parametrize(("condition", "ids"), NEAR)
 def test_near(places: Any, condition: Any, ids: list[int]) -> None:
     assert [d["_id"] for d in places.find({"location": condition})] == ids
-    parks = places.find({"location": condition, "category": "Parks"})
-    assert [d["_id"] for d in parks] == [i for i in ids if i != 3]
+    piers = places.find({"location": condition, "category": "piers"})
+    assert [d["_id"] for d in piers] == [i for i in ids if i != 3]
     assert [d["_id"] for d in places.find({"location": condition}).limit(1)] == ids[:1]
 
 
 def test_geo_near_stage(places: Any) -> None:
-    stage = {"near": HERE, "distanceField": "dist.calculated", "maxDistance": 5000,
-             "query": {"category": "Parks"}, "includeLocs": "dist.location",
+    stage = {"near": HERE, "distanceField": "dist.meters", "maxDistance": 5000,
+             "query": {"category": "piers"}, "includeLocs": "dist.location",
              "spherical": True}  # fmt: skip
     found = list(places.aggregate([{"$geoNear": stage}]))
     assert [d["_id"] for d in found] == [1]
     assert found[0]["dist"]["location"] == PLACES[0]["location"]
-    assert found[0]["dist"]["calculated"] == pytest.approx(1147.422, abs=0.01)
+    assert found[0]["dist"]["meters"] == pytest.approx(1322.182, abs=0.01)
     scaled = {"near": HERE, "distanceField": "d", "distanceMultiplier": 0.001, "key": "location"}
     kilometres = [d["d"] for d in places.aggregate([{"$geoNear": scaled}])]
     assert kilometres == sorted(kilometres)
@@ -126,7 +126,7 @@ def test_distances_and_points_in_a_projection(places: Any) -> None:
 def test_writes_with_geospatial_filters(places: Any) -> None:
     near = {"location": {"$near": {"$geometry": HERE}}}
     assert places.find_one_and_update(near, {"$set": {"seen": 1}})["_id"] == 1
-    circle = {"location": {"$geoWithin": {"$centerSphere": [[-73.9667, 40.78], 4 / 3963.2]}}}
+    circle = {"location": {"$geoWithin": {"$centerSphere": [[24.96, 60.15], 0.001]}}}
     assert places.update_many(circle, {"$set": {"near": 1}}).modified_count == 2
     assert places.count_documents({"near": 1}) == 2
     assert places.delete_one(near).deleted_count == 1
@@ -156,8 +156,8 @@ def test_an_index_on_invalid_geometry_is_not_built(db: Db) -> None:
     assert list(db.wrong.index_information()) == ["_id_"]
 
 
-ARTICLES = ["coffee", "Coffee Shopping", "Baking a cake", "baking", "Café Con Leche", "Сырники",
-            "coffee and cream", "Cafe con Leche"]  # fmt: skip
+ARTICLES = ["garden", "Garden Planning", "Raking a lawn", "raking", "Limón Con Tomate", "Грядки",
+            "garden and pond", "Limon con Tomate"]  # fmt: skip
 
 
 @pytest.fixture
@@ -170,25 +170,25 @@ def articles(db: Db) -> Any:
 
 
 SEARCHES = [
-    ({"$search": "coffee"}, [1, 2, 7]),
-    ({"$search": "bake coffee cake"}, [1, 2, 3, 4, 7]),
-    ({"$search": '"coffee shop"'}, [2]),
-    ({"$search": "'coffee shop'"}, [2, 1, 7]),
-    ({"$search": "coffee -shop"}, [1, 7]),
-    ({"$search": "leche", "$language": "es"}, [5, 8]),
-    ({"$search": "Coffee", "$caseSensitive": True}, [2]),
-    ({"$search": '"Café Con Leche"', "$caseSensitive": True}, [5]),
-    ({"$search": "Coffee -shop", "$caseSensitive": True}, [2]),
-    ({"$search": "CAFÉ"}, [5, 8]),
-    ({"$search": "CAFÉ", "$diacriticSensitive": True}, [5]),
-    ({"$search": "leches -cafés", "$diacriticSensitive": True}, [8]),
-    ({"$search": "сырники"}, [6]),
+    ({"$search": "garden"}, [1, 2, 7]),
+    ({"$search": "rake garden lawn"}, [1, 2, 3, 4, 7]),
+    ({"$search": '"garden plan"'}, [2]),
+    ({"$search": "'garden plan'"}, [2, 1, 7]),
+    ({"$search": "garden -plan"}, [1, 7]),
+    ({"$search": "tomate", "$language": "es"}, [5, 8]),
+    ({"$search": "Garden", "$caseSensitive": True}, [2]),
+    ({"$search": '"Limón Con Tomate"', "$caseSensitive": True}, [5]),
+    ({"$search": "Garden -plan", "$caseSensitive": True}, [2]),
+    ({"$search": "LIMÓN"}, [5, 8]),
+    ({"$search": "LIMÓN", "$diacriticSensitive": True}, [5]),
+    ({"$search": "tomates -limón", "$diacriticSensitive": True}, [8]),
+    ({"$search": "грядки"}, [6]),
     ({"$search": "the a an"}, []),
     ({"$search": ""}, []),
-    ({"$search": "-coffee"}, []),
-    ({"$search": '"coffee" "cream"'}, [7]),
-    ({"$search": 'coffee -"and cream"'}, [1, 2]),
-    ({"$search": "Baking", "$language": "none"}, []),
+    ({"$search": "-garden"}, []),
+    ({"$search": '"garden" "pond"'}, [7]),
+    ({"$search": 'garden -"and pond"'}, [1, 2]),
+    ({"$search": "Raking", "$language": "none"}, []),
 ]
 
 
@@ -200,28 +200,28 @@ def test_text(articles: Any, search: Any, ids: list[int]) -> None:
 
 def test_text_scores(articles: Any) -> None:
     score = {"score": {"$meta": "textScore"}}
-    found = list(articles.find({"$text": {"$search": "coffee"}}, score).sort(list(score.items())))
-    assert [(d["_id"], d["score"]) for d in found] == [(1, 1.0), (2, 0.75), (7, 0.75)]
+    found = list(articles.find({"$text": {"$search": "garden"}}, score).sort(list(score.items())))
+    assert [(d["_id"], d["score"]) for d in found] == [(1, 1.1), (2, 0.75), (7, 0.75)]
     two = list(
-        articles.find({"$text": {"$search": "cake bake"}}, score)
+        articles.find({"$text": {"$search": "lawn rake"}}, score)
         .sort([("score", {"$meta": "textScore"})])
         .limit(1)
     )
     assert [(d["_id"], d["score"]) for d in two] == [(3, 1.5)]
-    scripted = {"$text": {"$search": "coffee"}, "$where": "this._id < 7"}
+    scripted = {"$text": {"$search": "garden"}, "$where": "this._id < 7"}
     found = list(articles.find(scripted, score).sort(list(score.items())))
     assert [(d["_id"], d["score"]) for d in found] == [(1, 1.0), (2, 0.75)]
     grouped = list(
         articles.aggregate(
             [
-                {"$match": {"$text": {"$search": "cake coffee"}}},
+                {"$match": {"$text": {"$search": "lawn garden"}}},
                 {"$sort": {"score": {"$meta": "textScore"}, "_id": 1}},
                 {"$project": {"score": {"$meta": "textScore"}}},
             ]
         )
     )
     assert [d["_id"] for d in grouped] == [1, 2, 3, 7]
-    high = [{"$match": {"$text": {"$search": "cake bake"}}}, {"$addFields": score},
+    high = [{"$match": {"$text": {"$search": "lawn rake"}}}, {"$addFields": score},
             {"$match": {"score": {"$gt": 1.0}}}]  # fmt: skip
     assert [d["_id"] for d in articles.aggregate(high)] == [3]
     assert code_of(lambda: list(articles.find({}, score))) == 40218
@@ -229,14 +229,14 @@ def test_text_scores(articles: Any) -> None:
 
 def test_text_writes_and_or(articles: Any) -> None:
     assert (
-        articles.update_many({"$text": {"$search": "coffee"}}, {"$set": {"c": 1}}).modified_count
+        articles.update_many({"$text": {"$search": "garden"}}, {"$set": {"c": 1}}).modified_count
         == 3
     )
-    either = {"$or": [{"$text": {"$search": "cake"}}, {"_id": 6}]}
+    either = {"$or": [{"$text": {"$search": "lawn"}}, {"_id": 6}]}
     assert sorted(d["_id"] for d in articles.find(either)) == [3, 6]
-    neither = {"$or": [{"$text": {"$search": "cake"}}, {"views": 60}]}
+    neither = {"$or": [{"$text": {"$search": "lawn"}}, {"views": 60}]}
     assert code_of(lambda: list(articles.find(neither))) == 291
-    assert articles.delete_many({"$text": {"$search": "baking"}}).deleted_count == 2
+    assert articles.delete_many({"$text": {"$search": "raking"}}).deleted_count == 2
     assert articles.count_documents({}) == 6
     articles.update_one({"_id": 1}, {"$set": {"subject": "tea"}})
     assert articles.count_documents({"$text": {"$search": "tea"}}) == 1
@@ -248,40 +248,35 @@ def test_text_writes_and_or(articles: Any) -> None:
 
 def test_text_weights_and_languages(db: Db) -> None:
     db.blog.create_index(
-        [("content", TEXT), ("keywords", TEXT), ("about", TEXT)],
-        weights={"content": 10, "keywords": 5},
+        [("body", TEXT), ("labels", TEXT), ("area", TEXT)],
+        weights={"body": 10, "labels": 5},
         name="TextIndex",
         default_language="english",
     )
     info = db.blog.index_information()["TextIndex"]
-    assert dict(info["weights"]) == {"about": 1, "content": 10, "keywords": 5}
+    assert dict(info["weights"]) == {"area": 1, "body": 10, "labels": 5}
     assert info["key"] == [("_fts", "text"), ("_ftsx", 1)]
     assert info["textIndexVersion"] == 3
     db.blog.insert_many(
         [
             {
                 "_id": 1,
-                "content": "This morning I had a cup of coffee.",
-                "about": "beverage",
-                "keywords": ["coffee"],
+                "body": "A hedge shelters the garden.",
+                "area": "wind",
+                "labels": ["garden"],
             },
-            {
-                "_id": 2,
-                "content": "Who likes chocolate ice cream for dessert?",
-                "about": "food",
-                "keywords": ["poll"],
-            },
-            {"_id": 3, "content": "El café de la mañana", "language": "spanish"},
+            {"_id": 2, "body": "Frost is due on Monday.", "area": "weather", "labels": ["alert"]},
+            {"_id": 3, "body": "El café de la mañana", "language": "spanish"},
         ]
     )
     score = {"score": {"$meta": "textScore"}}
-    found = list(db.blog.find({"$text": {"$search": "coffee"}}, score))
-    # content: 10 * (0.5 / 3 + 0.5), keywords: 5.
+    found = list(db.blog.find({"$text": {"$search": "garden"}}, score))
+    # body: 10 * (0.5 / 3 + 0.5), labels: 5, and a tenth more for a whole value.
     assert [d["_id"] for d in found] == [1]
-    assert found[0]["score"] == pytest.approx(10 * (0.5 / 3 + 0.5) + 5)
+    assert found[0]["score"] == pytest.approx(10 * (0.5 / 3 + 0.5) + 5.5)
     spanish = {"$text": {"$search": "la mañanas", "$language": "spanish"}}
     assert [d["_id"] for d in db.blog.find(spanish)] == [3]
-    assert code_of(lambda: db.blog.insert_one({"content": "x", "language": "elvish"})) == 17262
+    assert code_of(lambda: db.blog.insert_one({"body": "x", "language": "elvish"})) == 17262
     assert code_of(lambda: db.blog.create_index([("other", TEXT)])) == 85
 
 
@@ -309,21 +304,21 @@ def test_all_driver_index_options_together(db: Db) -> None:
 
 
 def test_compound_and_wildcard_text(db: Db) -> None:
-    db.stock.create_index([("dept", 1), ("description", TEXT), ("price", -1)])
+    db.stock.create_index([("aisle", 1), ("description", TEXT), ("price", -1)])
     db.stock.insert_many(
         [
-            {"_id": 1, "dept": "tech", "description": "lime green computer", "price": 5},
-            {"_id": 2, "dept": "tech", "description": "wireless red mouse", "price": 6},
-            {"_id": 3, "dept": "kitchen", "description": "green placemat", "price": 7},
-            {"_id": 4, "dept": "tech"},
+            {"_id": 1, "aisle": "paint", "description": "matt green primer", "price": 5},
+            {"_id": 2, "aisle": "paint", "description": "clear varnish", "price": 6},
+            {"_id": 3, "aisle": "tools", "description": "green hose", "price": 7},
+            {"_id": 4, "aisle": "paint"},
         ]
     )
     green = {"$text": {"$search": "green"}}
-    assert [d["_id"] for d in db.stock.find({"dept": "kitchen", **green})] == [3]
-    explained = db.stock.find({"dept": "kitchen", **green}).explain()
+    assert [d["_id"] for d in db.stock.find({"aisle": "tools", **green})] == [3]
+    explained = db.stock.find({"aisle": "tools", **green}).explain()
     assert explained["executionStats"]["totalKeysExamined"] == 1
     assert code_of(lambda: list(db.stock.find(green))) == 291
-    assert code_of(lambda: list(db.stock.find({"dept": {"$gt": "a"}, **green}))) == 291
+    assert code_of(lambda: list(db.stock.find({"aisle": {"$gt": "a"}, **green}))) == 291
     db.all.create_index([("$**", TEXT)])
     db.all.insert_many(
         [

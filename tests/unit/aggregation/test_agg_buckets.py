@@ -12,15 +12,20 @@ from support.agg_kit import Case, Fails, case, check, params
 
 Doc = dict[str, Any]
 D = Decimal128
-ARTISTS: list[Doc] = [
-    {"_id": 1, "last": "Bernard", "born": 1868, "died": 1941},
-    {"_id": 2, "last": "Rozgonyi", "born": 1877, "died": 1951},
-    {"_id": 3, "last": "Ligeti", "born": 1881, "died": 1955},
-    {"_id": 4, "last": "Hardy", "born": 1790, "died": 1857},
-    {"_id": 5, "last": "Jandl", "born": 1920, "died": 1999},
-    {"_id": 6, "last": "Gauguin", "born": 1848, "died": 1903},
+HUTS: list[Doc] = [
+    {"_id": n, "name": name, "height": height}
+    for n, (name, height) in enumerate(
+        [
+            ("Larch", 900),
+            ("Scree", 2400),
+            ("Tarn", 1499),
+            ("Ford", 310),
+            ("Col", 2050),
+            ("Moss", 1200),
+        ]
+    )
 ]
-DECADES = [1840, 1850, 1860, 1870, 1880]
+LEVELS = [900, 1200, 1500, 2000, 2400]
 
 
 def v(*found: Any) -> list[Doc]:
@@ -35,8 +40,8 @@ B = "bucket"
 INFINITY = float("inf")
 
 
-def bucket(expected: Any, docs: list[Doc] = ARTISTS, **fields: Any) -> Case:
-    spec = {"groupBy": "$born", "boundaries": DECADES, "default": "Other", **fields}
+def bucket(expected: Any, docs: list[Doc] = HUTS, **fields: Any) -> Case:
+    spec = {"groupBy": "$height", "boundaries": LEVELS, "default": "rest", **fields}
     spec = {name: value for name, value in spec.items() if value != "absent"}
     return case(B, docs, [{"$bucket": spec}], expected)
 
@@ -44,20 +49,20 @@ def bucket(expected: Any, docs: list[Doc] = ARTISTS, **fields: Any) -> Case:
 BUCKET = [
     bucket(
         [
-            {"_id": 1840, "count": 1},
-            {"_id": 1860, "count": 1},
-            {"_id": 1870, "count": 1},
-            {"_id": "Other", "count": 3},
+            {"_id": 900, "count": 1},
+            {"_id": 1200, "count": 2},
+            {"_id": 2000, "count": 1},
+            {"_id": "rest", "count": 2},
         ]
     ),
     bucket(
         [
-            {"_id": 1840, "n": 1, "who": ["Gauguin"]},
-            {"_id": 1860, "n": 1, "who": ["Bernard"]},
-            {"_id": 1870, "n": 1, "who": ["Rozgonyi"]},
-            {"_id": "Other", "n": 3, "who": ["Ligeti", "Hardy", "Jandl"]},
+            {"_id": 900, "n": 1, "who": ["Larch"]},
+            {"_id": 1200, "n": 2, "who": ["Tarn", "Moss"]},
+            {"_id": 2000, "n": 1, "who": ["Col"]},
+            {"_id": "rest", "n": 2, "who": ["Scree", "Ford"]},
         ],
-        output={"n": {"$sum": 1}, "who": {"$push": "$last"}},
+        output={"n": {"$sum": 1}, "who": {"$push": "$name"}},
     ),
     bucket([{"_id": 0, "count": 6}], boundaries=[0, 5000], default="absent"),
     bucket([{"_id": -1, "count": 6}], boundaries=[0, 1], default=-1),
@@ -84,7 +89,7 @@ BUCKET = [
     ),
     bucket(
         [{"_id": 1900, "count": 6}],
-        groupBy={"$subtract": ["$born", "$born"]},
+        groupBy={"$subtract": ["$height", "$height"]},
         boundaries=[1, 2],
         default=1900,
     ),
@@ -92,15 +97,15 @@ BUCKET = [
     bucket(Fails(7158303), default="absent"),
     bucket(Fails(7158303), docs=[{"x": 1}], default="absent"),
     case(B, [], [{"$bucket": {"groupBy": "$v", "boundaries": [1, 2]}}], []),
-    case(B, ARTISTS, [{"$bucket": 1}], Fails(40201)),
-    bucket(Fails(40202), groupBy="born"),
-    bucket(Fails(40202), groupBy={"a": "$born"}),
+    case(B, HUTS, [{"$bucket": 1}], Fails(40201)),
+    bucket(Fails(40202), groupBy="height"),
+    bucket(Fails(40202), groupBy={"a": "$height"}),
     bucket(Fails(40200), boundaries=5),
-    bucket(Fails(40191), boundaries=["$born", 5]),
+    bucket(Fails(40191), boundaries=["$height", 5]),
     bucket(Fails(40192), boundaries=[5]),
     bucket(Fails(40193), boundaries=[5, "x"]),
     bucket(Fails(40194), boundaries=[5, 5]),
-    bucket(Fails(40195), default="$born"),
+    bucket(Fails(40195), default="$height"),
     bucket(Fails(40199), boundaries=[0, 5], default=3),
     bucket(Fails(40196), output=1),
     bucket(Fails(40197), x=1),
@@ -123,21 +128,9 @@ def ranges(*found: tuple[Any, Any, int]) -> list[Doc]:
 
 
 AUTO = [
-    case(
-        A,
-        [
-            {"_id": n, "price": D(price)}
-            for n, price in enumerate(
-                ["199.99", "280.00", "76.04", "167.30", "483.00", "385.00", "159.00", "118.42"]
-            )
-        ],
-        [{"$bucketAuto": {"groupBy": "$price", "buckets": 4}}],
-        ranges(
-            (D("76.04"), D("159.00"), 2),
-            (D("159.00"), D("199.99"), 2),
-            (D("199.99"), D("385.00"), 2),
-            (D("385.00"), D("483.00"), 2),
-        ),
+    auto(
+        ranges((D("0.08"), D("3.20"), 2), (D("3.20"), D("7"), 2), (D("7"), D("41.00"), 3)),
+        *map(D, ["0.75", "12.5", "3.20", "0.08", "7", "41.00", "3.25"]),
     ),
     auto(ranges((0, 2, 2), (2, 4, 2), (4, 5, 2)), 0, 1, 2, 3, 4, 5),
     auto(ranges((1, 1, 5)), 1, 1, 1, 1, 1),
@@ -159,33 +152,29 @@ AUTO = [
         output={"s": {"$sum": "$v"}, "l": {"$push": "$v"}},
     ),
     auto(ranges((1, 3, 2)), 3, 1, buckets=1.0),
-    # The manual's tables of granularities.
+    # Granularities.
     auto(
-        ranges(
-            (0, 20.0, 20), (20.0, 40.0, 20), (40.0, 63.0, 23), (63.0, 90.0, 27), (90.0, 100.0, 10)
-        ),
-        *range(100),
-        buckets=5,
+        ranges((0, 18.0, 18), (18.0, 35.5, 18), (35.5, 56.0, 20), (56.0, 71.0, 14)),
+        *range(70),
+        buckets=4,
         granularity="R20",
     ),
     auto(
-        ranges((0, 20.0, 20), (20.0, 50.0, 30), (50.0, 100.0, 50)),
-        *range(100),
-        buckets=5,
+        ranges((0, 50.0, 50), (50.0, 100.0, 50), (100.0, 200.0, 30)),
+        *range(130),
+        buckets=4,
         granularity="1-2-5",
     ),
     auto(
-        ranges((0, 32, 32), (32, 64, 32), (64, 128, 36)),
-        *range(100),
-        buckets=5,
+        ranges((0, 16, 16), (16, 32, 16), (32, 64, 13)),
+        *range(45),
+        buckets=4,
         granularity="POWERSOF2",
     ),
     auto(
-        ranges(
-            (0, 20.0, 20), (20.0, 43.0, 23), (43.0, 68.0, 25), (68.0, 91.0, 23), (91.0, 100.0, 9)
-        ),
-        *range(100),
-        buckets=5,
+        ranges((0, 15.0, 15), (15.0, 30.0, 15), (30.0, 47.0, 17), (47.0, 62.0, 11)),
+        *range(58),
+        buckets=4,
         granularity="E24",
     ),
     auto(ranges((0.63, 1.6, 2), (1.6, 2.5, 1)), 1, 1.5, 2, buckets=2, granularity="R5"),

@@ -288,41 +288,44 @@ ENDS = [
     case(
         "firstN",
         [
-            {"g": "G1", "s": 31},
-            {"g": "G1", "s": 33},
-            {"g": "G2", "s": 66},
-            {"g": "G2", "s": 80},
-            {"g": "G2", "s": 14},
+            {"g": "north", "s": 410},
+            {"g": "north", "s": 95},
+            {"g": "south", "s": 280},
+            {"g": "south", "s": 7},
+            {"g": "south", "s": 150},
         ],
         [
             {
                 "$group": {
-                    "_id": {"gameId": "$g"},
-                    "scores": {
+                    "_id": {"lift": "$g"},
+                    "loads": {
                         "$firstN": {
                             "input": "$s",
                             "n": {
-                                "$cond": {"if": {"$eq": ["$gameId", "G2"]}, "then": 1, "else": 3}
+                                "$cond": {"if": {"$eq": ["$lift", "south"]}, "then": 1, "else": 3}
                             },
                         }
                     },
                 }
             }
         ],
-        [{"_id": {"gameId": "G1"}, "scores": [31, 33]}, {"_id": {"gameId": "G2"}, "scores": [66]}],
+        [
+            {"_id": {"lift": "north"}, "loads": [410, 95]},
+            {"_id": {"lift": "south"}, "loads": [280]},
+        ],
     ),
     case(
         "first",
         [
-            {"_id": 1, "item": "abc", "q": 2},
-            {"_id": 2, "item": "jkl", "q": 1},
-            {"_id": 3, "item": "abc", "q": 9},
+            {"_id": 1, "valve": "inlet", "q": 2},
+            {"_id": 2, "valve": "outlet", "q": 1},
+            {"_id": 3, "valve": "inlet", "q": 9},
         ],
         [
-            {"$sort": {"item": 1, "q": -1}},
-            {"$group": {"_id": "$item", "f": {"$first": "$q"}, "l": {"$last": "$q"}}},
+            {"$sort": {"valve": 1, "q": -1}},
+            {"$group": {"_id": "$valve", "f": {"$first": "$q"}, "l": {"$last": "$q"}}},
         ],
-        [{"_id": "abc", "f": 9, "l": 2}, {"_id": "jkl", "f": 1, "l": 1}],
+        [{"_id": "inlet", "f": 9, "l": 2}, {"_id": "outlet", "f": 1, "l": 1}],
     ),
 ]
 

@@ -13,20 +13,20 @@ from support.agg_kit import Case, Fails, case, check, make_world, params, run_ca
 
 Doc = dict[str, Any]
 L = "lookup"
-ORDERS: list[Doc] = [
-    {"_id": 1, "item": "almonds", "price": 12, "quantity": 2},
-    {"_id": 2, "item": "pecans", "price": 20, "quantity": 1},
-    {"_id": 3},
+REPAIRS: list[Doc] = [
+    {"_id": 1, "part": "chain", "bike": "tandem"},
+    {"_id": 2, "part": "spoke", "urgent": True},
+    {"_id": 3, "bike": "cargo"},
 ]
 STOCK: list[Doc] = [
-    {"_id": 1, "sku": "almonds", "description": "product 1", "instock": 120},
-    {"_id": 2, "sku": "bread", "description": "product 2", "instock": 80},
-    {"_id": 3, "sku": "cashews", "description": "product 3", "instock": 60},
-    {"_id": 4, "sku": "pecans", "description": "product 4", "instock": 70},
-    {"_id": 5, "sku": None, "description": "Incomplete"},
-    {"_id": 6},
+    {"_id": 1, "code": "chain", "shelf": 311},
+    {"_id": 2, "code": "Chain", "shelf": 17},
+    {"_id": 3, "code": ""},
+    {"_id": 4, "code": "spoke", "shelf": 42},
+    {"_id": 5, "shelf": 8},
+    {"_id": 6, "code": None},
 ]
-BY_ITEM = {"from": "stock", "localField": "item", "foreignField": "sku", "as": "docs"}
+BY_PART = {"from": "stock", "localField": "part", "foreignField": "code", "as": "docs"}
 
 
 def ids(*found: Any) -> list[Doc]:
@@ -62,51 +62,33 @@ def foreign(*found: Any) -> list[Doc]:
 LOOKUP = [
     case(
         L,
-        ORDERS,
-        [{"$lookup": BY_ITEM}],
+        REPAIRS,
+        [{"$lookup": BY_PART}],
         [
-            {**ORDERS[0], "docs": [STOCK[0]]},
-            {**ORDERS[1], "docs": [STOCK[3]]},
-            {**ORDERS[2], "docs": [STOCK[4], STOCK[5]]},
+            {**REPAIRS[0], "docs": [STOCK[0]]},
+            {**REPAIRS[1], "docs": [STOCK[3]]},
+            {**REPAIRS[2], "docs": [STOCK[4], STOCK[5]]},
         ],
+        others={"stock": STOCK},
+    ),
+    joins(
+        {"a": ["oboe", "tuba", "harp"]},
+        foreign("harp", "drum", "oboe", "harp"),
+        [0, 2, 3],
+        order_by_index=True,
+    ),
+    case(
+        L,
+        REPAIRS[:2],
+        [{"$lookup": BY_PART}, {"$unwind": "$docs"}],
+        [{**REPAIRS[0], "docs": STOCK[0]}, {**REPAIRS[1], "docs": STOCK[3]}],
         others={"stock": STOCK},
     ),
     case(
         L,
-        [{"_id": 1, "title": "Reading", "enrollment": ["giraffe2", "pandabear", "artie"]}],
+        REPAIRS,
         [
-            {
-                "$lookup": {
-                    "from": "members",
-                    "localField": "enrollment",
-                    "foreignField": "name",
-                    "as": "e",
-                }
-            },
-            {"$project": {"e._id": 1, "_id": 0}},
-        ],
-        [{"e": ids(1, 5, 6)}],
-        others={
-            "members": [
-                {"_id": 1, "name": "artie"},
-                {"_id": 2, "name": "barney"},
-                {"_id": 5, "name": "giraffe2"},
-                {"_id": 6, "name": "pandabear"},
-            ]
-        },
-    ),
-    case(
-        L,
-        ORDERS[:2],
-        [{"$lookup": BY_ITEM}, {"$unwind": "$docs"}],
-        [{**ORDERS[0], "docs": STOCK[0]}, {**ORDERS[1], "docs": STOCK[3]}],
-        others={"stock": STOCK},
-    ),
-    case(
-        L,
-        ORDERS,
-        [
-            {"$lookup": {**BY_ITEM, "from": "nowhere"}},
+            {"$lookup": {**BY_PART, "from": "nowhere"}},
             {
                 "$unwind": {
                     "path": "$docs",
@@ -115,36 +97,39 @@ LOOKUP = [
                 }
             },
         ],
-        [{**doc, "i": None} for doc in ORDERS],
+        [{**doc, "i": None} for doc in REPAIRS],
     ),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "from": "nowhere"}}, {"$unwind": "$docs"}], []),
+    case(L, REPAIRS, [{"$lookup": {**BY_PART, "from": "nowhere"}}, {"$unwind": "$docs"}], []),
     case(
         L,
-        ORDERS[2:],
-        [{"$lookup": BY_ITEM}, {"$unwind": {"path": "$docs", "includeArrayIndex": "i"}}],
-        [{"_id": 3, "docs": STOCK[4], "i": Int64(0)}, {"_id": 3, "docs": STOCK[5], "i": Int64(1)}],
-        others={"stock": STOCK},
-    ),
-    case(
-        L,
-        ORDERS[:1],
-        [{"$lookup": {**BY_ITEM, "as": "x.y"}}],
-        [{**ORDERS[0], "x": {"y": [STOCK[0]]}}],
-        others={"stock": STOCK},
-    ),
-    case(
-        L,
-        ORDERS[:1],
-        [{"$lookup": {**BY_ITEM, "as": "item"}}],
-        [{**ORDERS[0], "item": [STOCK[0]]}],
-        others={"stock": STOCK},
-    ),
-    case(
-        L,
-        ORDERS[:1],
+        REPAIRS[2:],
+        [{"$lookup": BY_PART}, {"$unwind": {"path": "$docs", "includeArrayIndex": "i"}}],
         [
-            {"$lookup": BY_ITEM},
-            {"$match": {"docs.instock": {"$gt": 100}, "_id": 1}},
+            {"_id": 3, "bike": "cargo", "docs": {"_id": 5, "shelf": 8}, "i": Int64(0)},
+            {"_id": 3, "bike": "cargo", "docs": {"_id": 6, "code": None}, "i": Int64(1)},
+        ],
+        others={"stock": STOCK},
+    ),
+    case(
+        L,
+        REPAIRS[:1],
+        [{"$lookup": {**BY_PART, "as": "x.y"}}],
+        [{**REPAIRS[0], "x": {"y": [STOCK[0]]}}],
+        others={"stock": STOCK},
+    ),
+    case(
+        L,
+        REPAIRS[:1],
+        [{"$lookup": {**BY_PART, "as": "part"}}],
+        [{**REPAIRS[0], "part": [STOCK[0]]}],
+        others={"stock": STOCK},
+    ),
+    case(
+        L,
+        REPAIRS[:1],
+        [
+            {"$lookup": BY_PART},
+            {"$match": {"docs.shelf": {"$gt": 100}, "_id": 1}},
             {"$project": {"_id": 1}},
         ],
         ids(1),
@@ -190,75 +175,56 @@ LOOKUP = [
     # Pipelines.
     case(
         L,
-        [
-            {"_id": 1, "item": "almonds", "ordered": 2},
-            {"_id": 2, "item": "pecans", "ordered": 1},
-            {"_id": 3, "item": "cookies", "ordered": 60},
-        ],
+        [{"_id": 1, "site": "east", "guests": 8}, {"_id": 2, "site": "west", "guests": 30}],
         [
             {
                 "$lookup": {
-                    "from": "w",
-                    "let": {"order_item": "$item", "order_qty": "$ordered"},
+                    "from": "rooms",
+                    "let": {"site": "$site", "guests": "$guests"},
                     "pipeline": [
                         {
                             "$match": {
                                 "$expr": {
                                     "$and": [
-                                        {"$eq": ["$stock_item", "$$order_item"]},
-                                        {"$gte": ["$instock", "$$order_qty"]},
+                                        {"$eq": ["$wing", "$$site"]},
+                                        {"$gte": ["$seats", "$$guests"]},
                                     ]
                                 }
                             }
                         },
-                        {"$project": {"stock_item": 0, "_id": 0}},
+                        {"$project": {"wing": 0}},
                     ],
-                    "as": "stockdata",
+                    "as": "fit",
                 }
             }
         ],
         [
             {
                 "_id": 1,
-                "item": "almonds",
-                "ordered": 2,
-                "stockdata": [
-                    {"warehouse": "A", "instock": 120},
-                    {"warehouse": "B", "instock": 60},
-                ],
+                "site": "east",
+                "guests": 8,
+                "fit": [{"_id": 0, "seats": 8}, {"_id": 3, "seats": 40}],
             },
-            {
-                "_id": 2,
-                "item": "pecans",
-                "ordered": 1,
-                "stockdata": [{"warehouse": "A", "instock": 80}],
-            },
-            {
-                "_id": 3,
-                "item": "cookies",
-                "ordered": 60,
-                "stockdata": [{"warehouse": "A", "instock": 80}],
-            },
+            {"_id": 2, "site": "west", "guests": 30, "fit": []},
         ],
         others={
-            "w": [
-                {"_id": 1, "stock_item": "almonds", "warehouse": "A", "instock": 120},
-                {"_id": 2, "stock_item": "pecans", "warehouse": "A", "instock": 80},
-                {"_id": 3, "stock_item": "almonds", "warehouse": "B", "instock": 60},
-                {"_id": 4, "stock_item": "cookies", "warehouse": "B", "instock": 40},
-                {"_id": 5, "stock_item": "cookies", "warehouse": "A", "instock": 80},
+            "rooms": [
+                {"_id": n, "wing": wing, "seats": seats}
+                for n, (wing, seats) in enumerate(
+                    [("east", 8), ("west", 29), ("east", 7), ("east", 40)]
+                )
             ]
         },
     ),
     case(
         L,
-        [{"_id": 1, "s": "Ann"}, {"_id": 2, "s": "Bob"}],
+        [{"_id": 1, "s": "p"}, {"_id": 2, "s": "q"}],
         [
             {
                 "$lookup": {
                     "from": "h",
                     "pipeline": [
-                        {"$match": {"y": 2018}},
+                        {"$match": {"y": 3}},
                         {"$project": {"_id": 0, "d": "$n"}},
                         {"$replaceRoot": {"newRoot": "$d"}},
                     ],
@@ -266,33 +232,33 @@ LOOKUP = [
                 }
             }
         ],
-        [{"_id": 1, "s": "Ann", "hs": [{"m": 1}]}, {"_id": 2, "s": "Bob", "hs": [{"m": 1}]}],
-        others={"h": [{"_id": 1, "y": 2018, "n": {"m": 1}}, {"_id": 2, "y": 2019, "n": {"m": 2}}]},
+        [{"_id": 1, "s": "p", "hs": [{"m": 1}]}, {"_id": 2, "s": "q", "hs": [{"m": 1}]}],
+        others={"h": [{"_id": 1, "y": 3, "n": {"m": 1}}, {"_id": 2, "y": 4, "n": {"m": 2}}]},
     ),
     case(
         L,
-        [{"_id": 1, "item": "filet", "r": "Steak", "b": "wine"}],
+        [{"_id": 1, "line": 7, "stop": "mill"}],
         [
             {
                 "$lookup": {
-                    "from": "r",
-                    "localField": "r",
-                    "foreignField": "name",
-                    "let": {"bev": "$b"},
+                    "from": "trips",
+                    "localField": "line",
+                    "foreignField": "route",
+                    "let": {"stop": "$stop"},
                     "pipeline": [
-                        {"$match": {"$expr": {"$in": ["$$bev", "$beverages"]}}},
-                        {"$project": {"_id": 0, "food": 1}},
+                        {"$match": {"$expr": {"$in": ["$$stop", "$calls"]}}},
+                        {"$project": {"_id": 1}},
                     ],
                     "as": "m",
                 }
             }
         ],
-        [{"_id": 1, "item": "filet", "r": "Steak", "b": "wine", "m": [{"food": ["filet"]}]}],
+        [{"_id": 1, "line": 7, "stop": "mill", "m": [{"_id": 3}]}],
         others={
-            "r": [
-                {"_id": 1, "name": "Steak", "food": ["filet"], "beverages": ["beer", "wine"]},
-                {"_id": 2, "name": "Steak", "food": ["x"], "beverages": ["beer"]},
-                {"_id": 3, "name": "Pizza", "food": ["y"], "beverages": ["wine"]},
+            "trips": [
+                {"_id": 1, "route": 7, "calls": ["quay"]},
+                {"_id": 2, "route": 9, "calls": ["mill"]},
+                {"_id": 3, "route": 7, "calls": ["quay", "mill"]},
             ]
         },
     ),
@@ -498,59 +464,59 @@ LOOKUP = [
         [{"_id": 1, "a": 5, "d": [{"x": 5}]}],
     ),
     # Errors.
-    case(L, ORDERS, [{"$lookup": 1}], Fails(9, "the $lookup specification must be an Object")),
+    case(L, REPAIRS, [{"$lookup": 1}], Fails(9, "the $lookup specification must be an Object")),
     case(
         L,
-        ORDERS,
+        REPAIRS,
         [{"$lookup": {"from": "x", "localField": "a", "foreignField": "b"}}],
         Fails(40414, "$lookup.as"),
     ),
-    case(L, ORDERS, [{"$lookup": {"from": "x", "localField": "a", "as": "c"}}], Fails(9)),
+    case(L, REPAIRS, [{"$lookup": {"from": "x", "localField": "a", "as": "c"}}], Fails(9)),
     case(
         L,
-        ORDERS,
+        REPAIRS,
         [{"$lookup": {"from": "x", "as": "c"}}],
         Fails(9, "requires either 'pipeline' or both 'localField' and 'foreignField'"),
     ),
     case(
         L,
-        ORDERS,
+        REPAIRS,
         [{"$lookup": {"from": "x", "localField": "a", "pipeline": [], "as": "c"}}],
         Fails(9, "both or neither"),
     ),
     case(
-        L, ORDERS, [{"$lookup": {**BY_ITEM, "let": {}}}], Fails(9, "must also specify 'pipeline'")
+        L, REPAIRS, [{"$lookup": {**BY_PART, "let": {}}}], Fails(9, "must also specify 'pipeline'")
     ),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "x": 1}}], Fails(40415, "$lookup.x")),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "as": 1}}], Fails(14, "$lookup.as")),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "as": "$x"}}], Fails(16410)),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "localField": "$x"}}], Fails(16410)),
-    case(L, ORDERS, [{"$lookup": {"from": "x", "pipeline": 1, "as": "c"}}], Fails(14)),
-    case(L, ORDERS, [{"$lookup": {"from": "x", "pipeline": [], "let": 1, "as": "c"}}], Fails(14)),
+    case(L, REPAIRS, [{"$lookup": {**BY_PART, "x": 1}}], Fails(40415, "$lookup.x")),
+    case(L, REPAIRS, [{"$lookup": {**BY_PART, "as": 1}}], Fails(14, "$lookup.as")),
+    case(L, REPAIRS, [{"$lookup": {**BY_PART, "as": "$x"}}], Fails(16410)),
+    case(L, REPAIRS, [{"$lookup": {**BY_PART, "localField": "$x"}}], Fails(16410)),
+    case(L, REPAIRS, [{"$lookup": {"from": "x", "pipeline": 1, "as": "c"}}], Fails(14)),
+    case(L, REPAIRS, [{"$lookup": {"from": "x", "pipeline": [], "let": 1, "as": "c"}}], Fails(14)),
     case(
         L,
-        ORDERS,
+        REPAIRS,
         [{"$lookup": {"from": "x", "pipeline": [], "let": {"A": 1}, "as": "c"}}],
         Fails(9),
     ),
     case(
         L,
-        ORDERS,
+        REPAIRS,
         [{"$lookup": {"from": "x", "pipeline": [{"$out": "y"}], "as": "c"}}],
         Fails(51047, "$out is not allowed within a $lookup's sub-pipeline"),
     ),
     case(
         L,
-        ORDERS,
+        REPAIRS,
         [{"$lookup": {"from": "x", "pipeline": [{"$merge": "y"}], "as": "c"}}],
         Fails(51047),
     ),
-    case(L, ORDERS, [{"$lookup": {"pipeline": [], "as": "c"}}], Fails(9)),
-    case(L, ORDERS, [{"$lookup": {"localField": "a", "foreignField": "b", "as": "c"}}], Fails(9)),
-    case(L, ORDERS, [{"$lookup": {**BY_ITEM, "from": {"db": "x", "coll": "y"}}}], Fails(9)),
+    case(L, REPAIRS, [{"$lookup": {"pipeline": [], "as": "c"}}], Fails(9)),
+    case(L, REPAIRS, [{"$lookup": {"localField": "a", "foreignField": "b", "as": "c"}}], Fails(9)),
+    case(L, REPAIRS, [{"$lookup": {**BY_PART, "from": {"db": "x", "coll": "y"}}}], Fails(9)),
     case(
         L,
-        ORDERS,
+        REPAIRS,
         [{"$lookup": {"from": "x", "pipeline": [{"$match": {"$expr": "$$nope"}}], "as": "c"}}],
         Fails(17276),
     ),
@@ -567,118 +533,117 @@ def nested(depth: int) -> Doc:
 LOOKUP += [case(L, [], [nested(20)], []), case(L, [], [nested(21)], Fails(232))]
 
 G = "graphLookup"
-STAFF: list[Doc] = [
-    {"_id": 1, "name": "Dev"},
-    {"_id": 2, "name": "Eliot", "reportsTo": "Dev"},
-    {"_id": 3, "name": "Ron", "reportsTo": "Eliot"},
-    {"_id": 4, "name": "Andrew", "reportsTo": "Eliot"},
-    {"_id": 5, "name": "Asya", "reportsTo": "Ron"},
-    {"_id": 6, "name": "Dan", "reportsTo": "Andrew"},
+RIVERS: list[Doc] = [
+    {"_id": 1, "name": "Rhine"},
+    {"_id": 2, "name": "Main", "feeds": "Rhine"},
+    {"_id": 3, "name": "Regnitz", "feeds": "Main"},
+    {"_id": 4, "name": "Neckar", "feeds": "Rhine"},
+    {"_id": 5, "name": "Pegnitz", "feeds": "Regnitz"},
 ]
-HIERARCHY = {
-    "from": "staff", "startWith": "$reportsTo", "connectFromField": "reportsTo",
-    "connectToField": "name", "as": "up",
+DOWNSTREAM = {
+    "from": "rivers", "startWith": "$feeds", "connectFromField": "feeds",
+    "connectToField": "name", "as": "down",
 }  # fmt: skip
-AIRPORTS: list[Doc] = [
-    {"_id": 0, "airport": "JFK", "connects": ["BOS", "ORD"]},
-    {"_id": 1, "airport": "BOS", "connects": ["JFK", "PWM"]},
-    {"_id": 2, "airport": "ORD", "connects": ["JFK"]},
-    {"_id": 3, "airport": "PWM", "connects": ["BOS", "LHR"]},
-    {"_id": 4, "airport": "LHR", "connects": ["PWM"]},
+MODULES: list[Doc] = [
+    {"_id": 0, "module": "app", "imports": ["db", "ui"]},
+    {"_id": 1, "module": "db", "imports": ["app", "net"]},
+    {"_id": 2, "module": "ui", "imports": []},
+    {"_id": 3, "module": "net", "imports": ["tls", "net"]},
+    {"_id": 4, "module": "tls", "imports": "ui"},
 ]
-FLIGHTS = {
-    "from": "airports", "startWith": "$near", "connectFromField": "connects",
-    "connectToField": "airport", "as": "d",
+IMPORTS = {
+    "from": "modules", "startWith": "$entry", "connectFromField": "imports",
+    "connectToField": "module", "as": "d",
 }  # fmt: skip
 
 
 def graph(expected: Any, docs: list[Doc], spec: Doc, *then: Doc, **options: Any) -> Case:
-    others = {"staff": STAFF, "airports": AIRPORTS}
+    others = {"rivers": RIVERS, "modules": MODULES}
     return case(G, docs, [{"$graphLookup": spec}, *then], expected, others=others, **options)
 
 
 GRAPH = [
     graph(
-        [{"_id": 5, "up": ids(3, 2, 1)}, {"_id": 1, "up": []}],
-        [STAFF[4], STAFF[0]],
-        HIERARCHY,
-        {"$project": {"up._id": 1}},
+        [{"_id": 5, "down": ids(3, 2, 1)}, {"_id": 1, "down": []}],
+        [RIVERS[4], RIVERS[0]],
+        DOWNSTREAM,
+        {"$project": {"down._id": 1}},
     ),
     graph(
         [
             {
                 "_id": 9,
                 "d": [
-                    {"a": "JFK", "n": Int64(0)},
-                    {"a": "BOS", "n": Int64(1)},
-                    {"a": "ORD", "n": Int64(1)},
-                    {"a": "PWM", "n": Int64(2)},
+                    {"a": "app", "n": Int64(0)},
+                    {"a": "db", "n": Int64(1)},
+                    {"a": "ui", "n": Int64(1)},
+                    {"a": "net", "n": Int64(2)},
                 ],
             }
         ],
-        [{"_id": 9, "near": "JFK"}],
-        {**FLIGHTS, "maxDepth": 2, "depthField": "n"},
+        [{"_id": 9, "entry": "app"}],
+        {**IMPORTS, "maxDepth": 2, "depthField": "n"},
         {
             "$project": {
-                "d": {"$map": {"input": "$d", "in": {"a": "$$this.airport", "n": "$$this.n"}}}
+                "d": {"$map": {"input": "$d", "in": {"a": "$$this.module", "n": "$$this.n"}}}
             }
         },
     ),
     graph(
         [{"_id": 9, "d": ids(0)}],
-        [{"_id": 9, "near": "JFK"}],
-        {**FLIGHTS, "maxDepth": 0},
+        [{"_id": 9, "entry": "app"}],
+        {**IMPORTS, "maxDepth": 0},
         {"$project": {"d._id": 1}},
     ),
     graph(
         [{"_id": 9, "d": ids(1, 2, 0, 3, 4)}],
-        [{"_id": 9, "near": ["BOS", "ORD"]}],
-        FLIGHTS,
+        [{"_id": 9, "entry": ["db", "ui"]}],
+        IMPORTS,
         {"$project": {"d._id": 1}},
     ),
     graph(
         [{"_id": 9, "d": ids(0, 1)}],
-        [{"_id": 9, "near": "JFK"}],
-        {**FLIGHTS, "restrictSearchWithMatch": {"airport": {"$in": ["JFK", "BOS", "LHR"]}}},
+        [{"_id": 9, "entry": "app"}],
+        {**IMPORTS, "restrictSearchWithMatch": {"module": {"$in": ["app", "db", "tls"]}}},
         {"$project": {"d._id": 1}},
     ),
-    graph([{"_id": 9, "d": []}], [{"_id": 9}], FLIGHTS),
-    graph([{"_id": 9, "near": None, "d": []}], [{"_id": 9, "near": None}], FLIGHTS),
+    graph([{"_id": 9, "d": []}], [{"_id": 9}], IMPORTS),
+    graph([{"_id": 9, "entry": None, "d": []}], [{"_id": 9, "entry": None}], IMPORTS),
     graph(
-        [{"_id": 9, "near": "JFK", "x": {"d": [AIRPORTS[0]]}}],
-        [{"_id": 9, "near": "JFK"}],
-        {**FLIGHTS, "maxDepth": 0, "as": "x.d"},
+        [{"_id": 9, "entry": "app", "x": {"d": [MODULES[0]]}}],
+        [{"_id": 9, "entry": "app"}],
+        {**IMPORTS, "maxDepth": 0, "as": "x.d"},
     ),
     graph(
         [{"_id": 9, "n": 5}],
-        [{"_id": 9, "near": "JFK"}],
-        FLIGHTS,
+        [{"_id": 9, "entry": "app"}],
+        IMPORTS,
         {"$project": {"n": {"$size": "$d"}}},
     ),
     graph(
-        [{"_id": 9, "n": "JFK"}, {"_id": 9, "n": "BOS"}],
-        [{"_id": 9, "near": "JFK"}],
-        {**FLIGHTS, "restrictSearchWithMatch": {"airport": {"$lt": "L", "$ne": "ORD"}}},
+        [{"_id": 9, "n": "app"}, {"_id": 9, "n": "db"}],
+        [{"_id": 9, "entry": "app"}],
+        {**IMPORTS, "restrictSearchWithMatch": {"module": {"$lt": "m", "$ne": "ui"}}},
         {"$unwind": "$d"},
-        {"$project": {"n": "$d.airport"}},
+        {"$project": {"n": "$d.module"}},
     ),
-    graph(Fails(9), STAFF, 1),  # type: ignore[arg-type]
-    graph(Fails(40105), STAFF, {k: v for k, v in HIERARCHY.items() if k != "as"}),
-    graph(Fails(9), STAFF, {k: v for k, v in HIERARCHY.items() if k != "from"}),
-    graph(Fails(40104), STAFF, {**HIERARCHY, "x": 1}),
-    graph(Fails(40103), STAFF, {**HIERARCHY, "as": 1}),
-    graph(Fails(13111), STAFF, {**HIERARCHY, "as": {}}),
-    graph(Fails(9), STAFF, {**HIERARCHY, "from": 1}),
+    graph(Fails(9), RIVERS, 1),  # type: ignore[arg-type]
+    graph(Fails(40105), RIVERS, {k: v for k, v in DOWNSTREAM.items() if k != "as"}),
+    graph(Fails(9), RIVERS, {k: v for k, v in DOWNSTREAM.items() if k != "from"}),
+    graph(Fails(40104), RIVERS, {**DOWNSTREAM, "x": 1}),
+    graph(Fails(40103), RIVERS, {**DOWNSTREAM, "as": 1}),
+    graph(Fails(13111), RIVERS, {**DOWNSTREAM, "as": {}}),
+    graph(Fails(9), RIVERS, {**DOWNSTREAM, "from": 1}),
     *[
-        graph(Fails(code), STAFF, {**HIERARCHY, "from": name})
+        graph(Fails(code), RIVERS, {**DOWNSTREAM, "from": name})
         for code, name in ((73, ""), (73, ".a"), (73, "a\0b"), (40415, {"x": 1}), (14, {"db": 1}))
     ],
-    graph(Fails(40103), STAFF, {**HIERARCHY, "depthField": 1}),
-    graph(Fails(40100), STAFF, {**HIERARCHY, "maxDepth": "x"}),
-    graph(Fails(40101), STAFF, {**HIERARCHY, "maxDepth": -1}),
-    graph(Fails(40102), STAFF, {**HIERARCHY, "maxDepth": 1.5}),
-    graph(Fails(40185), STAFF, {**HIERARCHY, "restrictSearchWithMatch": 1}),
-    graph(Fails(16410), STAFF, {**HIERARCHY, "connectToField": "$x"}),
+    graph(Fails(40103), RIVERS, {**DOWNSTREAM, "depthField": 1}),
+    graph(Fails(40100), RIVERS, {**DOWNSTREAM, "maxDepth": "x"}),
+    graph(Fails(40101), RIVERS, {**DOWNSTREAM, "maxDepth": -1}),
+    graph(Fails(40102), RIVERS, {**DOWNSTREAM, "maxDepth": 1.5}),
+    graph(Fails(40185), RIVERS, {**DOWNSTREAM, "restrictSearchWithMatch": 1}),
+    graph(Fails(16410), RIVERS, {**DOWNSTREAM, "connectToField": "$x"}),
 ]
 GRAPH = [
     Case(c.page, c.docs, c.pipeline, c.expected, c.others, {**c.options, "no_spill": True})
@@ -746,8 +711,8 @@ DOCUMENTS = [
     case(
         D,
         [],
-        [{"$documents": [{"x": 10}, {"x": 2}]}, {"$sort": {"x": 1}}],
-        [{"x": 2}, {"x": 10}],
+        [{"$documents": [{"x": 31}, {"x": 7}]}, {"$sort": {"x": 1}}],
+        [{"x": 7}, {"x": 31}],
         collection=None,
         whole=True,
     ),
@@ -783,7 +748,7 @@ def test_case(one: Case) -> None:
 
 
 def test_equality_reads_the_foreign_collection_once() -> None:
-    one = case(L, ORDERS * 50, [{"$lookup": BY_ITEM}], [], others={"stock": STOCK})
+    one = case(L, REPAIRS * 50, [{"$lookup": BY_PART}], [], others={"stock": STOCK})
     from support.agg_kit import compile_case
     from support.agg_world import run_compiled
 
@@ -793,7 +758,7 @@ def test_equality_reads_the_foreign_collection_once() -> None:
 
 
 def test_an_index_is_probed_once_per_value() -> None:
-    one = case(L, ORDERS * 50, [{"$lookup": BY_ITEM}], [], others={"stock": STOCK})
+    one = case(L, REPAIRS * 50, [{"$lookup": BY_PART}], [], others={"stock": STOCK})
     from support.agg_kit import compile_case
     from support.agg_world import run_compiled
 
@@ -803,12 +768,12 @@ def test_an_index_is_probed_once_per_value() -> None:
 
 
 def test_a_foreign_collection_larger_than_memory_is_scanned_by_blocks() -> None:
-    many = [{"_id": n, "sku": n % 100} for n in range(1000)]
-    docs = [{"_id": n, "item": n} for n in range(200)]
+    many = [{"_id": n, "code": n % 100} for n in range(1000)]
+    docs = [{"_id": n, "part": n} for n in range(200)]
     one = case(
         L,
         docs,
-        [{"$lookup": BY_ITEM}, {"$project": {"n": {"$size": "$docs"}}}],
+        [{"$lookup": BY_PART}, {"$project": {"n": {"$size": "$docs"}}}],
         [],
         others={"stock": many},
     )
@@ -820,7 +785,7 @@ def test_a_pipeline_lists_its_foreign_namespaces() -> None:
     from support.agg_kit import compile_case
 
     one = case(
-        L, [], [{"$lookup": {**BY_ITEM, "pipeline": [{"$unionWith": "u"}]}}, {"$merge": "m"}], []
+        L, [], [{"$lookup": {**BY_PART, "pipeline": [{"$unionWith": "u"}]}}, {"$merge": "m"}], []
     )
     compiled = compile_case(one, make_world(one))
     assert compiled.foreign == (("db", "stock"), ("db", "u"), ("db", "m"))

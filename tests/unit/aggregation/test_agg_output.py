@@ -159,20 +159,12 @@ ERRORS = [
 ]
 N = "geoNear"
 PLACES: list[Doc] = [
-    {"_id": 1, "name": "Central Park", "loc": {"type": "Point", "coordinates": [-73.97, 40.77]}},
-    {
-        "_id": 2,
-        "name": "Roosevelt Park",
-        "loc": {"type": "Point", "coordinates": [-73.9928, 40.7193]},
-    },
-    {
-        "_id": 3,
-        "name": "Polo Grounds",
-        "loc": {"type": "Point", "coordinates": [-73.9375, 40.8303]},
-    },
+    {"_id": 1, "name": "Old Pier", "loc": {"type": "Point", "coordinates": [24.951, 60.139]}},
+    {"_id": 2, "name": "South Pier", "loc": {"type": "Point", "coordinates": [24.902, 60.085]}},
+    {"_id": 3, "name": "North Light", "loc": {"type": "Point", "coordinates": [25.01, 60.195]}},
     {"_id": 4, "name": "nowhere"},
 ]
-NEAR: Doc = {"near": {"type": "Point", "coordinates": [-73.99279, 40.719296]}, "distanceField": "d"}
+NEAR: Doc = {"near": {"type": "Point", "coordinates": [24.90201, 60.085005]}, "distanceField": "d"}
 
 
 def near(expected: Any, *then: Doc, **spec: Any) -> Case:
@@ -188,10 +180,10 @@ NEAREST = [
     near([{"_id": 2}], {"$match": {"d": {"$lt": 2}}}, IDS),
     near([{"_id": 2}], IDS, maxDistance=2),
     near([{"_id": 1}, {"_id": 3}], IDS, minDistance=2),
-    near([{"_id": 1}], IDS, query={"name": "Central Park"}),
+    near([{"_id": 1}], IDS, query={"name": "Old Pier"}),
     near([{"_id": 1}, {"_id": 3}], {"$skip": 1}, IDS),
     near(
-        [{"_id": 2, "l": [-73.9928, 40.7193]}],
+        [{"_id": 2, "l": [24.902, 60.085]}],
         {"$limit": 1},
         {"$project": {"l": "$x.l.coordinates"}},
         includeLocs="x.l",
@@ -249,9 +241,7 @@ def test_case(one: Case) -> None:
 
 def test_distances_in_metres() -> None:
     found = run_case(Case(N, PLACES, [{"$geoNear": NEAR}], []))
-    assert [round(doc["d"]) for doc in found] == [1, 5955, 13182] or found[1]["d"] == pytest.approx(
-        5951, rel=0.01
-    )
+    assert [round(doc["d"]) for doc in found] == [1, 6596, 13629]
 
 
 # Sources

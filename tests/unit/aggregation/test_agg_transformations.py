@@ -10,103 +10,109 @@ from bson.int64 import Int64
 from support.agg_kit import Case, Fails, case, check, params
 
 M = "match"
-SCORES: list[dict[str, Any]] = [
-    {"_id": 1, "author": "dave", "score": 80, "views": 100},
-    {"_id": 2, "author": "dave", "score": 85, "views": 521},
-    {"_id": 3, "author": "ahn", "score": 60, "views": 1000},
-    {"_id": 4, "author": "li", "score": 55, "views": 5000},
-    {"_id": 5, "author": "annT", "score": 60, "views": 50},
-    {"_id": 6, "author": "li", "score": 94, "views": 999},
-    {"_id": 7, "author": "ty", "score": 95, "views": 1000},
+CLIMBS: list[dict[str, Any]] = [
+    {"_id": n, "rider": rider, "minutes": minutes, "meters": meters}
+    for n, (rider, minutes, meters) in enumerate(
+        [
+            ("ines", 41, 380),
+            ("ines", 73, 610),
+            ("kofi", 28, 740),
+            ("bo", 66, 1420),
+            ("uma", 28, 90),
+            ("bo", 52, 505),
+            ("zed", 19, 210),
+        ],
+        1,
+    )
 ]
 MATCH = [
-    case(M, SCORES, [{"$match": {"author": "dave"}}], SCORES[:2]),
-    case(M, SCORES, [{"$match": {}}], SCORES),
+    case(M, CLIMBS, [{"$match": {"rider": "ines"}}], CLIMBS[:2]),
+    case(M, CLIMBS, [{"$match": {}}], CLIMBS),
     case(
         M,
-        SCORES,
+        CLIMBS,
         [
-            {"$match": {"$or": [{"score": {"$gt": 70, "$lt": 90}}, {"views": {"$gte": 1000}}]}},
-            {"$group": {"_id": None, "count": {"$sum": 1}}},
+            {"$match": {"$or": [{"meters": {"$lte": 210}}, {"minutes": {"$gt": 41, "$lt": 73}}]}},
+            {"$group": {"_id": None, "n": {"$sum": 1}}},
         ],
-        [{"_id": None, "count": 5}],
+        [{"_id": None, "n": 4}],
     ),
     case(
         M,
-        SCORES,
-        [{"$match": {"$expr": {"$gt": ["$views", {"$multiply": ["$score", 15]}]}}}],
-        [SCORES[2], SCORES[3]],
+        CLIMBS,
+        [{"$match": {"$expr": {"$gt": ["$meters", {"$multiply": ["$minutes", 15]}]}}}],
+        [CLIMBS[2], CLIMBS[3]],
     ),
     case(
         M,
-        SCORES,
-        [{"$match": {"author": {"$in": ["ty", "ahn"]}}}, {"$match": {"score": 60}}],
-        [SCORES[2]],
+        CLIMBS,
+        [{"$match": {"rider": {"$in": ["zed", "kofi"]}}}, {"$match": {"minutes": 28}}],
+        [CLIMBS[2]],
     ),
-    case(M, SCORES, [{"$match": {"_id": {"$not": {"$gte": 2}}}}], SCORES[:1]),
-    case(M, SCORES, [{"$match": {"author": "$$x"}}], [], let={"x": "dave"}),
+    case(M, CLIMBS, [{"$match": {"_id": {"$not": {"$gte": 2}}}}], CLIMBS[:1]),
+    case(M, CLIMBS, [{"$match": {"rider": "$$x"}}], [], let={"x": "ines"}),
     case(
         M,
-        SCORES,
-        [{"$match": {"$expr": {"$eq": ["$author", "$$x"]}}}],
-        SCORES[:2],
-        let={"x": "dave"},
+        CLIMBS,
+        [{"$match": {"$expr": {"$eq": ["$rider", "$$x"]}}}],
+        CLIMBS[:2],
+        let={"x": "ines"},
     ),
     case(M, [], [{"$match": {"a": 1}}], []),
     case(M, [{"a": [1, 2]}, {"a": [3]}], [{"$match": {"a": 2}}], [{"a": [1, 2]}]),
-    case(M, SCORES, [{"$match": 1}], Fails(15959, "must be an expression in an object")),
-    case(M, SCORES, [{"$match": {"$where": "1"}}], Fails(2)),
-    case(M, SCORES, [{"$match": {"a": {"$near": [1, 1]}}}], Fails(5626500)),
-    case(M, SCORES, [{"$limit": 1}, {"$match": {"$text": {"$search": "x"}}}], Fails(17313)),
-    case(M, SCORES, [{"$match": {"$foo": 1}}], Fails(2, "unknown top level operator: $foo")),
+    case(M, CLIMBS, [{"$match": 1}], Fails(15959, "must be an expression in an object")),
+    case(M, CLIMBS, [{"$match": {"$where": "1"}}], Fails(2)),
+    case(M, CLIMBS, [{"$match": {"a": {"$near": [1, 1]}}}], Fails(5626500)),
+    case(M, CLIMBS, [{"$limit": 1}, {"$match": {"$text": {"$search": "x"}}}], Fails(17313)),
+    case(M, CLIMBS, [{"$match": {"$foo": 1}}], Fails(2, "unknown top level operator: $foo")),
     # The stage moves earlier, with the same result.
     case(
-        M, SCORES, [{"$sort": {"views": 1}}, {"$match": {"author": "li"}}], [SCORES[5], SCORES[3]]
+        M, CLIMBS, [{"$sort": {"meters": 1}}, {"$match": {"rider": "bo"}}], [CLIMBS[5], CLIMBS[3]]
     ),
     case(
         M,
-        SCORES,
-        [{"$project": {"who": "$author"}}, {"$match": {"who": "li"}}],
-        [{"_id": 4, "who": "li"}, {"_id": 6, "who": "li"}],
+        CLIMBS,
+        [{"$project": {"who": "$rider"}}, {"$match": {"who": "bo"}}],
+        [{"_id": 4, "who": "bo"}, {"_id": 6, "who": "bo"}],
     ),
     case(
         M,
-        SCORES,
-        [{"$project": {"author": 1}}, {"$match": {"author": "li", "score": None}}],
-        [{"_id": 4, "author": "li"}, {"_id": 6, "author": "li"}],
+        CLIMBS,
+        [{"$project": {"rider": 1}}, {"$match": {"rider": "bo", "minutes": None}}],
+        [{"_id": 4, "rider": "bo"}, {"_id": 6, "rider": "bo"}],
     ),
     case(
         M,
-        SCORES,
-        [{"$addFields": {"score": 1}}, {"$match": {"score": 1, "_id": 3}}],
-        [{"_id": 3, "author": "ahn", "score": 1, "views": 1000}],
+        CLIMBS,
+        [{"$addFields": {"minutes": 1}}, {"$match": {"minutes": 1, "_id": 3}}],
+        [{"_id": 3, "rider": "kofi", "minutes": 1, "meters": 740}],
     ),
     case(
         M,
-        SCORES,
-        [{"$addFields": {"who": "$author"}}, {"$match": {"who": "ty"}}],
-        [{**SCORES[6], "who": "ty"}],
+        CLIMBS,
+        [{"$addFields": {"who": "$rider"}}, {"$match": {"who": "zed"}}],
+        [{**CLIMBS[6], "who": "zed"}],
     ),
     case(
         M,
-        SCORES,
-        [{"$unset": "score"}, {"$match": {"score": {"$exists": False}, "_id": 1}}],
-        [{"_id": 1, "author": "dave", "views": 100}],
+        CLIMBS,
+        [{"$unset": "minutes"}, {"$match": {"minutes": {"$exists": False}, "_id": 1}}],
+        [{"_id": 1, "rider": "ines", "meters": 380}],
     ),
     case(
         M,
-        SCORES,
-        [{"$group": {"_id": "$author", "n": {"$sum": 1}}}, {"$match": {"_id": "li"}}],
-        [{"_id": "li", "n": 2}],
+        CLIMBS,
+        [{"$group": {"_id": "$rider", "n": {"$sum": 1}}}, {"$match": {"_id": "bo"}}],
+        [{"_id": "bo", "n": 2}],
     ),
     case(
         M,
-        SCORES,
+        CLIMBS,
         [
-            {"$group": {"_id": {"a": "$author"}, "n": {"$sum": 1}}},
-            {"$match": {"_id.a": "li", "n": 2}},
+            {"$group": {"_id": {"a": "$rider"}, "n": {"$sum": 1}}},
+            {"$match": {"_id.a": "bo", "n": 2}},
         ],
-        [{"_id": {"a": "li"}, "n": 2}],
+        [{"_id": {"a": "bo"}, "n": 2}],
     ),
     case(
         M,
@@ -135,65 +141,55 @@ MATCH = [
 ]
 
 P = "project"
-BOOK = {
+PARCEL = {
     "_id": 1,
-    "title": "abc123",
-    "isbn": "0001122223334",
-    "author": {"last": "zzz", "first": "aaa"},
-    "copies": 5,
+    "label": "fragile",
+    "route": "OSL-HAM-LYS",
+    "to": {"city": "Lyon", "zip": "69002"},
+    "weight": 5,
 }
 PROJECT = [
     case(
         P,
-        [BOOK],
-        [{"$project": {"title": 1, "author": 1}}],
-        [{"_id": 1, "title": "abc123", "author": {"last": "zzz", "first": "aaa"}}],
+        [PARCEL],
+        [{"$project": {"label": 1, "to": 1}}],
+        [{"_id": 1, "label": "fragile", "to": {"city": "Lyon", "zip": "69002"}}],
     ),
-    case(P, [BOOK], [{"$project": {"_id": 0, "title": 1}}], [{"title": "abc123"}]),
+    case(P, [PARCEL], [{"$project": {"_id": 0, "label": 1}}], [{"label": "fragile"}]),
     case(
-        P, [BOOK], [{"$project": {"copies": 0}}], [{k: v for k, v in BOOK.items() if k != "copies"}]
+        P,
+        [PARCEL],
+        [{"$project": {"weight": 0}}],
+        [{k: v for k, v in PARCEL.items() if k != "weight"}],
     ),
     case(
         P,
-        [BOOK],
-        [{"$project": {"author.first": 0, "isbn": 0}}],
-        [{"_id": 1, "title": "abc123", "author": {"last": "zzz"}, "copies": 5}],
+        [PARCEL],
+        [{"$project": {"to.zip": 0, "route": 0}}],
+        [{"_id": 1, "label": "fragile", "to": {"city": "Lyon"}, "weight": 5}],
     ),
-    case(P, [BOOK], [{"$project": {"author.last": True}}], [{"_id": 1, "author": {"last": "zzz"}}]),
-    case(
-        P, [BOOK], [{"$project": {"author": {"last": 1}}}], [{"_id": 1, "author": {"last": "zzz"}}]
-    ),
+    case(P, [PARCEL], [{"$project": {"to.city": True}}], [{"_id": 1, "to": {"city": "Lyon"}}]),
+    case(P, [PARCEL], [{"$project": {"to": {"city": 1}}}], [{"_id": 1, "to": {"city": "Lyon"}}]),
     case(
         P,
-        [BOOK],
+        [PARCEL],
         [
             {
                 "$project": {
-                    "title": 1,
-                    "isbn": {
-                        "prefix": {"$substr": ["$isbn", 0, 3]},
-                        "group": {"$substr": ["$isbn", 3, 2]},
-                    },
-                    "lastName": "$author.last",
-                    "copiesSold": "$copies",
+                    "label": 1,
+                    "route": {"hub": {"$substr": ["$route", 4, 3]}},
+                    "town": "$to.city",
+                    "kg": "$weight",
                 }
             }
         ],
-        [
-            {
-                "_id": 1,
-                "title": "abc123",
-                "isbn": {"prefix": "000", "group": "11"},
-                "lastName": "zzz",
-                "copiesSold": 5,
-            }
-        ],
+        [{"_id": 1, "label": "fragile", "route": {"hub": "HAM"}, "town": "Lyon", "kg": 5}],
     ),
     case(
         P,
         [{"_id": 1, "x": 1, "y": 1}],
-        [{"$project": {"myArray": ["$x", "$y", "$z"]}}],
-        [{"_id": 1, "myArray": [1, 1, None]}],
+        [{"$project": {"point": ["$x", "$y", "$z"]}}],
+        [{"_id": 1, "point": [1, 1, None]}],
     ),
     case(P, [{"_id": 1, "x": 1}], [{"$project": {"y": "$nothing"}}], [{"_id": 1}]),
     case(P, [{"_id": 1, "x": 1}], [{"$project": {"x": {"$literal": 1}}}], [{"_id": 1, "x": 1}]),
@@ -241,50 +237,30 @@ A = "addFields"
 ADD = [
     case(
         A,
-        [{"_id": 1, "student": "Maya", "homework": [10, 5, 10], "quiz": [10, 8], "extraCredit": 0}],
+        [{"_id": 1, "legs": [120, 45, 310], "liters": 19}],
         [
-            {
-                "$addFields": {
-                    "totalHomework": {"$sum": "$homework"},
-                    "totalQuiz": {"$sum": "$quiz"},
-                }
-            },
-            {
-                "$addFields": {
-                    "totalScore": {"$add": ["$totalHomework", "$totalQuiz", "$extraCredit"]}
-                }
-            },
+            {"$addFields": {"km": {"$sum": "$legs"}}},
+            {"$addFields": {"economy": {"$divide": ["$km", "$liters"]}}},
         ],
-        [
-            {
-                "_id": 1,
-                "student": "Maya",
-                "homework": [10, 5, 10],
-                "quiz": [10, 8],
-                "extraCredit": 0,
-                "totalHomework": 25,
-                "totalQuiz": 18,
-                "totalScore": 43,
-            }
-        ],
+        [{"_id": 1, "legs": [120, 45, 310], "liters": 19, "km": 475, "economy": 25.0}],
     ),
     case(
         A,
-        [{"_id": 1, "type": "car", "specs": {"doors": 4, "wheels": 4}}],
-        [{"$addFields": {"specs.fuel_type": "unleaded"}}],
-        [{"_id": 1, "type": "car", "specs": {"doors": 4, "wheels": 4, "fuel_type": "unleaded"}}],
+        [{"_id": 1, "net": {"port": 80}, "up": True}],
+        [{"$addFields": {"net.host": "edge"}}],
+        [{"_id": 1, "net": {"port": 80, "host": "edge"}, "up": True}],
     ),
     case(
         A,
-        [{"_id": 1, "dogs": 10, "cats": 15}],
-        [{"$addFields": {"cats": 20}}],
-        [{"_id": 1, "dogs": 10, "cats": 20}],
+        [{"_id": 1, "low": -3, "high": 9}],
+        [{"$addFields": {"low": 0}}],
+        [{"_id": 1, "low": 0, "high": 9}],
     ),
     case(
         A,
-        [{"_id": 1, "item": "tangerine"}],
-        [{"$set": {"_id": "$item", "item": "fruit"}}],
-        [{"_id": "tangerine", "item": "fruit"}],
+        [{"_id": 1, "slug": "home"}],
+        [{"$set": {"_id": "$slug", "slug": "$_id"}}],
+        [{"_id": "home", "slug": 1}],
     ),
     case(
         A,
@@ -345,60 +321,63 @@ UNSET = [
 ]
 
 R = "replaceRoot"
-PETS = {"_id": 1, "name": "Arlene", "age": 34, "pets": {"dogs": 2, "cats": 1}}
+WINDOW = {"_id": 1, "name": "editor", "margin": {"top": 12, "left": 4}}
 REPLACE = [
-    case(R, [PETS], [{"$replaceRoot": {"newRoot": "$pets"}}], [{"dogs": 2, "cats": 1}]),
+    case(R, [WINDOW], [{"$replaceRoot": {"newRoot": "$margin"}}], [{"top": 12, "left": 4}]),
     case(
         R,
-        [PETS, {"_id": 2, "name": "Sam"}],
-        [{"$replaceRoot": {"newRoot": {"$mergeObjects": [{"dogs": 0, "cats": 0}, "$pets"]}}}],
-        [{"dogs": 2, "cats": 1}, {"dogs": 0, "cats": 0}],
-    ),
-    case(
-        R, [PETS], [{"$replaceWith": {"full": {"$concat": ["$name", "!"]}}}], [{"full": "Arlene!"}]
-    ),
-    case(R, [PETS], [{"$replaceWith": "$$ROOT"}], [PETS]),
-    case(R, [PETS], [{"$replaceWith": {"a": {"b": "$nothing"}}}], [{"a": {}}]),
-    case(
-        R,
-        [{"_id": 1, "g": [{"t": 1, "s": 90}, {"t": 2, "s": 95}]}],
-        [{"$unwind": "$g"}, {"$match": {"g.s": {"$gte": 95}}}, {"$replaceRoot": {"newRoot": "$g"}}],
-        [{"t": 2, "s": 95}],
+        [WINDOW, {"_id": 2, "name": "popup"}],
+        [{"$replaceRoot": {"newRoot": {"$mergeObjects": [{"top": 0, "left": 0}, "$margin"]}}}],
+        [{"top": 12, "left": 4}, {"top": 0, "left": 0}],
     ),
     case(
         R,
-        [PETS],
+        [WINDOW],
+        [{"$replaceWith": {"full": {"$concat": ["$name", "!"]}}}],
+        [{"full": "editor!"}],
+    ),
+    case(R, [WINDOW], [{"$replaceWith": "$$ROOT"}], [WINDOW]),
+    case(R, [WINDOW], [{"$replaceWith": {"a": {"b": "$nothing"}}}], [{"a": {}}]),
+    case(
+        R,
+        [{"_id": 1, "g": [{"t": 1, "s": 3}, {"t": 2, "s": 8}]}],
+        [{"$unwind": "$g"}, {"$match": {"g.s": {"$gte": 8}}}, {"$replaceRoot": {"newRoot": "$g"}}],
+        [{"t": 2, "s": 8}],
+    ),
+    case(
+        R,
+        [WINDOW],
         [{"$replaceRoot": {"newRoot": "$name"}}],
-        Fails(40228, 'must evaluate to an object, but resulting value was: "Arlene"'),
+        Fails(40228, 'must evaluate to an object, but resulting value was: "editor"'),
     ),
     case(
-        R, [PETS], [{"$replaceWith": "$none"}], Fails(40228, "Type of resulting value: 'missing'")
+        R, [WINDOW], [{"$replaceWith": "$none"}], Fails(40228, "Type of resulting value: 'missing'")
     ),
-    case(R, [PETS], [{"$replaceRoot": "$pets"}], Fails(40229)),
-    case(R, [PETS], [{"$replaceRoot": {}}], Fails(40414)),
-    case(R, [PETS], [{"$replaceRoot": {"newRoot": "$pets", "x": 1}}], Fails(40415)),
+    case(R, [WINDOW], [{"$replaceRoot": "$margin"}], Fails(40229)),
+    case(R, [WINDOW], [{"$replaceRoot": {}}], Fails(40414)),
+    case(R, [WINDOW], [{"$replaceRoot": {"newRoot": "$margin", "x": 1}}], Fails(40415)),
 ]
 
 W = "unwind"
-SIZES = [
-    {"_id": 1, "item": "ABC", "sizes": ["S", "M"]},
-    {"_id": 2, "item": "EFG", "sizes": []},
-    {"_id": 3, "item": "IJK", "sizes": "M"},
-    {"_id": 4, "item": "LMN"},
-    {"_id": 5, "item": "XYZ", "sizes": None},
+HOSTS = [
+    {"_id": 1, "host": "ash", "disks": ["ssd", "hdd"]},
+    {"_id": 2, "host": "elm", "disks": []},
+    {"_id": 3, "host": "fir", "disks": "hdd"},
+    {"_id": 4, "host": "oak"},
+    {"_id": 5, "host": "yew", "disks": None},
 ]
 UNWOUND = [
-    {"_id": 1, "item": "ABC", "sizes": "S"},
-    {"_id": 1, "item": "ABC", "sizes": "M"},
-    {"_id": 3, "item": "IJK", "sizes": "M"},
+    {"_id": 1, "host": "ash", "disks": "ssd"},
+    {"_id": 1, "host": "ash", "disks": "hdd"},
+    {"_id": 3, "host": "fir", "disks": "hdd"},
 ]
 UNWIND = [
-    case(W, SIZES, [{"$unwind": "$sizes"}], UNWOUND),
-    case(W, SIZES, [{"$unwind": {"path": "$sizes"}}], UNWOUND),
+    case(W, HOSTS, [{"$unwind": "$disks"}], UNWOUND),
+    case(W, HOSTS, [{"$unwind": {"path": "$disks"}}], UNWOUND),
     case(
         W,
-        SIZES,
-        [{"$unwind": {"path": "$sizes", "includeArrayIndex": "at"}}],
+        HOSTS,
+        [{"$unwind": {"path": "$disks", "includeArrayIndex": "at"}}],
         [
             {**UNWOUND[0], "at": Int64(0)},
             {**UNWOUND[1], "at": Int64(1)},
@@ -407,17 +386,17 @@ UNWIND = [
     ),
     case(
         W,
-        SIZES,
-        [{"$unwind": {"path": "$sizes", "preserveNullAndEmptyArrays": True}}],
-        [*UNWOUND[:2], {"_id": 2, "item": "EFG"}, UNWOUND[2], SIZES[3], SIZES[4]],
+        HOSTS,
+        [{"$unwind": {"path": "$disks", "preserveNullAndEmptyArrays": True}}],
+        [*UNWOUND[:2], {"_id": 2, "host": "elm"}, UNWOUND[2], HOSTS[3], HOSTS[4]],
     ),
     case(
         W,
-        SIZES,
+        HOSTS,
         [
             {
                 "$unwind": {
-                    "path": "$sizes",
+                    "path": "$disks",
                     "preserveNullAndEmptyArrays": True,
                     "includeArrayIndex": "i",
                 }
@@ -425,16 +404,16 @@ UNWIND = [
             {"$match": {"_id": {"$in": [2, 4, 5]}}},
         ],
         [
-            {"_id": 2, "item": "EFG", "i": None},
-            {"_id": 4, "item": "LMN", "i": None},
-            {"_id": 5, "item": "XYZ", "sizes": None, "i": None},
+            {"_id": 2, "host": "elm", "i": None},
+            {"_id": 4, "host": "oak", "i": None},
+            {"_id": 5, "host": "yew", "disks": None, "i": None},
         ],
     ),
     case(
         W,
-        SIZES,
-        [{"$unwind": {"path": "$sizes", "includeArrayIndex": "sizes"}}, {"$limit": 1}],
-        [{"_id": 1, "item": "ABC", "sizes": Int64(0)}],
+        HOSTS,
+        [{"$unwind": {"path": "$disks", "includeArrayIndex": "disks"}}, {"$limit": 1}],
+        [{"_id": 1, "host": "ash", "disks": Int64(0)}],
     ),
     case(
         W,
@@ -471,13 +450,13 @@ UNWIND = [
     ),
     case(
         W,
-        SIZES,
+        HOSTS,
         [
-            {"$unwind": "$sizes"},
-            {"$group": {"_id": "$sizes", "n": {"$sum": 1}}},
+            {"$unwind": "$disks"},
+            {"$group": {"_id": "$disks", "n": {"$sum": 1}}},
             {"$sort": {"_id": 1}},
         ],
-        [{"_id": "M", "n": 2}, {"_id": "S", "n": 1}],
+        [{"_id": "hdd", "n": 2}, {"_id": "ssd", "n": 1}],
     ),
     case(
         W,
@@ -485,54 +464,38 @@ UNWIND = [
         [{"$unwind": "$a"}, {"$group": {"_id": "$b", "s": {"$sum": "$a"}}}],
         [{"_id": 7, "s": 3}],
     ),
-    case(W, SIZES, [{"$unwind": 1}], Fails(15981, "got int")),
-    case(W, SIZES, [{"$unwind": "sizes"}], Fails(28818, "should be prefixed with a '$': sizes")),
-    case(W, SIZES, [{"$unwind": {}}], Fails(28812)),
-    case(W, SIZES, [{"$unwind": {"path": 1}}], Fails(28808)),
-    case(W, SIZES, [{"$unwind": {"path": "$a", "preserveNullAndEmptyArrays": 1}}], Fails(28809)),
-    case(W, SIZES, [{"$unwind": {"path": "$a", "includeArrayIndex": ""}}], Fails(28810)),
-    case(W, SIZES, [{"$unwind": {"path": "$a", "includeArrayIndex": "$i"}}], Fails(28822)),
-    case(W, SIZES, [{"$unwind": {"path": "$a", "x": 1}}], Fails(28811)),
+    case(W, HOSTS, [{"$unwind": 1}], Fails(15981, "got int")),
+    case(W, HOSTS, [{"$unwind": "disks"}], Fails(28818, "should be prefixed with a '$': disks")),
+    case(W, HOSTS, [{"$unwind": {}}], Fails(28812)),
+    case(W, HOSTS, [{"$unwind": {"path": 1}}], Fails(28808)),
+    case(W, HOSTS, [{"$unwind": {"path": "$a", "preserveNullAndEmptyArrays": 1}}], Fails(28809)),
+    case(W, HOSTS, [{"$unwind": {"path": "$a", "includeArrayIndex": ""}}], Fails(28810)),
+    case(W, HOSTS, [{"$unwind": {"path": "$a", "includeArrayIndex": "$i"}}], Fails(28822)),
+    case(W, HOSTS, [{"$unwind": {"path": "$a", "x": 1}}], Fails(28811)),
 ]
 
 D = "redact"
-FORECAST = {
+MENU = {
     "_id": 1,
-    "title": "123 Department Report",
-    "tags": ["G", "STLW"],
-    "year": 2014,
-    "subsections": [
-        {"subtitle": "Section 1: Overview", "tags": ["SI", "G"], "content": "Section 1"},
-        {"subtitle": "Section 2: Analysis", "tags": ["STLW"], "content": "Section 2"},
-        {
-            "subtitle": "Section 3: Budgeting",
-            "tags": ["TK"],
-            "content": {"text": "Section 3", "tags": ["HCS"]},
-        },
+    "on": ["web", "phone"],
+    "entries": [
+        {"label": "Print", "on": ["desk"], "sub": {"on": ["web"]}},
+        {"label": "Share", "on": ["phone"], "sub": {"on": []}},
     ],
 }
-ACCESS = {
-    "$cond": {
-        "if": {"$gt": [{"$size": {"$setIntersection": ["$tags", ["STLW", "G"]]}}, 0]},
-        "then": "$$DESCEND",
-        "else": "$$PRUNE",
-    }
-}
+VISIBLE = {"$cond": [{"$setIsSubset": ["$on", ["desk"]]}, "$$PRUNE", "$$DESCEND"]}
 REDACT = [
     case(
         D,
-        [FORECAST],
-        [{"$match": {"year": 2014}}, {"$redact": ACCESS}],
-        [{**FORECAST, "subsections": FORECAST["subsections"][:2]}],
+        [MENU],
+        [{"$match": {"on": "web"}}, {"$redact": VISIBLE}],
+        [{"_id": 1, "on": ["web", "phone"], "entries": [{"label": "Share", "on": ["phone"]}]}],
     ),
     case(
         D,
-        [
-            {"_id": 1, "level": 1, "acct": {"level": 5, "n": 1}, "status": "A"},
-            {"_id": 2, "level": 5},
-        ],
-        [{"$redact": {"$cond": [{"$eq": ["$level", 5]}, "$$PRUNE", "$$DESCEND"]}}],
-        [{"_id": 1, "level": 1, "status": "A"}],
+        [{"_id": 1, "draft": True}, {"_id": 2, "note": {"draft": True}, "n": 3}],
+        [{"$redact": {"$cond": ["$draft", "$$PRUNE", "$$DESCEND"]}}],
+        [{"_id": 2, "n": 3}],
     ),
     case(D, [{"_id": 1}], [{"$redact": "$$KEEP"}], [{"_id": 1}]),
     case(D, [{"_id": 1}], [{"$redact": "$$PRUNE"}], []),

@@ -368,52 +368,52 @@ SERIES = [
 ]
 
 S = "setWindowFields"
-CAKES = [
-    {"_id": 0, "type": "almonds", "state": "CA", "quantity": 120},
-    {"_id": 1, "type": "almonds", "state": "WA", "quantity": 104},
-    {"_id": 2, "type": "orange", "state": "CA", "quantity": 162},
-    {"_id": 3, "type": "vanilla", "state": "WA", "quantity": 140},
-    {"_id": 4, "type": "vanilla", "state": "CA", "quantity": 145},
+SHOWERS = [
+    {"_id": 0, "type": "rain", "gauge": "hill", "mm": 3},
+    {"_id": 1, "type": "rain", "gauge": "lake", "mm": 11},
+    {"_id": 2, "type": "hail", "gauge": "hill", "mm": 27},
+    {"_id": 3, "type": "snow", "gauge": "lake", "mm": 16},
+    {"_id": 4, "type": "snow", "gauge": "hill", "mm": 8},
 ]
 
 
-def cakes(expected: Any, docs: list[Doc] = CAKES, **spec: Any) -> Case:
-    return case(S, docs, [{"$setWindowFields": spec}, {"$unset": ["type", "quantity"]}], expected)
+def showers(expected: Any, docs: list[Doc] = SHOWERS, **spec: Any) -> Case:
+    return case(S, docs, [{"$setWindowFields": spec}, {"$unset": ["type", "mm"]}], expected)
 
 
 STAGE = [
-    cakes(
+    showers(
         [
-            {"_id": 0, "state": "CA", "r": 120},
-            {"_id": 4, "state": "CA", "r": 265},
-            {"_id": 2, "state": "CA", "r": 427},
-            {"_id": 1, "state": "WA", "r": 104},
-            {"_id": 3, "state": "WA", "r": 244},
+            {"_id": 0, "gauge": "hill", "r": 3},
+            {"_id": 4, "gauge": "hill", "r": 11},
+            {"_id": 2, "gauge": "hill", "r": 38},
+            {"_id": 1, "gauge": "lake", "r": 11},
+            {"_id": 3, "gauge": "lake", "r": 27},
         ],
-        partitionBy="$state",
-        sortBy={"quantity": 1},
-        output={"r": {"$sum": "$quantity", "window": RUNNING}},
+        partitionBy="$gauge",
+        sortBy={"mm": 1},
+        output={"r": {"$sum": "$mm", "window": RUNNING}},
     ),
-    cakes(
+    showers(
         [
-            {"_id": 2, "state": "CA", "r": 1},
-            {"_id": 4, "state": "CA", "r": 2},
-            {"_id": 0, "state": "CA", "r": 3},
-            {"_id": 3, "state": "WA", "r": 1},
-            {"_id": 1, "state": "WA", "r": 2},
+            {"_id": 2, "gauge": "hill", "r": 1},
+            {"_id": 4, "gauge": "hill", "r": 2},
+            {"_id": 0, "gauge": "hill", "r": 3},
+            {"_id": 3, "gauge": "lake", "r": 1},
+            {"_id": 1, "gauge": "lake", "r": 2},
         ],
-        partitionBy={"$toUpper": "$state"},
-        sortBy={"quantity": -1},
+        partitionBy={"$toUpper": "$gauge"},
+        sortBy={"mm": -1},
         output={"r": {"$documentNumber": {}}},
     ),
-    cakes(
-        [{"_id": 0, "state": "CA", "a": {"n": 1, "m": 120}}],
-        docs=CAKES[:1],
-        output={"a.n": {"$count": {}}, "a.m": {"$max": "$quantity"}},
+    showers(
+        [{"_id": 0, "gauge": "hill", "a": {"n": 1, "m": 3}}],
+        docs=SHOWERS[:1],
+        output={"a.n": {"$count": {}}, "a.m": {"$max": "$mm"}},
     ),
-    cakes(
-        [{"_id": 1, "state": "WA", "r": 1}, {"_id": 3, "state": "WA", "r": 2}],
-        docs=[CAKES[3], CAKES[1]],
+    showers(
+        [{"_id": 1, "gauge": "lake", "r": 1}, {"_id": 3, "gauge": "lake", "r": 2}],
+        docs=[SHOWERS[3], SHOWERS[1]],
         partitionBy=5,
         sortBy={"_id": 1},
         output={"r": {"$documentNumber": {}}},
@@ -445,33 +445,33 @@ STAGE = [
     ),
     case(
         S,
-        CAKES,
+        SHOWERS,
         [
             {
                 "$setWindowFields": {
-                    "partitionBy": "$state",
+                    "partitionBy": "$gauge",
                     "sortBy": {"_id": 1},
                     "output": {"n": {"$count": {}}},
                 }
             },
-            {"$match": {"state": "WA"}},
+            {"$match": {"gauge": "lake"}},
             {"$project": {"n": 1}},
         ],
         [{"_id": 1, "n": 2}, {"_id": 3, "n": 2}],
     ),
     case(
         S,
-        CAKES,
+        SHOWERS,
         [
             {"$setWindowFields": {"sortBy": {"_id": 1}, "output": {"n": {"$count": {}}}}},
-            {"$match": {"state": "WA"}},
+            {"$match": {"gauge": "lake"}},
             {"$project": {"n": 1}},
         ],
         [{"_id": 1, "n": 5}, {"_id": 3, "n": 5}],
     ),
     case(
         S,
-        CAKES,
+        SHOWERS,
         [{"$setWindowFields": {"sortBy": {"_id": -1}, "output": {}}}, {"$project": {"_id": 1}}],
         [{"_id": n} for n in (4, 3, 2, 1, 0)],
     ),
@@ -517,7 +517,7 @@ def v(*found: Any) -> list[Doc]:
     return [{"v": one} for one in found]
 
 
-COFFEE = [{"a": 600, "t": "x", "s": 1}, {"a": 1000, "t": "x", "s": 2}, {"a": 750, "t": "y", "s": 3}]
+SAMPLES = [{"a": 30, "t": "x", "s": 1}, {"a": 50, "t": "x", "s": 2}, {"a": 37, "t": "y", "s": 3}]
 DENSIFY = [
     densify(v(1, 2, 3, 4), v(4, 1), step=1, bounds="full"),
     densify(v(1, 3, 4), v(1, 4), step=2, bounds="full"),
@@ -534,43 +534,43 @@ DENSIFY = [
     densify(v(0, 2, 4, 5), v(5), step=2, bounds=[0, 5]),
     densify(v(-3, 0, 1), v(-3), step=1, bounds=[0, 2]),
     densify(
-        [COFFEE[0], {"t": "x", "a": 800}, COFFEE[1], COFFEE[2]],
-        COFFEE,
+        [SAMPLES[0], {"t": "x", "a": 40}, SAMPLES[1], SAMPLES[2]],
+        SAMPLES,
         "a",
         ["t"],
-        step=200,
+        step=10,
         bounds="partition",
     ),
     densify(
         [
-            COFFEE[0],
-            {"t": "y", "a": 600},
-            COFFEE[2],
-            {"t": "x", "a": 800},
-            COFFEE[1],
-            {"t": "y", "a": 800},
-            {"t": "y", "a": 1000},
+            SAMPLES[0],
+            {"t": "y", "a": 30},
+            SAMPLES[2],
+            {"t": "x", "a": 40},
+            SAMPLES[1],
+            {"t": "y", "a": 40},
+            {"t": "y", "a": 50},
         ],
-        COFFEE,
+        SAMPLES,
         "a",
         ["t"],
-        step=200,
+        step=10,
         bounds="full",
     ),
     densify(
         [
-            COFFEE[0],
-            {"t": "x", "a": 800},
-            COFFEE[1],
-            {"t": "y", "a": 600},
-            COFFEE[2],
-            {"t": "y", "a": 800},
+            SAMPLES[0],
+            {"t": "x", "a": 40},
+            SAMPLES[1],
+            {"t": "y", "a": 30},
+            SAMPLES[2],
+            {"t": "y", "a": 40},
         ],
-        COFFEE,
+        SAMPLES,
         "a",
         ["t"],
-        step=200,
-        bounds=[600, 1000],
+        step=10,
+        bounds=[30, 50],
     ),
     densify(
         [{"d": DatetimeMS(0)}, {"d": DatetimeMS(DAY)}, {"d": DatetimeMS(2 * DAY)}],

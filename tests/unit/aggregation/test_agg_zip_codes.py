@@ -1,11 +1,11 @@
-"""The MongoDB manual's ZIP code tutorial on real records, checked against plain Python.
+"""Pipelines on real ZIP codes, checked against plain Python.
 
-The records have no population field, so the tests derive a substitute from the ZIP code.
+The number of parcels is invented: it is derived from the ZIP code.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import Any
 
 import pytest
@@ -25,7 +25,7 @@ def zips() -> list[Doc]:
             "_id": code,
             "city": one["city"].upper(),
             "loc": [float(one["long"] or 0), float(one["lat"] or 0)],
-            "pop": int(code) * 7919 % 50_021,
+            "parcels": int(code) * 7919 % 50_021,
             "state": one["state"],
         })  # fmt: skip
     return list(records.values())
@@ -41,62 +41,38 @@ def both(zips: list[Doc], pipeline: list[Doc]) -> list[Doc]:
 
 @pytest.mark.workload
 @pytest.mark.slow
-def test_states_with_populations_above_ten_million(zips: list[Doc]) -> None:
+def test_a_filter_on_grouped_sums(zips: list[Doc]) -> None:
     pipeline = [
-        {"$group": {"_id": "$state", "totalPop": {"$sum": "$pop"}}},
-        {"$match": {"totalPop": {"$gte": 10_000_000}}},
+        {"$group": {"_id": {"$substrCP": ["$_id", 0, 3]}, "n": {"$sum": "$parcels"}}},
+        {"$match": {"n": {"$lt": 100_000}}},
     ]
     expected: dict[str, int] = defaultdict(int)
     for one in zips:
-        expected[one["state"]] += one["pop"]
-    found = {doc["_id"]: doc["totalPop"] for doc in both(zips, pipeline)}
-    assert found == {state: pop for state, pop in expected.items() if pop >= 10_000_000}
+        expected[one["_id"][:3]] += one["parcels"]
+    found = {doc["_id"]: doc["n"] for doc in both(zips, pipeline)}
+    assert found == {prefix: n for prefix, n in expected.items() if n < 100_000}
     assert len(found) > 5
 
 
 @pytest.mark.workload
 @pytest.mark.slow
-def test_average_city_population_by_state(zips: list[Doc]) -> None:
+def test_groups_of_sorted_groups(zips: list[Doc]) -> None:
+    key = {"region": {"$substrCP": ["$_id", 0, 1]}, "name": "$city"}
+    ends = {"rare": {"$first": "$_id.name"}, "common": {"$last": "$_id.name"}}
     pipeline = [
-        {"$group": {"_id": {"state": "$state", "city": "$city"}, "pop": {"$sum": "$pop"}}},
-        {"$group": {"_id": "$_id.state", "avgCityPop": {"$avg": "$pop"}}},
+        {"$group": {"_id": key, "codes": {"$sum": 1}}},
+        {"$sort": {"codes": 1, "_id": 1}},
+        {"$group": {"_id": "$_id.region", "mean": {"$avg": "$codes"}, **ends}},
+        {"$project": {"summary": ["$rare", "$common", "$mean"]}},
     ]
-    cities: dict[tuple[str, str], int] = defaultdict(int)
+    regions: dict[str, Counter[str]] = defaultdict(Counter)
     for one in zips:
-        cities[one["state"], one["city"]] += one["pop"]
-    states: dict[str, list[int]] = defaultdict(list)
-    for (state, _), pop in cities.items():
-        states[state].append(pop)
-    found = {doc["_id"]: doc["avgCityPop"] for doc in both(zips, pipeline)}
-    assert found == {state: sum(pops) / len(pops) for state, pops in states.items()}
-
-
-@pytest.mark.workload
-@pytest.mark.slow
-def test_largest_and_smallest_cities_by_state(zips: list[Doc]) -> None:
-    pipeline = [
-        {"$group": {"_id": {"state": "$state", "city": "$city"}, "pop": {"$sum": "$pop"}}},
-        {"$sort": {"pop": 1, "_id": 1}},
-        {"$group": {
-            "_id": "$_id.state",
-            "biggestCity": {"$last": "$_id.city"}, "biggestPop": {"$last": "$pop"},
-            "smallestCity": {"$first": "$_id.city"}, "smallestPop": {"$first": "$pop"}}},
-        {"$project": {
-            "_id": 0, "state": "$_id",
-            "biggestCity": {"name": "$biggestCity", "pop": "$biggestPop"},
-            "smallestCity": {"name": "$smallestCity", "pop": "$smallestPop"}}},
-    ]  # fmt: skip
-    cities: dict[tuple[str, str], int] = defaultdict(int)
-    for one in zips:
-        cities[one["state"], one["city"]] += one["pop"]
-    ordered = sorted(cities.items(), key=lambda item: (item[1], item[0]))
-    least, most = {}, {}
-    for (state, city), pop in ordered:
-        least.setdefault(state, {"name": city, "pop": pop})
-        most[state] = {"name": city, "pop": pop}
-    found = both(zips, pipeline)
-    assert {doc["state"]: doc["biggestCity"] for doc in found} == most
-    assert {doc["state"]: doc["smallestCity"] for doc in found} == least
+        regions[one["_id"][0]][one["city"]] += 1
+    expected = {}
+    for region, names in regions.items():
+        ordered = sorted((codes, name) for name, codes in names.items())
+        expected[region] = [ordered[0][1], ordered[-1][1], names.total() / len(names)]
+    assert {doc["_id"]: doc["summary"] for doc in both(zips, pipeline)} == expected
 
 
 @pytest.mark.workload
@@ -134,15 +110,15 @@ def test_running_totals_and_ranks(zips: list[Doc]) -> None:
         {"$setWindowFields": {
             "sortBy": {"_id": 1},
             "output": {
-                "total": {"$sum": "$pop", "window": {"documents": ["unbounded", "current"]}},
-                "near": {"$avg": "$pop", "window": {"documents": [-2, 2]}}}}},
+                "total": {"$sum": "$parcels", "window": {"documents": ["unbounded", "current"]}},
+                "near": {"$avg": "$parcels", "window": {"documents": [-2, 2]}}}}},
         {"$project": {"total": 1, "near": 1}},
     ]  # fmt: skip
     vermont = sorted((one for one in zips if one["state"] == "VT"), key=lambda one: one["_id"])
-    pops = [one["pop"] for one in vermont]
+    sums = [one["parcels"] for one in vermont]
     found = both(zips, pipeline)
-    assert [doc["total"] for doc in found] == [sum(pops[: n + 1]) for n in range(len(pops))]
-    near = [pops[max(0, n - 2) : n + 3] for n in range(len(pops))]
+    assert [doc["total"] for doc in found] == [sum(sums[: n + 1]) for n in range(len(sums))]
+    near = [sums[max(0, n - 2) : n + 3] for n in range(len(sums))]
     assert [doc["near"] for doc in found] == [sum(some) / len(some) for some in near]
 
 
@@ -152,10 +128,10 @@ def test_join_with_states(zips: list[Doc]) -> None:
         {"$match": {"state": {"$in": ["VT", "RI"]}}},
         {"$lookup": {"from": "states", "localField": "state", "foreignField": "_id", "as": "s"}},
         {"$unwind": "$s"},
-        {"$group": {"_id": "$s.name", "n": {"$sum": 1}, "max": {"$max": "$pop"}}},
+        {"$group": {"_id": "$s.name", "n": {"$sum": 1}, "max": {"$max": "$parcels"}}},
         {"$sort": {"_id": 1}},
     ]
     found = run_case(Case("zip", zips, pipeline, [], {"states": names}), batch=256)
     for doc, state in zip(found, ("RI", "VT"), strict=True):
-        pops = [one["pop"] for one in zips if one["state"] == state]
-        assert (doc["n"], doc["max"]) == (len(pops), max(pops))
+        sums = [one["parcels"] for one in zips if one["state"] == state]
+        assert (doc["n"], doc["max"]) == (len(sums), max(sums))

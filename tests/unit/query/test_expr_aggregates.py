@@ -20,7 +20,7 @@ D = Decimal128
 L = Int64
 NAN = math.nan
 INF = math.inf
-SCORES = {"quizzes": [10, 6, 7], "labs": [5, 8], "final": 80, "midterm": 75}
+TRIP = {"legs": [14, 3, 9], "waits": [2, 11], "out": 47, "back": 52}
 
 
 def over(name: str, *rows: tuple[list[Any], Any]) -> list[Case]:
@@ -62,10 +62,10 @@ SUM = [
         ([], 0),
         ([-0.0, -0.0], 0.0),
     ),
-    ("$sum", SCORES, {"$sum": "$quizzes"}, 23),
-    ("$sum", SCORES, {"$sum": ["$final", "$midterm"]}, 155),
-    ("$sum", SCORES, {"$sum": ["$quizzes", "$final"]}, 80),
-    ("$sum", SCORES, {"$sum": ["$quizzes"]}, 23),
+    ("$sum", TRIP, {"$sum": "$legs"}, 26),
+    ("$sum", TRIP, {"$sum": ["$out", "$back"]}, 99),
+    ("$sum", TRIP, {"$sum": ["$legs", "$out"]}, 47),
+    ("$sum", TRIP, {"$sum": ["$legs"]}, 26),
     ("$sum", {}, {"$sum": []}, 0),
     ("$sum", {}, {"$sum": "$missing"}, 0),
     ("$sum", {}, {"$sum": 5}, 5),
@@ -86,9 +86,9 @@ AVG = [
         ([NAN, 1], NAN),
         ([L(2**63 - 1), L(2**63 - 1)], 9223372036854775808.0),
     ),
-    ("$avg", SCORES, {"$avg": "$quizzes"}, 7.666666666666667),
-    ("$avg", SCORES, {"$avg": ["$final", "$midterm"]}, 77.5),
-    ("$avg", SCORES, {"$avg": ["$quizzes", "$labs"]}, None),
+    ("$avg", TRIP, {"$avg": "$legs"}, 8.666666666666666),
+    ("$avg", TRIP, {"$avg": ["$out", "$back"]}, 49.5),
+    ("$avg", TRIP, {"$avg": ["$legs", "$waits"]}, None),
     ("$avg", {}, {"$avg": "$missing"}, None),
 ]
 
@@ -116,10 +116,10 @@ EXTREMES = [
         ([None], None),
         ([1.0, 1], 1.0),
     ),
-    ("$max", SCORES, {"$max": "$quizzes"}, 10),
-    ("$max", SCORES, {"$max": ["$final", "$midterm"]}, 80),
-    ("$min", SCORES, {"$min": "$quizzes"}, 6),
-    ("$min", SCORES, {"$min": ["$final", "$quizzes"]}, 80),
+    ("$max", TRIP, {"$max": "$legs"}, 14),
+    ("$max", TRIP, {"$max": ["$out", "$back"]}, 52),
+    ("$min", TRIP, {"$min": "$legs"}, 3),
+    ("$min", TRIP, {"$min": ["$out", "$legs"]}, 47),
     ("$max", {}, {"$max": "$missing"}, None),
     ("$min", {}, {"$min": []}, None),
 ]

@@ -27,12 +27,12 @@ class Caseless:
 
 
 BY_POSITION: list[Case] = [
-    ("arrayElemAt", {"$arrayElemAt": [[1, 2, 3], 0]}, {}, 1),
-    ("arrayElemAt", {"$arrayElemAt": [[1, 2, 3], -2]}, {}, 2),
-    ("arrayElemAt", {"a": {"$arrayElemAt": [[1, 2, 3], 15]}}, {}, {}),
-    ("arrayElemAt", {"a": {"$arrayElemAt": [[1, 2, 3], -4]}}, {}, {}),
-    ("arrayElemAt", {"$arrayElemAt": ["$a", 0]}, {"a": ["cake", "pie"]}, "cake"),
-    ("arrayElemAt", {"$arrayElemAt": ["$a", -1]}, {"a": ["cake", "pie"]}, "pie"),
+    ("arrayElemAt", {"$arrayElemAt": [[8, 5, 9], 0]}, {}, 8),
+    ("arrayElemAt", {"$arrayElemAt": [[8, 5, 9], -2]}, {}, 5),
+    ("arrayElemAt", {"a": {"$arrayElemAt": [[8, 5, 9], 7]}}, {}, {}),
+    ("arrayElemAt", {"a": {"$arrayElemAt": [[8, 5, 9], -4]}}, {}, {}),
+    ("arrayElemAt", {"$arrayElemAt": ["$a", 0]}, {"a": ["bow", "stern"]}, "bow"),
+    ("arrayElemAt", {"$arrayElemAt": ["$a", -1]}, {"a": ["bow", "stern"]}, "stern"),
     ("arrayElemAt", {"$arrayElemAt": ["$a", 1.0]}, {"a": [1, L(2)]}, L(2)),
     ("arrayElemAt", {"$arrayElemAt": ["$a", DEC("1")]}, {"a": [1, 2]}, 2),
     ("arrayElemAt", {"$arrayElemAt": ["$a", L(0)]}, {"a": [None]}, None),
@@ -62,9 +62,9 @@ BY_POSITION: list[Case] = [
     ("last", {"a": {"$last": "$a"}}, {"a": []}, {}),
     ("last", {"$last": None}, {}, None),
     ("last", {"$last": "x"}, {}, Fails(28689, "$last's argument must be an array, but is string")),
-    ("concatArrays", {"$concatArrays": [["hello", " "], ["world"]]}, {}, ["hello", " ", "world"]),
-    ("concatArrays", {"$concatArrays": [["hello", " "], [["world"], "again"]]}, {},
-     ["hello", " ", ["world"], "again"]),
+    ("concatArrays", {"$concatArrays": [["port", " "], ["aft"]]}, {}, ["port", " ", "aft"]),
+    ("concatArrays", {"$concatArrays": [["port", " "], [["aft"], "keel"]]}, {},
+     ["port", " ", ["aft"], "keel"]),
     ("concatArrays", {"$concatArrays": ["$a", "$b"]}, {"a": [1], "b": [1, None]}, [1, 1, None]),
     ("concatArrays", {"$concatArrays": ["$a", None]}, {"a": [1]}, None),
     ("concatArrays", {"$concatArrays": ["$gone", 5]}, GONE, None),
@@ -72,9 +72,9 @@ BY_POSITION: list[Case] = [
     ("concatArrays", {"$concatArrays": "$a"}, {"a": [1]}, [1]),
     ("concatArrays", {"$concatArrays": [[1], 5]}, {}, Fails(
         28664, "$concatArrays only supports arrays, not int")),
-    ("isArray", {"$isArray": "hello"}, {}, False),
-    ("isArray", {"$isArray": ["hello"]}, {}, False),
-    ("isArray", {"$isArray": [["hello"]]}, {}, True),
+    ("isArray", {"$isArray": "port"}, {}, False),
+    ("isArray", {"$isArray": ["port"]}, {}, False),
+    ("isArray", {"$isArray": [["port"]]}, {}, True),
     ("isArray", {"$isArray": "$a"}, {"a": []}, True),
     ("isArray", {"$isArray": "$gone"}, GONE, False),
     ("isArray", {"$isArray": [1, 2]}, {}, Fails(16020)),
@@ -85,24 +85,24 @@ BY_POSITION: list[Case] = [
     ("size", {"$size": None}, {}, Fails(17124)),
     ("size", {"$size": {"$literal": {}}}, {}, Fails(
         17124, "The argument to $size must be an array, but was of type: object")),
-    ("reverseArray", {"$reverseArray": [[1, 2, 3]]}, {}, [3, 2, 1]),
-    ("reverseArray", {"$reverseArray": {"$slice": [["foo", "bar", "baz"], 1, 2]}}, {},
-     ["baz", "bar"]),
+    ("reverseArray", {"$reverseArray": [[8, 5, 9]]}, {}, [9, 5, 8]),
+    ("reverseArray", {"$reverseArray": {"$slice": [["n", "e", "s", "w"], 1, 2]}}, {},
+     ["s", "e"]),
     ("reverseArray", {"$reverseArray": None}, {}, None),
     ("reverseArray", {"$reverseArray": [[]]}, {}, []),
-    ("reverseArray", {"$reverseArray": [[[1, 2, 3], [4, 5, 6]]]}, {}, [[4, 5, 6], [1, 2, 3]]),
+    ("reverseArray", {"$reverseArray": [[[7], [8, 9]]]}, {}, [[8, 9], [7]]),
     ("reverseArray", {"$reverseArray": "x"}, {}, Fails(
         34435, "The argument to $reverseArray must be an array, but was of type: string")),
-    ("slice", {"$slice": [[1, 2, 3], 1, 1]}, {}, [2]),
-    ("slice", {"$slice": [[1, 2, 3], -2]}, {}, [2, 3]),
-    ("slice", {"$slice": [[1, 2, 3], 15, 2]}, {}, []),
-    ("slice", {"$slice": [[1, 2, 3], -15, 2]}, {}, [1, 2]),
-    ("slice", {"$slice": [[1, 2, 3], 2]}, {}, [1, 2]),
-    ("slice", {"$slice": [[1, 2, 3], 0]}, {}, []),
-    ("slice", {"$slice": [[1, 2, 3], 9]}, {}, [1, 2, 3]),
-    ("slice", {"$slice": [[1, 2, 3], -9]}, {}, [1, 2, 3]),
-    ("slice", {"$slice": [[1, 2, 3], -1, 5]}, {}, [3]),
-    ("slice", {"$slice": [[1, 2, 3], 2.0, DEC("1")]}, {}, [3]),
+    ("slice", {"$slice": [[8, 5, 9], 1, 1]}, {}, [5]),
+    ("slice", {"$slice": [[8, 5, 9], -2]}, {}, [5, 9]),
+    ("slice", {"$slice": [[8, 5, 9], 7, 2]}, {}, []),
+    ("slice", {"$slice": [[8, 5, 9], -7, 2]}, {}, [8, 5]),
+    ("slice", {"$slice": [[8, 5, 9], 2]}, {}, [8, 5]),
+    ("slice", {"$slice": [[8, 5, 9], 0]}, {}, []),
+    ("slice", {"$slice": [[8, 5, 9], 9]}, {}, [8, 5, 9]),
+    ("slice", {"$slice": [[8, 5, 9], -9]}, {}, [8, 5, 9]),
+    ("slice", {"$slice": [[8, 5, 9], -1, 5]}, {}, [9]),
+    ("slice", {"$slice": [[8, 5, 9], 2.0, DEC("1")]}, {}, [9]),
     ("slice", {"$slice": [None, 1]}, {}, None),
     ("slice", {"$slice": [[1], "$gone"]}, GONE, None),
     ("slice", {"$slice": [[1], 1, None]}, {}, None),
@@ -119,11 +119,11 @@ BY_POSITION: list[Case] = [
         28729, "Third argument to $slice must be positive: 0")),
     ("slice", {"$slice": [[1], 1, -1]}, {}, Fails(28729)),
     ("slice", {"$slice": [[1]]}, {}, Fails(28667)),
-    ("range", {"$range": [0, 10, 2]}, {}, [0, 2, 4, 6, 8]),
-    ("range", {"$range": [10, 0, -2]}, {}, [10, 8, 6, 4, 2]),
-    ("range", {"$range": [0, 10, -2]}, {}, []),
-    ("range", {"$range": [0, 5]}, {}, [0, 1, 2, 3, 4]),
-    ("range", {"$range": [0, "$d", 25]}, {"d": 42}, [0, 25]),
+    ("range", {"$range": [3, 15, 4]}, {}, [3, 7, 11]),
+    ("range", {"$range": [7, -2, -3]}, {}, [7, 4, 1]),
+    ("range", {"$range": [1, 6, -1]}, {}, []),
+    ("range", {"$range": [2, 6]}, {}, [2, 3, 4, 5]),
+    ("range", {"$range": [0, "$d", 16]}, {"d": 42}, [0, 16, 32]),
     ("range", {"$range": [0.0, DEC("2"), L(1)]}, {}, [0, 1]),
     ("range", {"$range": ["0", 1]}, {}, Fails(
         34443, "$range requires a numeric starting value, found value of type: string")),
@@ -140,13 +140,8 @@ BY_POSITION: list[Case] = [
     ("range", {"$range": [-2147483648, 2147483647]}, {}, Fails(146)),
 ]  # fmt: skip
 
-QUIZ = {"q": [5, 6, 7]}
-SALES = {
-    "items": [
-        {"item_id": 43, "quantity": 2, "price": 10}, {"item_id": 2, "quantity": 1, "price": 240},
-        {"item_id": 5, "quantity": 3, "price": 300},
-    ]
-}  # fmt: skip
+DEPTHS = {"q": [12, -4, 31]}
+CARGO = {"items": [{"bay": "a", "kg": 10}, {"bay": "c", "kg": 100}, {"bay": "b", "kg": 865}]}
 
 
 def mapped(source: Any, body: Any, name: str | None = None) -> Any:
@@ -167,13 +162,13 @@ def zipped(inputs: Any, **more: Any) -> Any:
 
 
 LOOPS: list[Case] = [
-    ("map", mapped("$q", {"$add": ["$$grade", 2]}, "grade"), QUIZ, [7, 8, 9]),
-    ("map", mapped("$q", {"$add": ["$$this", 1]}), QUIZ, [6, 7, 8]),
-    ("map", mapped("$q", "$gone"), QUIZ, [None, None, None]),
-    ("map", mapped("$q", "$$ROOT.k"), QUIZ | {"k": 1}, [1, 1, 1]),
-    ("map", mapped("$items", "$$i.price", "i"), SALES, [10, 240, 300]),
-    ("map", mapped("$items", "$price", "CURRENT"), SALES, [10, 240, 300]),
-    ("map", mapped("$items", "$$ROOT.k", "CURRENT"), SALES | {"k": 1}, [1, 1, 1]),
+    ("map", mapped("$q", {"$add": ["$$depth", 2]}, "depth"), DEPTHS, [14, -2, 33]),
+    ("map", mapped("$q", {"$add": ["$$this", 1]}), DEPTHS, [13, -3, 32]),
+    ("map", mapped("$q", "$gone"), DEPTHS, [None, None, None]),
+    ("map", mapped("$q", "$$ROOT.k"), DEPTHS | {"k": 1}, [1, 1, 1]),
+    ("map", mapped("$items", "$$i.kg", "i"), CARGO, [10, 100, 865]),
+    ("map", mapped("$items", "$kg", "CURRENT"), CARGO, [10, 100, 865]),
+    ("map", mapped("$items", "$$ROOT.k", "CURRENT"), CARGO | {"k": 1}, [1, 1, 1]),
     ("map", mapped([[1, 2], [3]], mapped("$$this", {"$multiply": ["$$this", 10]})), {},
      [[10, 20], [30]]),
     ("map", mapped([1, 2], mapped([10, 20], {"$add": ["$$a", "$$b"]}, "b"), "a"), {},
@@ -193,18 +188,18 @@ LOOPS: list[Case] = [
         9, "'Big' starts with an invalid character for a user variable name")),
     ("map", mapped([], "$$other", "a"), {}, Fails(17276, "Use of undefined variable: other")),
     ("map", {"$map": {"input": [], "in": 1, "as": 5}}, {}, Fails(9)),
-    ("filter", kept("$items", {"$gte": ["$$item.price", 100]}, **{"as": "item"}), SALES,
-     SALES["items"][1:]),
-    ("filter", kept("$items", {"$gte": ["$$this.price", 100]}, limit=1), SALES,
-     SALES["items"][1:2]),
-    ("filter", kept("$items", {"$gte": ["$$this.price", 100]}, limit=5.0), SALES,
-     SALES["items"][1:]),
-    ("filter", kept("$items", True, limit="$n"), SALES | {"n": 2}, SALES["items"][:2]),
-    ("filter", kept("$items", True, limit=None), SALES, SALES["items"]),
-    ("filter", kept([1, "a", 2, None, 3.1, L(4)], {"$isNumber": "$$this"}), {}, [1, 2, 3.1, L(4)]),
+    ("filter", kept("$items", {"$gte": ["$$item.kg", 100]}, **{"as": "item"}), CARGO,
+     CARGO["items"][1:]),
+    ("filter", kept("$items", {"$gte": ["$$this.kg", 100]}, limit=1), CARGO,
+     CARGO["items"][1:2]),
+    ("filter", kept("$items", {"$gte": ["$$this.kg", 100]}, limit=5.0), CARGO,
+     CARGO["items"][1:]),
+    ("filter", kept("$items", True, limit="$n"), CARGO | {"n": 2}, CARGO["items"][:2]),
+    ("filter", kept("$items", True, limit=None), CARGO, CARGO["items"]),
+    ("filter", kept(["7", 0.5, None, L(9), 3], {"$isNumber": "$$this"}), {}, [0.5, L(9), 3]),
     ("filter", kept([0, 1, None, "", [], False, 0.0], "$$this"), {}, [1, "", []]),
-    ("filter", kept("$items", {"$eq": ["$price", 10]}, **{"as": "CURRENT"}), SALES,
-     SALES["items"][:1]),
+    ("filter", kept("$items", {"$eq": ["$kg", 10]}, **{"as": "CURRENT"}), CARGO,
+     CARGO["items"][:1]),
     ("filter", kept(None, 1), {}, None),
     ("filter", kept("$gone", 1), GONE, None),
     ("filter", kept(5, 1), {}, Fails(28651, "input to $filter must be an array not int")),
@@ -221,12 +216,10 @@ LOOPS: list[Case] = [
     ("filter", kept([1], 1, limit="1"), {}, Fails(327391)),
     ("filter", kept([1], 1, **{"as": ""}), {}, Fails(9, "empty variable names are not allowed")),
     ("reduce", reduced(["a", "b", "c"], "", {"$concat": ["$$value", "$$this"]}), {}, "abc"),
-    ("reduce", reduced([1, 2, 3, 4], {"sum": 5, "product": 2}, {
-        "sum": {"$add": ["$$value.sum", "$$this"]},
-        "product": {"$multiply": ["$$value.product", "$$this"]},
-    }), {}, {"sum": 15, "product": 48}),
-    ("reduce", reduced([[3, 4], [5, 6]], [1, 2], {"$concatArrays": ["$$value", "$$this"]}), {},
-     [1, 2, 3, 4, 5, 6]),
+    ("reduce", reduced([4, 9, 2], {"n": 0, "top": 3}, {"n": {"$add": ["$$value.n", 1]},
+        "top": {"$max": ["$$value.top", "$$this"]}}), {}, {"n": 3, "top": 9}),
+    ("reduce", reduced([[9], [], [8, 7]], [0], {"$concatArrays": ["$$value", "$$this"]}), {},
+     [0, 9, 8, 7]),
     ("reduce", reduced([], "start", 1), {}, "start"),
     ("reduce", {"a": reduced([1], 0, "$$REMOVE")}, {}, {}),
     ("reduce", reduced("$gone", 0, 1), GONE, None),
@@ -245,8 +238,8 @@ LOOPS: list[Case] = [
     ("zip", zipped([["a"], ["b"], ["c"]]), {}, [["a", "b", "c"]]),
     ("zip", zipped([[1, 2, 3], ["a", "b"]]), {}, [[1, "a"], [2, "b"]]),
     ("zip", zipped([["a"], ["b", "c"]], useLongestLength=True), {}, [["a", "b"], [None, "c"]]),
-    ("zip", zipped([[1], [2, 3], [4]], useLongestLength=True, defaults=["a", "b", "c"]), {},
-     [[1, 2, 4], ["a", 3, "c"]]),
+    ("zip", zipped([[7, 8], [9], []], useLongestLength=True, defaults=["a", "b", "c"]), {},
+     [[7, 9, "c"], [8, "b", "c"]]),
     ("zip", zipped([[1], [2, 3]], useLongestLength=True, defaults=["$gone", 1]), GONE,
      [[1, 2], [3]]),
     ("zip", zipped(["$a", {"$range": [0, 2]}]), {"a": ["x", "y"]}, [["x", 0], ["y", 1]]),
@@ -272,24 +265,24 @@ LOOPS: list[Case] = [
         34468, "$zip found a non-array expression in input: 5")),
 ]  # fmt: skip
 
-TEAM = {
+BIRDS = {
     "t": [
-        {"name": "pat", "age": 30, "address": {"city": "B"}},
-        {"name": "dallas", "age": 36, "address": {"city": "A"}},
-        {"name": "charlie", "age": 42, "address": {"city": "B"}},
+        {"name": "tern", "ring": 114, "nest": {"cliff": "B"}},
+        {"name": "gull", "ring": 207, "nest": {"cliff": "A"}},
+        {"name": "auk", "ring": 350, "nest": {"cliff": "B"}},
     ]
 }  # fmt: skip
-PAT, DALLAS, CHARLIE = TEAM["t"]
+TERN, GULL, AUK = BIRDS["t"]
 
 
 def ordered(source: Any, by: Any) -> Any:
     return {"$sortArray": {"input": source, "sortBy": by}}
 
 
-MIXED = [20, 4, {"a": "Free"}, 6, 21, 5, "Gratis", {"a": None}, {"a": {"s": True, "p": 19}}, 42,
+MIXED = [17, 4, {"a": "word"}, 6, 88, 5, "text", {"a": None}, {"a": {"s": True, "p": 2}}, 350,
          None, 3.5, L(7), True]  # fmt: skip
-MIXED_SORTED = [None, 3.5, 4, 5, 6, L(7), 20, 21, 42, "Gratis", {"a": None}, {"a": "Free"},
-                {"a": {"s": True, "p": 19}}, True]  # fmt: skip
+MIXED_SORTED = [None, 3.5, 4, 5, 6, L(7), 17, 88, 350, "text", {"a": None}, {"a": "word"},
+                {"a": {"s": True, "p": 2}}, True]  # fmt: skip
 
 
 def some(name: str, source: Any, n: Any) -> Any:
@@ -297,9 +290,9 @@ def some(name: str, source: Any, n: Any) -> Any:
 
 
 BY_VALUE: list[Case] = [
-    ("in", {"$in": [2, [1, 2, 3]]}, {}, True),
-    ("in", {"$in": ["abc", ["xyz", "abc"]]}, {}, True),
-    ("in", {"$in": ["xy", ["xyz", "abc"]]}, {}, False),
+    ("in", {"$in": [2, [6, 2, 1]]}, {}, True),
+    ("in", {"$in": ["rope", ["mast", "rope"]]}, {}, True),
+    ("in", {"$in": ["ma", ["mast", "rope"]]}, {}, False),
     ("in", {"$in": [["a"], ["a"]]}, {}, False),
     ("in", {"$in": [["a"], [["a"]]]}, {}, True),
     ("in", {"$in": [1, [1.0]]}, {}, True),
@@ -315,18 +308,18 @@ BY_VALUE: list[Case] = [
     ("in", {"$in": [1, []]}, {}, False),
     ("in", {"$in": [1, "$gone"]}, GONE, Fails(
         40081, "$in requires an array as a second argument, found: missing")),
-    ("in", {"$in": [1, "abc"]}, {}, Fails(40081)),
+    ("in", {"$in": [1, "rope"]}, {}, Fails(40081)),
     ("in", {"$in": [1, None]}, {}, Fails(40081)),
     ("in", {"$in": [1]}, {}, Fails(16020)),
-    ("indexOfArray", {"$indexOfArray": [["a", "abc"], "a"]}, {}, 0),
-    ("indexOfArray", {"$indexOfArray": [["a", "abc", "de", ["de"]], ["de"]]}, {}, 3),
+    ("indexOfArray", {"$indexOfArray": [["a", "rope"], "a"]}, {}, 0),
+    ("indexOfArray", {"$indexOfArray": [["a", "rope", "oar", ["oar"]], ["oar"]]}, {}, 3),
     ("indexOfArray", {"$indexOfArray": [[1, 2], 5]}, {}, -1),
-    ("indexOfArray", {"$indexOfArray": [[1, 2, 3], [1, 2]]}, {}, -1),
-    ("indexOfArray", {"$indexOfArray": [[10, 9, 9, 8, 9], 9, 3]}, {}, 4),
-    ("indexOfArray", {"$indexOfArray": [["a", "abc", "b"], "b", 0, 1]}, {}, -1),
-    ("indexOfArray", {"$indexOfArray": [["a", "abc", "b"], "b", 1, 0]}, {}, -1),
-    ("indexOfArray", {"$indexOfArray": [["a", "abc", "b"], "b", 20]}, {}, -1),
-    ("indexOfArray", {"$indexOfArray": [["a", "abc", "b"], "b", 1.0, L(99)]}, {}, 2),
+    ("indexOfArray", {"$indexOfArray": [[6, 2, 1], [1, 2]]}, {}, -1),
+    ("indexOfArray", {"$indexOfArray": [[4, 7, 0, 1, 1, 7], 7, 3]}, {}, 5),
+    ("indexOfArray", {"$indexOfArray": [["a", "rope", "b"], "b", 0, 1]}, {}, -1),
+    ("indexOfArray", {"$indexOfArray": [["a", "rope", "b"], "b", 1, 0]}, {}, -1),
+    ("indexOfArray", {"$indexOfArray": [["a", "rope", "b"], "b", 20]}, {}, -1),
+    ("indexOfArray", {"$indexOfArray": [["a", "rope", "b"], "b", 1.0, L(99)]}, {}, 2),
     ("indexOfArray", {"$indexOfArray": [[1, None], None]}, {}, 1),
     ("indexOfArray", {"$indexOfArray": [[1.0, True], 1]}, {}, 0),
     ("indexOfArray", {"$indexOfArray": [[0, False], False]}, {}, 1),
@@ -344,14 +337,14 @@ BY_VALUE: list[Case] = [
     ("indexOfArray", {"$indexOfArray": [[1], 1, 0, -2]}, {}, Fails(
         40097, "$indexOfArray requires a nonnegative ending index, found: -2")),
     ("indexOfArray", {"$indexOfArray": [[1]]}, {}, Fails(28667)),
-    ("sortArray", ordered("$t", {"name": 1}), TEAM, [CHARLIE, DALLAS, PAT]),
-    ("sortArray", ordered("$t", {"age": -1}), TEAM, [CHARLIE, DALLAS, PAT]),
-    ("sortArray", ordered("$t", {"age": -1, "name": 1}), TEAM, [CHARLIE, DALLAS, PAT]),
-    ("sortArray", ordered("$t", {"address.city": -1}), TEAM, [PAT, CHARLIE, DALLAS]),
-    ("sortArray", ordered("$t", {"address.city": 1, "name": -1}), TEAM, [DALLAS, PAT, CHARLIE]),
-    ("sortArray", ordered("$t", {"none": 1}), TEAM, [PAT, DALLAS, CHARLIE]),
-    ("sortArray", ordered([1, 4, 1, 6, 12, 5], 1), {}, [1, 1, 4, 5, 6, 12]),
-    ("sortArray", ordered([1, 4, 1, 6, 12, 5], -1), {}, [12, 6, 5, 4, 1, 1]),
+    ("sortArray", ordered("$t", {"name": 1}), BIRDS, [AUK, GULL, TERN]),
+    ("sortArray", ordered("$t", {"ring": -1}), BIRDS, [AUK, GULL, TERN]),
+    ("sortArray", ordered("$t", {"ring": -1, "name": 1}), BIRDS, [AUK, GULL, TERN]),
+    ("sortArray", ordered("$t", {"nest.cliff": -1}), BIRDS, [TERN, AUK, GULL]),
+    ("sortArray", ordered("$t", {"nest.cliff": 1, "name": -1}), BIRDS, [GULL, TERN, AUK]),
+    ("sortArray", ordered("$t", {"none": 1}), BIRDS, [TERN, GULL, AUK]),
+    ("sortArray", ordered([8, 30, -2, 8, 9], 1), {}, [-2, 8, 8, 9, 30]),
+    ("sortArray", ordered([8, 30, -2, 8, 9], -1), {}, [30, 9, 8, 8, -2]),
     ("sortArray", ordered([3, 1], 1.0), {}, [1, 3]),
     ("sortArray", ordered("$m", 1), {"m": MIXED}, MIXED_SORTED),
     ("sortArray", ordered([2, {"a": 1}, {"a": None}], {"a": 1}), {}, [2, {"a": None}, {"a": 1}]),

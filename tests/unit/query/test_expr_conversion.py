@@ -33,7 +33,7 @@ from unit.query.expression_cases import (
     table,
 )
 
-OID = ObjectId("5ab9c3da31c2ab715d421285")
+OID = ObjectId("5ab9c3da00aa11bb22cc33dd")
 INF, NAN = float("inf"), float("nan")
 NO = "in $convert with no onError value"
 
@@ -90,7 +90,7 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
     ],
     "long": [
         (True, L(1)), (False, L(0)), (2.5, L(2)), (DEC("5.5000"), L(5)), (8, L(8)), (L(9), L(9)),
-        (day("2018-03-26T04:38:28.044"), L(1522039108044)), ("-2", L(-2)),
+        (day("2001-09-09T01:46:40.321"), L(1000000000321)), ("-2", L(-2)),
         ("9223372036854775807", L(2**63 - 1)), (None, None),
         (9.2e18, L(9200000000000000000)), (-(2.0**63), L(-(2**63))),
         (DEC("9223372036854775807.9"), L(2**63 - 1)),
@@ -103,7 +103,7 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
         (True, 1.0), (False, 0.0), (2.5, 2.5), (5, 5.0), (L(10000), 10000.0), ("-5.5", -5.5),
         ("5e10", 50000000000.0), (".5", 0.5), ("5.", 5.0), ("1E-3", 0.001), ("-0", -0.0),
         ("NaN", NAN), ("infinity", INF), ("-Inf", -INF), ("0.0", 0.0), ("0e999", 0.0),
-        (day("2018-03-26T04:38:28.044"), 1522039108044.0), (DEC("5.5"), 5.5), (DEC("NaN"), NAN),
+        (day("2001-09-09T01:46:40.321"), 1000000000321.0), (DEC("5.5"), 5.5), (DEC("NaN"), NAN),
         (DEC("-Infinity"), -INF), (L(2**53 + 1), 9007199254740992.0), (None, None),
         ("5e550", unparsed("5e550", "Out of range")),
         ("7.08263e-317", unparsed("7.08263e-317", "Out of range")),
@@ -118,7 +118,7 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
     "decimal": [
         (True, DEC("1")), (False, DEC("0")), (2.5, DEC("2.50000000000000")), (5, DEC("5")),
         (L(10000), DEC("10000")), ("-5.5", DEC("-5.5")), ("5.50", DEC("5.50")),
-        (day("2018-03-27T05:04:47.890"), DEC("1522127087890")), (DEC("1.10"), DEC("1.10")),
+        (day("2033-05-18T03:33:20.075"), DEC("2000000000075")), (DEC("1.10"), DEC("1.10")),
         ("1E+3", DEC("1E+3")), ("nan", DEC("NaN")), ("-Infinity", DEC("-Infinity")),
         (NAN, DEC("NaN")), (-INF, DEC("-Infinity")), (0.1, DEC("0.100000000000000")),
         ("0.12345678901234567890123456789012345", DEC("0.1234567890123456789012345678901234")),
@@ -137,8 +137,8 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
     ],
     "string": [
         (True, "true"), (False, "false"), (2.5, "2.5"), (2, "2"), (-7, "-7"), (L(1000), "1000"),
-        (OID, "5ab9c3da31c2ab715d421285"), ("x", "x"),
-        (day("2018-03-27T16:58:51.538"), "2018-03-27T16:58:51.538Z"), (1.0, "1"), (-0.0, "-0"),
+        (OID, "5ab9c3da00aa11bb22cc33dd"), ("x", "x"),
+        (day("1996-11-23T07:02:19.604"), "1996-11-23T07:02:19.604Z"), (1.0, "1"), (-0.0, "-0"),
         (12345.0, "12345"), (0.1 + 0.2, "0.30000000000000004"), (1e15, "1000000000000000"),
         (1e16, "1e+16"), (1.5e300, "1.5e+300"), (1e-5, "1e-05"), (0.0001, "0.0001"), (NAN, "NaN"),
         (INF, "Infinity"), (-INF, "-Infinity"), (DEC("1.10"), "1.10"), (DEC("1E+3"), "1E+3"),
@@ -154,23 +154,23 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
                                                        day("2009-09-19T14:53:56")),
         (L(1100000000000), day("2004-11-09T11:33:20")),
         (L(-1100000000000), day("1935-02-22T12:26:40")), (OID, day("2018-03-27T04:08:58")),
-        ("2018-03-03", day("2018-03-03")),
-        ("2018-03-20 11:00:06 +0500", day("2018-03-20T06:00:06")),
-        ("2018-03-03T12:00:00Z", day("2018-03-03T12:00")),
+        ("1996-11-23", day("1996-11-23")),
+        ("2004-08-14 11:00:06 +0500", day("2004-08-14T06:00:06")),
+        ("1996-11-23T12:00:00Z", day("1996-11-23T12:00")),
         (Timestamp(1637688118, 1), day("2021-11-23T17:21:58")), (DatetimeMS(5), DatetimeMS(5)),
         (-0.9, DatetimeMS(0)), (None, None),
         ("Friday", Fails(241)), (1, unsupported("int", "date")),
         (True, unsupported("bool", "date")), (1e30, overflow("1e+30")), (NAN, Fails(241)),
     ],
     "objectId": [
-        ("5ab9cbfa31c2ab715d42129e", ObjectId("5ab9cbfa31c2ab715d42129e")),
-        ("5AB9CBFA31C2AB715D42129E", ObjectId("5ab9cbfa31c2ab715d42129e")), (OID, OID),
+        ("64f0a1b2c3d4e5f60718293e", ObjectId("64f0a1b2c3d4e5f60718293e")),
+        ("64F0A1B2C3D4E5F60718293E", ObjectId("64f0a1b2c3d4e5f60718293e")), (OID, OID),
         (None, None),
-        ("5ab9cbfa31c2ab715d42129", Fails(
-            241, f"Failed to parse objectId '5ab9cbfa31c2ab715d42129' {NO}: Invalid string length "
+        ("64f0a1b2c3d4e5f60718293", Fails(
+            241, f"Failed to parse objectId '64f0a1b2c3d4e5f60718293' {NO}: Invalid string length "
             "for parsing to OID, expected 24 but found 23")),
-        ("5ab9cbfa31c2ab715d42129z", Fails(
-            241, f"Failed to parse objectId '5ab9cbfa31c2ab715d42129z' {NO}: Invalid character "
+        ("64f0a1b2c3d4e5f60718293z", Fails(
+            241, f"Failed to parse objectId '64f0a1b2c3d4e5f60718293z' {NO}: Invalid character "
             "found in hex string: 'z'")),
         ("éééééééééééé", Fails(
             241, f"Failed to parse objectId 'éééééééééééé' {NO}: Invalid character "

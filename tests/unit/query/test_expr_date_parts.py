@@ -35,7 +35,7 @@ DAYS: list[tuple[Any, ...]] = [
     ("2008-12-29T10:00:00.000", 2008, 12, 29, 10, 0, 0, 0, 2, 364, 52, 1, 1, 2009),
     ("2010-01-03T10:00:00.000", 2010, 1, 3, 10, 0, 0, 0, 1, 3, 1, 7, 53, 2009),
     ("2012-12-30T00:00:00.000", 2012, 12, 30, 0, 0, 0, 0, 1, 365, 53, 7, 52, 2012),
-    ("2014-01-01T08:15:39.736", 2014, 1, 1, 8, 15, 39, 736, 4, 1, 0, 3, 1, 2014),
+    ("2014-01-01T06:42:07.218", 2014, 1, 1, 6, 42, 7, 218, 4, 1, 0, 3, 1, 2014),
     ("2015-12-31T01:02:03.004", 2015, 12, 31, 1, 2, 3, 4, 5, 365, 52, 4, 53, 2015),
     ("2016-01-03T00:00:00.000", 2016, 1, 3, 0, 0, 0, 0, 1, 3, 1, 7, 53, 2015),
     ("2020-12-31T00:00:00.000", 2020, 12, 31, 0, 0, 0, 0, 5, 366, 52, 4, 53, 2020),
@@ -81,7 +81,7 @@ SPRING = day("2021-03-14T06:59:59.999")
 SPRUNG = day("2021-03-14T07:00:00")
 FALL = day("2021-11-07T05:59:59.999")
 FALLEN = day("2021-11-07T06:00:00")
-OID = ObjectId("5ab9c3da31c2ab715d421285")
+OID = ObjectId("5ab9c3da00aa11bb22cc33dd")
 
 PART_CASES: list[Case] = [
     ("year", {"$year": {"date": "$d"}}, {"d": day("2016-01-01")}, 2016),
@@ -167,22 +167,22 @@ def iso(*parts: int) -> dict[str, int]:
     return dict(zip(names, parts, strict=True))
 
 
-SALE = {"d": day("2017-01-01T01:29:09.123")}
+NEW_YEAR = {"d": day("2017-01-01T01:53:41.806")}
 
 TO_PARTS: list[Case] = [
-    ("dateToParts", {"$dateToParts": {"date": "$d"}}, SALE, civil(2017, 1, 1, 1, 29, 9, 123)),
-    ("dateToParts", {"$dateToParts": {"date": "$d", "iso8601": True}}, SALE,
-     iso(2016, 52, 7, 1, 29, 9, 123)),
-    ("dateToParts", {"$dateToParts": {"date": "$d", "timezone": NEW_YORK}}, SALE,
-     civil(2016, 12, 31, 20, 29, 9, 123)),
-    ("dateToParts", {"$dateToParts": {"date": "$d", "iso8601": False, "timezone": "+01"}}, SALE,
-     civil(2017, 1, 1, 2, 29, 9, 123)),
+    ("dateToParts", {"$dateToParts": {"date": "$d"}}, NEW_YEAR, civil(2017, 1, 1, 1, 53, 41, 806)),
+    ("dateToParts", {"$dateToParts": {"date": "$d", "iso8601": True}}, NEW_YEAR,
+     iso(2016, 52, 7, 1, 53, 41, 806)),
+    ("dateToParts", {"$dateToParts": {"date": "$d", "timezone": NEW_YORK}}, NEW_YEAR,
+     civil(2016, 12, 31, 20, 53, 41, 806)),
+    ("dateToParts", {"$dateToParts": {"date": "$d", "iso8601": False, "timezone": "+01"}}, NEW_YEAR,
+     civil(2017, 1, 1, 2, 53, 41, 806)),
     ("dateToParts", {"$dateToParts": {"date": OID}}, {}, civil(2018, 3, 27, 4, 8, 58, 0)),
     ("dateToParts", {"$dateToParts": {"date": DatetimeMS(-1)}}, {},
      civil(1969, 12, 31, 23, 59, 59, 999)),
     ("dateToParts", {"$dateToParts": {"date": None}}, {}, None),
-    ("dateToParts", {"$dateToParts": {"date": "$d", "timezone": None}}, SALE, None),
-    ("dateToParts", {"$dateToParts": {"date": "$d", "iso8601": "$no"}}, SALE, None),
+    ("dateToParts", {"$dateToParts": {"date": "$d", "timezone": None}}, NEW_YEAR, None),
+    ("dateToParts", {"$dateToParts": {"date": "$d", "iso8601": "$no"}}, NEW_YEAR, None),
     ("dateToParts", {"$dateToParts": {"date": None, "timezone": "Nope"}}, {}, Fails(40485)),
     ("dateToParts", {"$dateToParts": 5}, {}, Fails(
         40524, "$dateToParts only supports an object as its argument")),
@@ -208,15 +208,15 @@ def made(**parts: Any) -> dict[str, Any]:
 
 
 FROM_PARTS: list[Case] = [
-    ("dateFromParts", made(year=2017, month=2, day=8, hour=12), {}, day("2017-02-08T12:00")),
-    ("dateFromParts", made(isoWeekYear=2017, isoWeek=6, isoDayOfWeek=3, hour=12), {},
-     day("2017-02-08T12:00")),
-    ("dateFromParts", made(year=2016, month=12, day=31, hour=23, minute=46, second=12,
-                           timezone=NEW_YORK), {}, day("2017-01-01T04:46:12")),
-    ("dateFromParts", made(year=2017), {}, day("2017-01-01")),
-    ("dateFromParts", made(isoWeekYear=2017), {}, day("2017-01-02")),
-    ("dateFromParts", made(year=2017, month=14, day=1, hour=12), {}, day("2018-02-01T12:00")),
-    ("dateFromParts", made(year=2017, month=0, day=1, hour=12), {}, day("2016-12-01T12:00")),
+    ("dateFromParts", made(year=2009, month=2, day=8, hour=11), {}, day("2009-02-08T11:00")),
+    ("dateFromParts", made(isoWeekYear=2009, isoWeek=6, isoDayOfWeek=3, hour=11), {},
+     day("2009-02-04T11:00")),
+    ("dateFromParts", made(year=2004, month=11, day=31, hour=23, minute=18, second=11,
+                           timezone=NEW_YORK), {}, day("2004-12-02T04:18:11")),
+    ("dateFromParts", made(year=2009), {}, day("2009-01-01")),
+    ("dateFromParts", made(isoWeekYear=2009), {}, day("2008-12-29")),
+    ("dateFromParts", made(year=2009, month=14, day=1, hour=11), {}, day("2010-02-01T11:00")),
+    ("dateFromParts", made(year=2009, month=0, day=1, hour=11), {}, day("2008-12-01T11:00")),
     ("dateFromParts", made(year=2017, month=-11), {}, day("2016-01-01")),
     ("dateFromParts", made(year=2017, month=1, day=0), {}, day("2016-12-31")),
     ("dateFromParts", made(year=2017, month=2, day=29), {}, day("2017-03-01")),

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from unit.query.expression_cases import Case, Fails, check, day, exact, result_or_code, run, table
 
 NEW_YORK = "America/New_York"
-SALE = {"d": day("2014-01-01T08:15:39.736")}
-MISS = {"d": day("2017-01-04T15:08:51.911")}
+MORNING = {"d": day("2003-01-01T08:42:07.218")}
+AFTERNOON = {"d": day("2017-01-04T14:26:03.450")}
 
 
 def shown(form: str | None = None, zone: Any = ..., date: Any = "$d", **more: Any) -> Any:
@@ -28,41 +28,41 @@ def shown(form: str | None = None, zone: Any = ..., date: Any = "$d", **more: An
 
 
 TO_STRING: list[Case] = [
-    ("dateToString", shown("%Y-%m-%d"), SALE, "2014-01-01"),
-    ("dateToString", shown("%H:%M:%S:%L%z", NEW_YORK), SALE, "03:15:39:736-0500"),
-    ("dateToString", shown("%H:%M:%S:%L%z", "+04:30"), SALE, "12:45:39:736+0430"),
-    ("dateToString", shown("%Z", NEW_YORK), SALE, "-300"),
-    ("dateToString", shown("%Z", "+04:30"), SALE, "270"),
-    ("dateToString", shown("%b", "+04:30"), SALE, "Jan"),
-    ("dateToString", shown("%B", "+04:30"), SALE, "January"),
-    ("dateToString", shown(), SALE, "2014-01-01T08:15:39.736Z"),
-    ("dateToString", shown(zone="UTC"), SALE, "2014-01-01T08:15:39.736Z"),
-    ("dateToString", shown(zone="+00:00"), SALE, "2014-01-01T08:15:39.736Z"),
-    ("dateToString", shown(zone=NEW_YORK), SALE, "2014-01-01T03:15:39.736"),
-    ("dateToString", shown("%d/%m/%G %V %u %U %w %j"), MISS, "04/01/2017 01 3 01 4 004"),
-    ("dateToString", shown("100%%"), SALE, "100%"),
-    ("dateToString", shown("%%%Y%%"), SALE, "%2014%"),
-    ("dateToString", shown(""), SALE, ""),
-    ("dateToString", shown("é\u0000"), SALE, "é\u0000"),
-    ("dateToString", shown("%z"), SALE, "+0000"),
-    ("dateToString", shown("%Z"), SALE, "0"),
-    ("dateToString", shown("%z", "-0845"), SALE, "-0845"),
-    ("dateToString", shown("%Z", "-0845"), SALE, "-525"),
+    ("dateToString", shown("%Y-%m-%d"), MORNING, "2003-01-01"),
+    ("dateToString", shown("%H:%M:%S:%L%z", NEW_YORK), MORNING, "03:42:07:218-0500"),
+    ("dateToString", shown("%H:%M:%S:%L%z", "+04:30"), MORNING, "13:12:07:218+0430"),
+    ("dateToString", shown("%Z", NEW_YORK), MORNING, "-300"),
+    ("dateToString", shown("%Z", "+04:30"), MORNING, "270"),
+    ("dateToString", shown("%b", "+04:30"), MORNING, "Jan"),
+    ("dateToString", shown("%B", "+04:30"), MORNING, "January"),
+    ("dateToString", shown(), MORNING, "2003-01-01T08:42:07.218Z"),
+    ("dateToString", shown(zone="UTC"), MORNING, "2003-01-01T08:42:07.218Z"),
+    ("dateToString", shown(zone="+00:00"), MORNING, "2003-01-01T08:42:07.218Z"),
+    ("dateToString", shown(zone=NEW_YORK), MORNING, "2003-01-01T03:42:07.218"),
+    ("dateToString", shown("%d/%m/%G %V %u %U %w %j"), AFTERNOON, "04/01/2017 01 3 01 4 004"),
+    ("dateToString", shown("100%%"), MORNING, "100%"),
+    ("dateToString", shown("%%%Y%%"), MORNING, "%2003%"),
+    ("dateToString", shown(""), MORNING, ""),
+    ("dateToString", shown("é\u0000"), MORNING, "é\u0000"),
+    ("dateToString", shown("%z"), MORNING, "+0000"),
+    ("dateToString", shown("%Z"), MORNING, "0"),
+    ("dateToString", shown("%z", "-0845"), MORNING, "-0845"),
+    ("dateToString", shown("%Z", "-0845"), MORNING, "-525"),
     ("dateToString", shown("%G-W%V-%u"), {"d": day("2005-01-01")}, "2004-W53-6"),
     ("dateToString", shown("%G-W%V-%u"), {"d": day("2008-12-29")}, "2009-W01-1"),
     ("dateToString", shown("%Y %j"), {"d": day("2020-12-31")}, "2020 366"),
     ("dateToString", shown("%Y"), {"d": day("0005-01-01")}, "0005"),
     ("dateToString", shown("%Y"), {"d": DatetimeMS(-62167219200000)}, "0000"),
-    ("dateToString", shown(date=ObjectId("5ab9c3da31c2ab715d421285")), {},
+    ("dateToString", shown(date=ObjectId("5ab9c3da00aa11bb22cc33dd")), {},
      "2018-03-27T04:08:58.000Z"),
     ("dateToString", shown(date=Timestamp(0, 9)), {}, "1970-01-01T00:00:00.000Z"),
-    ("dateToString", shown("$f"), SALE | {"f": "%Y"}, "2014"),
+    ("dateToString", shown("$f"), MORNING | {"f": "%Y"}, "2003"),
     ("dateToString", shown(date=None), {}, None),
     ("dateToString", shown(date="$gone", onNull="none"), {}, "none"),
     ("dateToString", shown(date=None, onNull="$$REMOVE"), {}, ...),
     ("dateToString", shown(date=None, zone=None, onNull=1), {}, 1),
-    ("dateToString", shown(zone=None, onNull=1), SALE, None),
-    ("dateToString", shown("$gone"), SALE, None),
+    ("dateToString", shown(zone=None, onNull=1), MORNING, None),
+    ("dateToString", shown("$gone"), MORNING, None),
     ("dateToString", shown(date=None, zone="Nope", onNull=1), {}, Fails(40485)),
     ("dateToString", shown("%Y", date=DatetimeMS(253402300800000)), {}, Fails(
         18537, "Could not convert date to string: date component was outside the supported range "
@@ -70,21 +70,21 @@ TO_STRING: list[Case] = [
     ("dateToString", shown("%Y", date=DatetimeMS(-(2**63))), {}, Fails(18537)),
     ("dateToString", shown("%G", date=DatetimeMS(253402300800000)), {}, "9999"),
     ("dateToString", shown("%m", date=DatetimeMS(253402300800000)), {}, "01"),
-    ("dateToString", shown("%"), SALE, Fails(18535, "Unmatched '%' at end of format string")),
-    ("dateToString", shown("%Y%"), SALE, Fails(18535)),
-    ("dateToString", shown("%x"), SALE, Fails(
+    ("dateToString", shown("%"), MORNING, Fails(18535, "Unmatched '%' at end of format string")),
+    ("dateToString", shown("%Y%"), MORNING, Fails(18535)),
+    ("dateToString", shown("%x"), MORNING, Fails(
         18536, "Invalid format character '%x' in format string")),
-    ("dateToString", shown("%n", date=None), SALE, Fails(18536)),
-    ("dateToString", shown(format=5), SALE, Fails(
+    ("dateToString", shown("%n", date=None), MORNING, Fails(18536)),
+    ("dateToString", shown(format=5), MORNING, Fails(
         18533, "$dateToString requires that 'format' be a string, found: int with value 5")),
     ("dateToString", {"$dateToString": "x"}, {}, Fails(
         18629, "$dateToString only supports an object as its argument")),
     ("dateToString", {"$dateToString": {"format": "%Y"}}, {}, Fails(
         18628, "Missing 'date' parameter to $dateToString")),
-    ("dateToString", shown(foo=1), SALE, Fails(
+    ("dateToString", shown(foo=1), MORNING, Fails(
         18534, "Unrecognized argument to $dateToString: foo")),
-    ("dateToString", shown(date="2014"), SALE, Fails(16006)),
-    ("dateToString", shown(zone=1), SALE, Fails(40517)),
+    ("dateToString", shown(date="2003"), MORNING, Fails(16006)),
+    ("dateToString", shown(zone=1), MORNING, Fails(40517)),
 ]  # fmt: skip
 
 
@@ -114,18 +114,18 @@ def faulty(text: str, what: str) -> Fails:
     )
 
 
-LOG = day("2017-02-08T12:10:40.787")
+LOG = day("2017-02-08T12:10:40.362")
 
 FREE: list[tuple[str, str]] = [
-    ("2017-02-08T12:10:40.787", "2017-02-08T12:10:40.787"),
-    ("2017-02-08T12:10:40.787Z", "2017-02-08T12:10:40.787"),
+    ("2017-02-08T12:10:40.362", "2017-02-08T12:10:40.362"),
+    ("2017-02-08T12:10:40.362Z", "2017-02-08T12:10:40.362"),
     ("2017-02-08", "2017-02-08"),
     ("2017-02-08 12:10", "2017-02-08T12:10"),
     ("2017-02-08T12:10:40", "2017-02-08T12:10:40"),
     ("2017-02-08t12:10:40z", "2017-02-08T12:10:40"),
     ("2017-2-8", "2017-02-08"),
     ("2017-02-08T12:10:40.7", "2017-02-08T12:10:40.700"),
-    ("2017-02-08T12:10:40.78799", "2017-02-08T12:10:40.787"),
+    ("2017-02-08T12:10:40.36299", "2017-02-08T12:10:40.362"),
     ("20170208T121040Z", "2017-02-08T12:10:40"),
     ("20170208", "2017-02-08"),
     ("2017/02/08", "2017-02-08"),
@@ -155,7 +155,7 @@ FREE: list[tuple[str, str]] = [
     ("2017-02-08 12:10 pm", "2017-02-08T12:10"),
     ("2017-02-08 3pm", "2017-02-08T15:00"),
     ("3:05 a.m. 2017-02-08", "2017-02-08T03:05"),
-    ("2017-02-08 11:00:06 +0500", "2017-02-08T06:00:06"),
+    ("2017-02-08 11:24:50 +0500", "2017-02-08T06:24:50"),
     ("2017-02-08T12:10:40+05:30", "2017-02-08T06:40:40"),
     ("2017-02-08T12:10:40-08", "2017-02-08T20:10:40"),
     ("2017-02-08T12:10:40 EST", "2017-02-08T17:10:40"),
@@ -256,8 +256,8 @@ RELATIVE: list[tuple[str, str]] = [
 ]
 
 FORMATTED: list[tuple[str, str, Any]] = [
-    ("06-15-2018", "%m-%d-%Y", day("2018-06-15")),
-    ("15-06-2018", "%d-%m-%Y", day("2018-06-15")),
+    ("11-23-1996", "%m-%d-%Y", day("1996-11-23")),
+    ("23-11-1996", "%d-%m-%Y", day("1996-11-23")),
     ("7/8/2020", "%m/%d/%Y", day("2020-07-08")),
     ("2018 jun 15 -0500", "%Y %b %d %z", day("2018-06-15T05:00")),
     ("2018 JUNE 15", "%Y %B %d", day("2018-06-15")),
@@ -286,8 +286,8 @@ FROM_STRING: list[Case] = [
     *(("dateFromString", read(text, form or ...), {}, faulty(text, what))
       for text, form, what in FAULTS),
     *(("dateFromString", read(text, form), {}, expected) for text, form, expected in FORMATTED),
-    ("dateFromString", read("2017-02-08T12:10:40.787", zone=NEW_YORK), {},
-     day("2017-02-08T17:10:40.787")),
+    ("dateFromString", read("2017-02-08T12:10:40.362", zone=NEW_YORK), {},
+     day("2017-02-08T17:10:40.362")),
     ("dateFromString", read("2017-02-08", zone=NEW_YORK), {}, day("2017-02-08T05:00")),
     ("dateFromString", read("2017-02-08", "%Y-%m-%d", "-04:00"), {}, day("2017-02-08T04:00")),
     ("dateFromString", read("2017-02-08", zone="UTC"), {}, day("2017-02-08")),

@@ -58,13 +58,13 @@ TRUTH: list[Case] = [
 ]
 
 BOOLEAN: list[Case] = [
-    ("$and", {}, {"$and": [1, "green"]}, True),
+    ("$and", {}, {"$and": [1, "on"]}, True),
     ("$and", {}, {"$and": []}, True),
     ("$and", {}, {"$and": [[None], [False], [0]]}, True),
     ("$and", {}, {"$and": [None, True]}, False),
     ("$and", {}, {"$and": [0, True]}, False),
-    ("$and", {"qty": 300}, {"$and": [{"$gt": ["$qty", 100]}, {"$lt": ["$qty", 250]}]}, False),
-    ("$and", {"qty": 200}, {"$and": [{"$gt": ["$qty", 100]}, {"$lt": ["$qty", 250]}]}, True),
+    ("$and", {"rpm": 910}, {"$and": [{"$gt": ["$rpm", 400]}, {"$lt": ["$rpm", 720]}]}, False),
+    ("$and", {"rpm": 655}, {"$and": [{"$gt": ["$rpm", 400]}, {"$lt": ["$rpm", 720]}]}, True),
     ("$and", {"a": 0}, {"$and": ["$a", {"$divide": [1, "$a"]}]}, False),
     ("$and", {"a": 0}, {"$and": [{"$divide": [1, "$a"]}, "$a"]}, Err(2)),
     ("$and", {"a": 5}, {"$and": "$a"}, True),
@@ -81,9 +81,9 @@ BOOLEAN: list[Case] = [
 ]
 
 COND: list[Case] = [
-    ("$cond", {"qty": 300}, {"$cond": {"if": {"$gte": ["$qty", 250]}, "then": 30, "else": 20}}, 30),
-    ("$cond", {"qty": 200}, {"$cond": {"if": {"$gte": ["$qty", 250]}, "then": 30, "else": 20}}, 20),
-    ("$cond", {"qty": 200}, {"$cond": [{"$gte": ["$qty", 250]}, 30, 20]}, 20),
+    ("$cond", {"rpm": 910}, {"$cond": {"if": {"$gte": ["$rpm", 720]}, "then": 2, "else": 1}}, 2),
+    ("$cond", {"rpm": 655}, {"$cond": {"if": {"$gte": ["$rpm", 720]}, "then": 2, "else": 1}}, 1),
+    ("$cond", {"rpm": 655}, {"$cond": [{"$gte": ["$rpm", 720]}, 2, 1]}, 1),
     ("$cond", {"a": 1, "z": 0}, {"$cond": ["$a", 1, {"$divide": [1, "$z"]}]}, 1),
     ("$cond", {"a": 0, "z": 0}, {"$cond": ["$a", 1, {"$divide": [1, "$z"]}]}, Err(2)),
     ("$cond", {"a": 1}, {"$cond": ["$a", "$$REMOVE", 1]}, MISSING),
@@ -129,19 +129,15 @@ SWITCH: list[Case] = [
     *[
         (
             "$switch",
-            {"scores": average},
+            {"charge": percent},
             switch(
-                ({"$gte": ["$scores", 90]}, "Doing great!"),
-                ({"$gte": ["$scores", 80]}, "Doing pretty well."),
-                default="Needs improvement.",
+                ({"$gte": ["$charge", 97]}, "full"),
+                ({"$gte": ["$charge", 25]}, "usable"),
+                default="low",
             ),
             expected,
         )
-        for average, expected in (
-            (95, "Doing great!"),
-            (85, "Doing pretty well."),
-            (72, "Needs improvement."),
-        )
+        for percent, expected in ((99, "full"), (60, "usable"), (4, "low"))
     ],
     ("$switch", {"a": 1}, switch(("$a", "$missing"), default=1), MISSING),
     ("$switch", {"a": 1, "z": 0}, switch(("$a", 1), (True, {"$divide": [1, "$z"]})), 1),
@@ -279,14 +275,14 @@ def test_every_pair_of_values_compares_by_the_order_of_types() -> None:
 
 
 COMPARISON: list[Case] = [
-    ("$cmp", {"qty": 300}, {"$cmp": ["$qty", 250]}, 1),
-    ("$cmp", {"qty": 250}, {"$cmp": ["$qty", 250]}, 0),
-    ("$cmp", {"qty": 200}, {"$cmp": ["$qty", 250]}, -1),
-    ("$eq", {"qty": 250}, {"$eq": ["$qty", 250]}, True),
-    ("$eq", {"qty": True}, {"$eq": ["$qty", 1]}, False),
-    ("$eq", {"qty": 1.0}, {"$eq": ["$qty", 1]}, True),
-    ("$eq", {"qty": L(1)}, {"$eq": ["$qty", 1]}, True),
-    ("$eq", {}, {"$eq": ["$qty", None]}, False),
+    ("$cmp", {"rpm": 910}, {"$cmp": ["$rpm", 720]}, 1),
+    ("$cmp", {"rpm": 720}, {"$cmp": ["$rpm", 720]}, 0),
+    ("$cmp", {"rpm": 655}, {"$cmp": ["$rpm", 720]}, -1),
+    ("$eq", {"rpm": 720}, {"$eq": ["$rpm", 720]}, True),
+    ("$eq", {"rpm": True}, {"$eq": ["$rpm", 1]}, False),
+    ("$eq", {"rpm": 1.0}, {"$eq": ["$rpm", 1]}, True),
+    ("$eq", {"rpm": L(1)}, {"$eq": ["$rpm", 1]}, True),
+    ("$eq", {}, {"$eq": ["$rpm", None]}, False),
     ("$eq", {}, {"$eq": ["$x", "$y"]}, True),
     ("$gt", {}, {"$gt": [None, "$x"]}, True),
     ("$lt", {}, {"$lt": ["$x", None]}, True),

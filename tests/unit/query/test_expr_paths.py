@@ -178,7 +178,7 @@ CASES: list[Case] = [
     # $literal and $const.
     ("$literal", {"a": 1}, {"$literal": "$a"}, "$a"),
     ("$literal", {"a": 1}, {"$literal": {"$add": [2, 3]}}, {"$add": [2, 3]}),
-    ("$literal", {"price": "$1"}, {"$eq": ["$price", {"$literal": "$1"}]}, True),
+    ("$literal", {"shell": "$HOME"}, {"$eq": ["$shell", {"$literal": "$HOME"}]}, True),
     ("$literal", {}, {"$literal": 1}, 1),
     ("$literal", {}, {"$literal": [1, "$a"]}, [1, "$a"]),
     ("$literal", {}, {"$literal": {"a.b": 1, "$x": 2}}, {"a.b": 1, "$x": 2}),
@@ -187,31 +187,25 @@ CASES: list[Case] = [
     # $let.
     (
         "$let",
-        {"price": 10, "tax": 0.50, "applyDiscount": True},
+        {"w": 7, "h": 2.5, "both": True},
         {
             "$let": {
-                "vars": {
-                    "total": {"$add": ["$price", "$tax"]},
-                    "discounted": {"$cond": {"if": "$applyDiscount", "then": 0.9, "else": 1}},
-                },
-                "in": {"$multiply": ["$$total", "$$discounted"]},
+                "vars": {"area": {"$multiply": ["$w", "$h"]}, "sides": {"$cond": ["$both", 2, 1]}},
+                "in": {"$divide": ["$$area", "$$sides"]},
             }
         },
-        9.450000000000001,
+        8.75,
     ),
     (
         "$let",
-        {"price": 10, "tax": 0.25, "applyDiscount": False},
+        {"w": 7, "h": 2.5, "both": False},
         {
             "$let": {
-                "vars": {
-                    "total": {"$add": ["$price", "$tax"]},
-                    "discounted": {"$cond": {"if": "$applyDiscount", "then": 0.9, "else": 1}},
-                },
-                "in": {"$multiply": ["$$total", "$$discounted"]},
+                "vars": {"area": {"$multiply": ["$w", "$h"]}, "sides": {"$cond": ["$both", 2, 1]}},
+                "in": {"$divide": ["$$area", "$$sides"]},
             }
         },
-        10.25,
+        17.5,
     ),
     ("$let", {}, {"$let": {"vars": {}, "in": 1}}, 1),
     ("$let", {}, {"$let": {"vars": {"low": 1, "high": "$$low"}, "in": "$$high"}}, Err(17276)),

@@ -32,14 +32,14 @@ def rows(name: str, *cases: tuple[Any, ...]) -> list[Case]:
 
 MATCH = rows(
     "$regexMatch",
-    ("Single LINE description.", "line", False),
-    ("Single LINE description.", "line", "i", True),
-    ("Single LINE description.", Regex("line", "i"), True),
-    ("First lines\nsecond line", Regex("^s", "m"), True),
-    ("First lines\nsecond line", "^s", False),
+    ("Printer OFFLINE again", "line", False),
+    ("Printer OFFLINE again", "line", "i", True),
+    ("Printer OFFLINE again", Regex("line", "i"), True),
+    ("Disk full\nservice stopped", Regex("^s", "m"), True),
+    ("Disk full\nservice stopped", "^s", False),
     ("Many spaces before     line", Regex("m.*line", "si"), True),
-    ("Multiple\nline descriptions", Regex("m.*line", "si"), True),
-    ("Multiple\nline descriptions", Regex("m.*line", "i"), False),
+    ("Missed\ndeadline", Regex("m.*line", "si"), True),
+    ("Missed\ndeadline", Regex("m.*line", "i"), False),
     ("abc", "a b c # comment", "x", True),
     ("abc", "", True),
     ("", "", True),
@@ -77,12 +77,7 @@ FIND = rows(
     (None, "abc", None),
     ("abc", None, None),
     ("Café at noon", "CAFÉ", "i", found("Café", 0)),
-    (
-        "dan@mongodb.com",
-        r"[a-z0-9_.+-]+@[a-z0-9_.+-]+\.[a-z0-9_.+-]+",
-        "i",
-        found("dan@mongodb.com", 0),
-    ),
+    ("Eth0:10.4_b", r"[a-z0-9]+:[0-9+-]+\.[a-z0-9_]+", "i", found("Eth0:10.4_b", 0)),
 )
 
 FIND_ALL = rows(

@@ -37,10 +37,10 @@ A, B, C, D = "a", "b", "c", "d"
 NAN = float("nan")
 
 SETS: list[Case] = [
-    ("setUnion", {"$setUnion": [[A, B, A], [B, A]]}, {}, [A, B]),
-    ("setUnion", {"$setUnion": [[A, B], [[A, B]]]}, {}, [A, B, [A, B]]),
-    ("setUnion", {"$setUnion": ["$x", "$y"]}, {"x": ["red", "blue"], "y": ["green", "red"]},
-     ["blue", "green", "red"]),
+    ("setUnion", {"$setUnion": [[D, C, C], [C, D, D]]}, {}, ["c", "d"]),
+    ("setUnion", {"$setUnion": [[C], [[C]]]}, {}, ["c", ["c"]]),
+    ("setUnion", {"$setUnion": ["$x", "$y"]}, {"x": ["tin", "iron"], "y": ["lead", "tin"]},
+     ["iron", "lead", "tin"]),
     ("setUnion", {"$setUnion": [[1, 2], [1.0, L(2), DEC("3")]]}, {}, [1, 2, DEC("3")]),
     ("setUnion", {"$setUnion": [[1, True, "1", None]]}, {}, [None, 1, "1", True]),
     ("setUnion", {"$setUnion": [[NAN, NAN, -0.0, 0.0]]}, {}, [NAN, -0.0]),
@@ -52,8 +52,8 @@ SETS: list[Case] = [
     ("setUnion", {"$setUnion": ["$gone", 5]}, {}, None),
     ("setUnion", {"$setUnion": [[1], 5]}, {}, Fails(
         17043, "All operands of $setUnion must be arrays. One argument is of type: int")),
-    ("setIntersection", {"$setIntersection": [[A, B, A], [B, A]]}, {}, [A, B]),
-    ("setIntersection", {"$setIntersection": [[A, B], [[A, B]]]}, {}, []),
+    ("setIntersection", {"$setIntersection": [[D, C, C], [C, D, D]]}, {}, ["c", "d"]),
+    ("setIntersection", {"$setIntersection": [[C], [[C]]]}, {}, []),
     ("setIntersection", {"$setIntersection": [[3, 1, 2], [2.0, 3], [3, 2]]}, {}, [2.0, 3]),
     ("setIntersection", {"$setIntersection": [[L(1)], [1]]}, {}, [L(1)]),
     ("setIntersection", {"$setIntersection": []}, {}, []),
@@ -61,8 +61,8 @@ SETS: list[Case] = [
     ("setIntersection", {"$setIntersection": [[], "$x"]}, {"x": 5}, Fails(17047)),
     ("setIntersection", {"$setIntersection": [[1], "x"]}, {}, Fails(
         17047, "All operands of $setIntersection must be arrays. One argument is of type: string")),
-    ("setDifference", {"$setDifference": [[A, B, A], [B, A]]}, {}, []),
-    ("setDifference", {"$setDifference": [[A, B], [[A, B]]]}, {}, [A, B]),
+    ("setDifference", {"$setDifference": [[D, C, C], [C, D, D]]}, {}, []),
+    ("setDifference", {"$setDifference": [[C], [[C]]]}, {}, ["c"]),
     ("setDifference", {"$setDifference": [[C, A, C, B], [B]]}, {}, [C, A]),
     ("setDifference", {"$setDifference": [[1, 2], [1.0]]}, {}, [2]),
     ("setDifference", {"$setDifference": ["$gone", [1]]}, {}, None),
@@ -73,8 +73,8 @@ SETS: list[Case] = [
     ("setDifference", {"$setDifference": [[1], 1]}, {}, Fails(
         17049, "both operands of $setDifference must be arrays. Second argument is of type: int")),
     ("setDifference", {"$setDifference": [[1]]}, {}, Fails(16020)),
-    ("setEquals", {"$setEquals": [[A, B, A], [B, A]]}, {}, True),
-    ("setEquals", {"$setEquals": [[A, B], [[A, B]]]}, {}, False),
+    ("setEquals", {"$setEquals": [[D, C, C], [C, D, D]]}, {}, True),
+    ("setEquals", {"$setEquals": [[C], [[C]]]}, {}, False),
     ("setEquals", {"$setEquals": [[1], [1.0], [L(1)]]}, {}, True),
     ("setEquals", {"$setEquals": [[1], [1], [2]]}, {}, False),
     ("setEquals", {"$setEquals": [[], []]}, {}, True),
@@ -84,8 +84,8 @@ SETS: list[Case] = [
         5887502,
         "All operands of $setEquals must be arrays. 2-th argument is of type: null",
     )),
-    ("setIsSubset", {"$setIsSubset": [[A, B, A], [B, A]]}, {}, True),
-    ("setIsSubset", {"$setIsSubset": [[A, B], [[A, B]]]}, {}, False),
+    ("setIsSubset", {"$setIsSubset": [[D, C, C], [C, D, D]]}, {}, True),
+    ("setIsSubset", {"$setIsSubset": [[C], [[C]]]}, {}, False),
     ("setIsSubset", {"$setIsSubset": [[], [1]]}, {}, True),
     ("setIsSubset", {"$setIsSubset": [[1, 1.0], [1]]}, {}, True),
     ("setIsSubset", {"$setIsSubset": [[1, 2], [1]]}, {}, False),
@@ -94,7 +94,7 @@ SETS: list[Case] = [
     ("setIsSubset", {"$setIsSubset": [[1], "$gone"]}, {}, Fails(
         17042, "both operands of $setIsSubset must be arrays. "
         "Second argument is of type: missing")),
-    ("allElementsTrue", {"$allElementsTrue": [[True, 1, "someString"]]}, {}, True),
+    ("allElementsTrue", {"$allElementsTrue": [[True, 1, "0"]]}, {}, True),
     ("allElementsTrue", {"$allElementsTrue": [[[False]]]}, {}, True),
     ("allElementsTrue", {"$allElementsTrue": [[]]}, {}, True),
     ("allElementsTrue", {"$allElementsTrue": [[None, False, 0]]}, {}, False),
@@ -124,7 +124,7 @@ def cut(name: Any, source: Any) -> Any:
     return {"$unsetField": {"field": name, "input": source}}
 
 
-SHIRT = {"_id": 1, "price.usd": 45.99, "$price": 5, "qty": {"$large": 50}, "n": "qty"}
+HOST = {"_id": 1, "load.avg": 0.37, "$load": 5, "disks": {"$spare": 3}, "n": "disks"}
 
 OBJECTS: list[Case] = [
     ("mergeObjects", {"$mergeObjects": [{"a": 1}, None]}, {}, {"a": 1}),
@@ -134,7 +134,7 @@ OBJECTS: list[Case] = [
      {}, {"a": 3, "b": None, "c": 3}),
     ("mergeObjects", {"$mergeObjects": [{"b": 1, "a": 1}, {"a": {"x": 1}}]}, {},
      {"b": 1, "a": {"x": 1}}),
-    ("mergeObjects", {"$mergeObjects": "$qty"}, SHIRT, {"$large": 50}),
+    ("mergeObjects", {"$mergeObjects": "$disks"}, HOST, {"$spare": 3}),
     ("mergeObjects", {"$mergeObjects": ["$gone", "$$ROOT", {"_id": 2}]}, {"_id": 1, "x": 2},
      {"_id": 2, "x": 2}),
     ("mergeObjects", {"$mergeObjects": []}, {}, {}),
@@ -146,12 +146,12 @@ OBJECTS: list[Case] = [
     ("mergeObjects", {"$mergeObjects": [{"a": 1}, 5]}, {}, Fails(
         40400, "$mergeObjects requires object inputs, but input 5 is of type int")),
     ("mergeObjects", {"$mergeObjects": "$x"}, {"x": [{"a": 1}]}, {"a": 1}),
-    ("getField", {"$getField": "price.usd"}, SHIRT, 45.99),
-    ("getField", {"$getField": {"$literal": "$price"}}, SHIRT, 5),
-    ("getField", field({"$literal": "$large"}, "$qty"), SHIRT, 50),
-    ("getField", field("price.usd", "$$ROOT"), SHIRT, 45.99),
-    ("getField", {"$getField": {"$concat": ["price", ".usd"]}}, SHIRT, 45.99),
-    ("getField", {"$getField": "$n"}, SHIRT, {"$large": 50}),
+    ("getField", {"$getField": "load.avg"}, HOST, 0.37),
+    ("getField", {"$getField": {"$literal": "$load"}}, HOST, 5),
+    ("getField", field({"$literal": "$spare"}, "$disks"), HOST, 3),
+    ("getField", field("load.avg", "$$ROOT"), HOST, 0.37),
+    ("getField", {"$getField": {"$concat": ["load", ".avg"]}}, HOST, 0.37),
+    ("getField", {"$getField": "$n"}, HOST, {"$spare": 3}),
     ("getField", field("a.b", {"$literal": {"a": {"b": 1}, "a.b": 2}}), {}, 2),
     ("getField", {"r": field("a", {})}, {}, {}),
     ("getField", {"r": field("a", "$gone")}, {}, {}),
@@ -164,7 +164,7 @@ OBJECTS: list[Case] = [
         "$getField requires 'field' to evaluate to type String, but got int",
     )),
     ("getField", field(None, {}), {}, Fails(3041704)),
-    ("getField", {"$getField": "$qty"}, SHIRT, Fails(
+    ("getField", {"$getField": "$disks"}, HOST, Fails(
         3041704, "$getField requires 'field' to evaluate to type String, but got object")),
     ("getField", field("$gone", {}), {}, Fails(3041704)),
     ("getField", {"$getField": {"field": "a", "x": 1}}, {}, Fails(
@@ -174,8 +174,8 @@ OBJECTS: list[Case] = [
     ("getField", {"$getField": {"field": "a"}}, {}, Fails(
         3041703, "$getField requires 'input' to be specified")),
     ("getField", {"$getField": {}}, {}, Fails(3041702)),
-    ("setField", put("price.eur", "$$ROOT", 1), {"price": 2}, {"price": 2, "price.eur": 1}),
-    ("setField", put({"$literal": "$price"}, "$$ROOT", "$x"), {"x": 2}, {"x": 2, "$price": 2}),
+    ("setField", put("load.max", "$$ROOT", 1), {"load": 2}, {"load": 2, "load.max": 1}),
+    ("setField", put({"$literal": "$load"}, "$$ROOT", "$x"), {"x": 2}, {"x": 2, "$load": 2}),
     ("setField", put("b", "$o", 9), {"o": {"a": 1, "b": 2, "c": 3}}, {"a": 1, "b": 9, "c": 3}),
     ("setField", put("b", "$o", "$$REMOVE"), {"o": {"a": 1, "b": 2}}, {"a": 1}),
     ("setField", put("b", "$o", "$gone"), {"o": {"a": 1, "b": 2}}, {"a": 1}),
@@ -210,8 +210,8 @@ OBJECTS: list[Case] = [
     )),
     ("setField", put("$$NOW", {}, 1), {}, Fails(4161108)),
     ("setField", put("a\0b", {}, 1), {}, Fails(9534700)),
-    ("unsetField", cut("price.usd", "$$ROOT"), {"price.usd": 1, "x": 2}, {"x": 2}),
-    ("unsetField", cut({"$literal": "$large"}, "$qty"), SHIRT, {}),
+    ("unsetField", cut("load.avg", "$$ROOT"), {"load.avg": 1, "x": 2}, {"x": 2}),
+    ("unsetField", cut({"$literal": "$spare"}, "$disks"), HOST, {}),
     ("unsetField", cut("none", {"a": 1}), {}, {"a": 1}),
     ("unsetField", cut("a", None), {}, None),
     ("unsetField", cut("a", []), {}, Fails(
@@ -221,18 +221,18 @@ OBJECTS: list[Case] = [
     ("unsetField", {"$unsetField": {"field": "a", "input": {}, "value": 1}}, {}, Fails(
         4161101, "$unsetField found an unknown argument: value")),
     ("unsetField", {"$unsetField": {}}, {}, Fails(4161102)),
-    ("objectToArray", {"$objectToArray": {"item": "foo", "qty": 25}}, {},
-     [{"k": "item", "v": "foo"}, {"k": "qty", "v": 25}]),
-    ("objectToArray", {"$objectToArray": "$qty"}, SHIRT, [{"k": "$large", "v": 50}]),
+    ("objectToArray", {"$objectToArray": {"role": "foo", "disks": 6}}, {},
+     [{"k": "role", "v": "foo"}, {"k": "disks", "v": 6}]),
+    ("objectToArray", {"$objectToArray": "$disks"}, HOST, [{"k": "$spare", "v": 3}]),
     ("objectToArray", {"$objectToArray": {}}, {}, []),
     ("objectToArray", {"$objectToArray": None}, {}, None),
     ("objectToArray", {"$objectToArray": "$gone"}, {}, None),
     ("objectToArray", {"$objectToArray": [[]]}, {}, Fails(
         40390, "$objectToArray requires a document input, found: array")),
     ("arrayToObject", {"$arrayToObject": {"$literal": [
-        {"k": "item", "v": "abc123"}, {"k": "qty", "v": 25}]}}, {}, {"item": "abc123", "qty": 25}),
-    ("arrayToObject", {"$arrayToObject": {"$literal": [["item", "abc123"], ["qty", 25]]}}, {},
-     {"item": "abc123", "qty": 25}),
+        {"k": "role", "v": "relay"}, {"k": "disks", "v": 6}]}}, {}, {"role": "relay", "disks": 6}),
+    ("arrayToObject", {"$arrayToObject": {"$literal": [["role", "relay"], ["disks", 6]]}}, {},
+     {"role": "relay", "disks": 6}),
     ("arrayToObject", {"$arrayToObject": [[["a", 1], ["b", 2], ["a", 3]]]}, {}, {"a": 3, "b": 2}),
     ("arrayToObject", {"$arrayToObject": "$x"}, {"x": [{"v": 1, "k": "a"}]}, {"a": 1}),
     ("arrayToObject", {"$arrayToObject": [[]]}, {}, {}),
@@ -275,7 +275,7 @@ HASHES: list[tuple[Any, int]] = [
 
 MISC: list[Case] = [
     ("binarySize", {"$binarySize": ""}, {}, 0),
-    ("binarySize", {"$binarySize": "cafétéria"}, {}, 11),
+    ("binarySize", {"$binarySize": "smörgås"}, {}, 9),
     ("binarySize", {"$binarySize": "$b"}, {"b": b"\0\1\2"}, 3),
     ("binarySize", {"$binarySize": "$b"}, {"b": Binary(b"\0\1", 4)}, 2),
     ("binarySize", {"$binarySize": None}, {}, None),

@@ -16,26 +16,26 @@ from psdb_base.errors import MongoError
 from psdb_query.filters import compile_filter
 from support.filter_kit import CTX, ENV, FilterCase, check_filter, table
 
-INVENTORY: list[Any] = [
-    {"item": "journal", "instock": [{"warehouse": "A", "qty": 5}, {"warehouse": "C", "qty": 15}]},
-    {"item": "notebook", "instock": [{"warehouse": "C", "qty": 5}]},
-    {"item": "paper", "instock": [{"warehouse": "A", "qty": 60}, {"warehouse": "B", "qty": 15}]},
-    {"item": "planner", "instock": [{"warehouse": "A", "qty": 40}, {"warehouse": "B", "qty": 5}]},
-    {"item": "postcard", "instock": [{"warehouse": "B", "qty": 15}, {"warehouse": "C", "qty": 35}]},
+SITES: list[Any] = [
+    {"site": "dock", "crews": [{"shift": "A", "hands": 7}, {"shift": "C", "hands": 18}]},
+    {"site": "mill", "crews": [{"shift": "C", "hands": 7}]},
+    {"site": "yard", "crews": [{"shift": "A", "hands": 71}, {"shift": "B", "hands": 18}]},
+    {"site": "kiln", "crews": [{"shift": "A", "hands": 52}, {"shift": "B", "hands": 7}]},
+    {"site": "mine", "crews": [{"shift": "B", "hands": 18}, {"shift": "C", "hands": 41}]},
 ]
-SIZES: list[Any] = [
-    {"tags": ["blank", "red"], "dim_cm": [14, 21]},
-    {"tags": ["red", "blank"], "dim_cm": [14, 21]},
-    {"tags": ["red", "blank", "plain"], "dim_cm": [14, 21]},
-    {"tags": ["blank", "red"], "dim_cm": [22.85, 30]},
-    {"tags": ["blue"], "dim_cm": [10, 15.25]},
+TRAILS: list[Any] = [
+    {"tags": ["flat", "rocky"], "legs": [16, 24]},
+    {"tags": ["rocky", "flat"], "legs": [16, 24]},
+    {"tags": ["rocky", "flat", "muddy"], "legs": [16, 24]},
+    {"tags": ["flat", "rocky"], "legs": [26.5, 33]},
+    {"tags": ["icy"], "legs": [11, 19.5]},
 ]
 NESTED: list[Any] = [
-    {"size": {"h": 14, "w": 21, "uom": "cm"}, "status": "A"},
-    {"size": {"h": 8.5, "w": 11, "uom": "in"}, "status": "A"},
-    {"size": {"h": 8.5, "w": 11, "uom": "in"}, "status": "D"},
-    {"size": {"h": 22.85, "w": 30, "uom": "cm"}, "status": "D"},
-    {"size": {"h": 10, "w": 15.25, "uom": "cm"}, "status": "A"},
+    {"size": {"h": 16, "w": 24, "unit": "m"}, "phase": "A"},
+    {"size": {"h": 6.25, "w": 9, "unit": "ft"}, "phase": "A"},
+    {"size": {"h": 6.25, "w": 9, "unit": "ft"}, "phase": "D"},
+    {"size": {"h": 26.5, "w": 33, "unit": "m"}, "phase": "D"},
+    {"size": {"h": 11, "w": 19.5, "unit": "m"}, "phase": "A"},
 ]
 # The cases that the server's own tests of null semantics distinguish.
 NULLS: list[Any] = [
@@ -62,65 +62,55 @@ NULLS: list[Any] = [
 
 CASES: list[FilterCase] = [
     # Query an array of embedded documents
-    ("Query Array of Documents", INVENTORY, {"instock": {"warehouse": "A", "qty": 5}}, [0]),
-    ("Query Array of Documents", INVENTORY, {"instock": {"qty": 5, "warehouse": "A"}}, []),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$lte": 20}}, [0, 1, 2, 3, 4]),
-    ("Query Array of Documents", INVENTORY, {"instock.0.qty": {"$lte": 20}}, [0, 1, 4]),
+    ("Query Array of Documents", SITES, {"crews": {"shift": "A", "hands": 7}}, [0]),
+    ("Query Array of Documents", SITES, {"crews": {"hands": 7, "shift": "A"}}, []),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$lte": 23}}, [0, 1, 2, 3, 4]),
+    ("Query Array of Documents", SITES, {"crews.0.hands": {"$lte": 23}}, [0, 1, 4]),
+    ("Query Array of Documents", SITES, {"crews": {"$elemMatch": {"hands": 7, "shift": "A"}}}, [0]),
     (
         "Query Array of Documents",
-        INVENTORY,
-        {"instock": {"$elemMatch": {"qty": 5, "warehouse": "A"}}},
-        [0],
-    ),
-    (
-        "Query Array of Documents",
-        INVENTORY,
-        {"instock": {"$elemMatch": {"qty": {"$gt": 10, "$lte": 20}}}},
+        SITES,
+        {"crews": {"$elemMatch": {"hands": {"$gt": 11, "$lte": 23}}}},
         [0, 2, 4],
     ),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$gt": 10, "$lte": 20}}, [0, 2, 3, 4]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": 5, "instock.warehouse": "A"}, [0, 3]),
-    ("Query Array of Documents", INVENTORY, {"instock.1.warehouse": "C"}, [0, 4]),
-    ("Query Array of Documents", INVENTORY, {"instock.1": {"$exists": False}}, [1]),
-    ("Query Array of Documents", INVENTORY, {"instock.2": {"$exists": True}}, []),
-    ("Query Array of Documents", INVENTORY, {"instock": {"$size": 1}}, [1]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$ne": 5}}, [2, 4]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$nin": [5, 60]}}, [4]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$in": [60, 35]}}, [2, 4]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$all": [5, 40]}}, [3]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$not": {"$gte": 35}}}, [0, 1]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$mod": [20, 15]}}, [0, 2, 4]),
-    ("Query Array of Documents", INVENTORY, {"instock.qty": {"$type": "string"}}, []),
-    (
-        "Query Array of Documents",
-        INVENTORY,
-        {"instock.warehouse": {"$regex": "^[AB]$"}},
-        [0, 2, 3, 4],
-    ),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$gt": 11, "$lte": 23}}, [0, 2, 3, 4]),
+    ("Query Array of Documents", SITES, {"crews.hands": 7, "crews.shift": "A"}, [0, 3]),
+    ("Query Array of Documents", SITES, {"crews.1.shift": "C"}, [0, 4]),
+    ("Query Array of Documents", SITES, {"crews.1": {"$exists": False}}, [1]),
+    ("Query Array of Documents", SITES, {"crews.2": {"$exists": True}}, []),
+    ("Query Array of Documents", SITES, {"crews": {"$size": 1}}, [1]),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$ne": 7}}, [2, 4]),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$nin": [7, 71]}}, [4]),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$in": [71, 41]}}, [2, 4]),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$all": [7, 52]}}, [3]),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$not": {"$gte": 41}}}, [0, 1]),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$mod": [23, 18]}}, [0, 2, 4]),
+    ("Query Array of Documents", SITES, {"crews.hands": {"$type": "string"}}, []),
+    ("Query Array of Documents", SITES, {"crews.shift": {"$regex": "^[AB]$"}}, [0, 2, 3, 4]),
     # Query an array
-    ("Query an Array", SIZES, {"tags": ["red", "blank"]}, [1]),
-    ("Query an Array", SIZES, {"tags": {"$all": ["red", "blank"]}}, [0, 1, 2, 3]),
-    ("Query an Array", SIZES, {"tags": "red"}, [0, 1, 2, 3]),
-    ("Query an Array", SIZES, {"dim_cm": {"$gt": 25}}, [3]),
-    ("Query an Array", SIZES, {"dim_cm": {"$gt": 15, "$lt": 20}}, [0, 1, 2, 4]),
-    ("Query an Array", SIZES, {"dim_cm": {"$elemMatch": {"$gt": 22, "$lt": 30}}}, [3]),
-    ("Query an Array", SIZES, {"dim_cm.1": {"$gt": 25}}, [3]),
-    ("Query an Array", SIZES, {"tags": {"$size": 3}}, [2]),
-    ("Query an Array", SIZES, {"tags.0": "blank"}, [0, 3]),
-    ("Query an Array", SIZES, {"tags": {"$ne": "red"}}, [4]),
-    ("Query an Array", SIZES, {"tags": {"$nin": ["plain", "blue"]}}, [0, 1, 3]),
-    ("Query an Array", SIZES, {"tags": {"$gt": "q"}}, [0, 1, 2, 3]),
-    ("Query an Array", SIZES, {"dim_cm": {"$lte": [14, 21]}}, [0, 1, 2, 4]),
-    ("Query an Array", SIZES, {"dim_cm": [14.0, Int64(21)]}, [0, 1, 2]),
+    ("Query an Array", TRAILS, {"tags": ["rocky", "flat"]}, [1]),
+    ("Query an Array", TRAILS, {"tags": {"$all": ["rocky", "flat"]}}, [0, 1, 2, 3]),
+    ("Query an Array", TRAILS, {"tags": "rocky"}, [0, 1, 2, 3]),
+    ("Query an Array", TRAILS, {"legs": {"$gt": 28}}, [3]),
+    ("Query an Array", TRAILS, {"legs": {"$gt": 18, "$lt": 23}}, [0, 1, 2, 4]),
+    ("Query an Array", TRAILS, {"legs": {"$elemMatch": {"$gt": 25, "$lt": 33}}}, [3]),
+    ("Query an Array", TRAILS, {"legs.1": {"$gt": 28}}, [3]),
+    ("Query an Array", TRAILS, {"tags": {"$size": 3}}, [2]),
+    ("Query an Array", TRAILS, {"tags.0": "flat"}, [0, 3]),
+    ("Query an Array", TRAILS, {"tags": {"$ne": "rocky"}}, [4]),
+    ("Query an Array", TRAILS, {"tags": {"$nin": ["muddy", "icy"]}}, [0, 1, 3]),
+    ("Query an Array", TRAILS, {"tags": {"$gt": "q"}}, [0, 1, 2, 3]),
+    ("Query an Array", TRAILS, {"legs": {"$lte": [16, 24]}}, [0, 1, 2, 4]),
+    ("Query an Array", TRAILS, {"legs": [16.0, Int64(24)]}, [0, 1, 2]),
     # Query on embedded documents
-    ("Query Embedded Documents", NESTED, {"size": {"h": 14, "w": 21, "uom": "cm"}}, [0]),
-    ("Query Embedded Documents", NESTED, {"size": {"w": 21, "h": 14, "uom": "cm"}}, []),
-    ("Query Embedded Documents", NESTED, {"size.uom": "in"}, [1, 2]),
-    ("Query Embedded Documents", NESTED, {"size.h": {"$lt": 15}}, [0, 1, 2, 4]),
+    ("Query Embedded Documents", NESTED, {"size": {"h": 16, "w": 24, "unit": "m"}}, [0]),
+    ("Query Embedded Documents", NESTED, {"size": {"w": 24, "h": 16, "unit": "m"}}, []),
+    ("Query Embedded Documents", NESTED, {"size.unit": "ft"}, [1, 2]),
+    ("Query Embedded Documents", NESTED, {"size.h": {"$lt": 18}}, [0, 1, 2, 4]),
     (
         "Query Embedded Documents",
         NESTED,
-        {"size.h": {"$lt": 15}, "size.uom": "in", "status": "D"},
+        {"size.h": {"$lt": 18}, "size.unit": "ft", "phase": "D"},
         [2],
     ),
     ("Query Embedded Documents", NESTED, {"size.x": None}, [0, 1, 2, 3, 4]),
@@ -183,8 +173,8 @@ CASES: list[FilterCase] = [
     # $elemMatch
     (
         "$elemMatch (query)",
-        [[82, 85, 88], [75, 88, 89]],
-        {"a": {"$elemMatch": {"$gte": 80, "$lt": 85}}},
+        [[3, 9, 12], [1, 7, 20]],
+        {"a": {"$elemMatch": {"$gte": 2, "$lt": 7}}},
         [0],
     ),
     (
@@ -252,18 +242,18 @@ CASES: list[FilterCase] = [
     ("$all", [[["a", "b"]], ["a", "b"]], {"a": {"$all": [["a", "b"]]}}, [0, 1]),
     (
         "$all",
-        INVENTORY,
+        SITES,
         {
-            "instock": {
+            "crews": {
                 "$all": [
-                    {"$elemMatch": {"warehouse": "A", "qty": {"$gt": 30}}},
-                    {"$elemMatch": {"qty": 5}},
+                    {"$elemMatch": {"shift": "A", "hands": {"$gt": 33}}},
+                    {"$elemMatch": {"hands": 7}},
                 ]
             }
         },
         [3],
     ),
-    ("$all", INVENTORY, {"instock": {"$all": [{"warehouse": "A", "qty": 5}]}}, [0]),
+    ("$all", SITES, {"crews": {"$all": [{"shift": "A", "hands": 7}]}}, [0]),
     # DBRef
     (
         "DBRef",
@@ -285,20 +275,15 @@ CASES: list[FilterCase] = [
     ),
     ("DBRef", [{"r": {"$ref": "c", "$id": 7}}], {"r": {"$in": [{"$ref": "c", "$id": 7}]}}, [0]),
     # Logic
-    ("$or", SIZES, {"$or": [{"tags": {"$size": 3}}, {"dim_cm": 10}]}, [2, 4]),
-    ("$and", SIZES, {"$and": [{"tags": "red"}, {"tags": "plain"}]}, [2]),
-    ("$and", SIZES, {"$and": [{}]}, [0, 1, 2, 3, 4]),
-    ("$nor", SIZES, {"$nor": [{"tags": "red"}]}, [4]),
-    ("$nor", SIZES, {"$nor": [{}]}, []),
-    (
-        "$and",
-        SIZES,
-        {"$and": [{"$or": [{"tags": "blue"}, {"tags": "plain"}]}, {"dim_cm": 14}]},
-        [2],
-    ),
-    ("query documents", SIZES, {}, [0, 1, 2, 3, 4]),
-    ("query documents", SIZES, {"_id": 3}, [3]),
-    ("query documents", SIZES, {"_id": {"$in": [3, 1]}}, [1, 3]),
+    ("$or", TRAILS, {"$or": [{"tags": {"$size": 3}}, {"legs": 11}]}, [2, 4]),
+    ("$and", TRAILS, {"$and": [{"tags": "rocky"}, {"tags": "muddy"}]}, [2]),
+    ("$and", TRAILS, {"$and": [{}]}, [0, 1, 2, 3, 4]),
+    ("$nor", TRAILS, {"$nor": [{"tags": "rocky"}]}, [4]),
+    ("$nor", TRAILS, {"$nor": [{}]}, []),
+    ("$and", TRAILS, {"$and": [{"$or": [{"tags": "icy"}, {"tags": "muddy"}]}, {"legs": 16}]}, [2]),
+    ("query documents", TRAILS, {}, [0, 1, 2, 3, 4]),
+    ("query documents", TRAILS, {"_id": 3}, [3]),
+    ("query documents", TRAILS, {"_id": {"$in": [3, 1]}}, [1, 3]),
 ]
 
 

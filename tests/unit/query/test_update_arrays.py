@@ -309,9 +309,13 @@ ADD_CASES: list[Case] = [
 ]
 
 PULL = "update/pull"
-RESULTS = [{"item": "A", "score": 5}, {"item": "B", "score": 8}, {"item": "C", "score": 8}]
-NESTED = [{"item": "A", "answers": [{"q": 1, "a": 4}, {"q": 2, "a": 6}]},
-          {"item": "B", "answers": [{"q": 1, "a": 8}, {"q": 2, "a": 9}]}]  # fmt: skip
+PROBES = [
+    {"probe": "left", "volts": 5},
+    {"probe": "middle", "volts": 12},
+    {"probe": "right", "volts": 12},
+]
+NESTED = [{"probe": "left", "pins": [{"q": 1, "a": 4}, {"q": 2, "a": 6}]},
+          {"probe": "middle", "pins": [{"q": 1, "a": 12}, {"q": 2, "a": 24}]}]  # fmt: skip
 PULL_CASES: list[Case] = [
     case(PULL, doc([1, 2, 1]), {"$pull": {"a": 1}}, doc([2])),
     case(PULL, doc([1, 2, 1]), {"$pull": {"a": 3}}, SAME),
@@ -321,11 +325,11 @@ PULL_CASES: list[Case] = [
     case(PULL, doc([1, 2.0, Int64(1)]), {"$pull": {"a": 1.0}}, doc([2.0])),
     case(PULL, doc([1, True]), {"$pull": {"a": True}}, doc([1])),
     case(PULL, doc([None, 1]), {"$pull": {"a": None}}, doc([1])),
-    case(PULL, doc([1, 5, 9]), {"$pull": {"a": {"$gte": 5}}}, doc([1])),
-    case(PULL, doc([1, 5, 9]), {"$pull": {"a": {"$gt": 1, "$lt": 9}}}, doc([1, 9])),
-    case(PULL, doc([1, 5, 9]), {"$pull": {"a": {"$in": [1, 9]}}}, doc([5])),
-    case(PULL, doc([1, 5, 9]), {"$pull": {"a": {"$nin": [1, 9]}}}, doc([1, 9])),
-    case(PULL, doc([1, 5, 9]), {"$pull": {"a": {"$ne": 5}}}, doc([5])),
+    case(PULL, doc([1, 5, 24]), {"$pull": {"a": {"$gte": 5}}}, doc([1])),
+    case(PULL, doc([1, 5, 24]), {"$pull": {"a": {"$gt": 1, "$lt": 24}}}, doc([1, 24])),
+    case(PULL, doc([1, 5, 24]), {"$pull": {"a": {"$in": [1, 24]}}}, doc([5])),
+    case(PULL, doc([1, 5, 24]), {"$pull": {"a": {"$nin": [1, 24]}}}, doc([1, 24])),
+    case(PULL, doc([1, 5, 24]), {"$pull": {"a": {"$ne": 5}}}, doc([5])),
     case(PULL, doc([1, "x"]), {"$pull": {"a": {"$type": "string"}}}, doc([1])),
     case(PULL, doc([1, "x"]), {"$pull": {"a": {"$exists": True}}}, doc([])),
     case(PULL, doc(["apple", "bar"]), {"$pull": {"a": Regex("^a")}}, doc(["bar"])),
@@ -338,29 +342,29 @@ PULL_CASES: list[Case] = [
     case(PULL, doc([[1, 2], [3], 1]), {"$pull": {"a": [1, 2]}}, doc([[3], 1])),
     case(
         PULL,
-        doc(RESULTS),
-        {"$pull": {"a": {"score": 8, "item": "B"}}},
-        doc([RESULTS[0], RESULTS[2]]),
+        doc(PROBES),
+        {"$pull": {"a": {"volts": 12, "probe": "middle"}}},
+        doc([PROBES[0], PROBES[2]]),
     ),
     case(
         PULL,
-        doc(RESULTS),
-        {"$pull": {"a": {"item": "B", "score": 8}}},
-        doc([RESULTS[0], RESULTS[2]]),
+        doc(PROBES),
+        {"$pull": {"a": {"probe": "middle", "volts": 12}}},
+        doc([PROBES[0], PROBES[2]]),
     ),
-    case(PULL, doc(RESULTS), {"$pull": {"a": {"score": {"$gte": 8}}}}, doc([RESULTS[0]])),
+    case(PULL, doc(PROBES), {"$pull": {"a": {"volts": {"$gte": 12}}}}, doc([PROBES[0]])),
     case(
         PULL,
-        doc(RESULTS),
-        {"$pull": {"a": {"$or": [{"item": "A"}, {"item": "C"}]}}},
-        doc([RESULTS[1]]),
+        doc(PROBES),
+        {"$pull": {"a": {"$or": [{"probe": "left"}, {"probe": "right"}]}}},
+        doc([PROBES[1]]),
     ),
-    case(PULL, doc([*RESULTS, 5]), {"$pull": {"a": {"missing": None}}}, doc([5])),
-    case(PULL, doc([*RESULTS, 5]), {"$pull": {"a": {}}}, doc([5])),
+    case(PULL, doc([*PROBES, 5]), {"$pull": {"a": {"missing": None}}}, doc([5])),
+    case(PULL, doc([*PROBES, 5]), {"$pull": {"a": {}}}, doc([5])),
     case(
         PULL,
         doc(NESTED),
-        {"$pull": {"a": {"answers": {"$elemMatch": {"q": 2, "a": {"$gte": 8}}}}}},
+        {"$pull": {"a": {"pins": {"$elemMatch": {"q": 2, "a": {"$gte": 12}}}}}},
         doc([NESTED[0]]),
     ),
     case(PULL, doc([{"b": [1, 2]}]), {"$pull": {"a.0.b": 1}}, doc([{"b": [2]}])),

@@ -336,7 +336,7 @@ MUL_CASES: list[Case] = [
     case(MUL, doc(a=3), {"$mul": {"a": 1.0}}, doc(a=3.0)),
     case(MUL, doc(a=3), {"$mul": {"a": Int64(1)}}, doc(a=Int64(3))),
     case(MUL, doc(a=3), {"$mul": {"a": 2.5}}, doc(a=7.5)),
-    case(MUL, doc(a=10.99), {"$mul": {"a": 1.25}}, doc(a=10.99 * 1.25)),
+    case(MUL, doc(a=6.5), {"$mul": {"a": 0.25}}, doc(a=1.625)),
     case(MUL, doc(a=2**30), {"$mul": {"a": 4}}, doc(a=Int64(2**32))),
     case(
         MUL,
@@ -586,7 +586,7 @@ DATE_CASES: list[Case] = [
 
 BIT = "update/bit"
 BIT_CASES: list[Case] = [
-    case(BIT, doc(a=13), {"$bit": {"a": {"and": 10}}}, doc(a=8)),
+    case(BIT, doc(a=28), {"$bit": {"a": {"and": 11}}}, doc(a=8)),
     case(BIT, doc(a=3), {"$bit": {"a": {"or": 5}}}, doc(a=7)),
     case(BIT, doc(a=1), {"$bit": {"a": {"xor": 5}}}, doc(a=4)),
     case(BIT, doc(a=1), {"$bit": {"a": {"or": 6, "and": 12}}}, doc(a=4)),
@@ -595,8 +595,8 @@ BIT_CASES: list[Case] = [
     case(BIT, doc(), {"$bit": {"a": {"or": 5}}}, doc(a=5)),
     case(BIT, doc(), {"$bit": {"a": {"and": 5}}}, doc(a=0)),
     case(BIT, doc(), {"$bit": {"a": {"or": Int64(5)}}}, doc(a=Int64(5))),
-    case(BIT, doc(a=Int64(13)), {"$bit": {"a": {"and": 10}}}, doc(a=Int64(8))),
-    case(BIT, doc(a=13), {"$bit": {"a": {"and": Int64(10)}}}, doc(a=Int64(8))),
+    case(BIT, doc(a=Int64(28)), {"$bit": {"a": {"and": 11}}}, doc(a=Int64(8))),
+    case(BIT, doc(a=28), {"$bit": {"a": {"and": Int64(11)}}}, doc(a=Int64(8))),
     case(BIT, doc(a=-1), {"$bit": {"a": {"and": 255}}}, doc(a=255)),
     case(BIT, doc(a=-1), {"$bit": {"a": {"xor": 1}}}, doc(a=-2)),
     case(BIT, doc(a=[1, 2]), {"$bit": {"a.0": {"or": 2}}}, doc(a=[3, 2])),

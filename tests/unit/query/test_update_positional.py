@@ -13,7 +13,7 @@ def doc(a: Any, **fields: Any) -> dict[str, Any]:
     return {"_id": 1, "a": a, **fields}
 
 
-GRADES = [{"g": 80, "m": 75}, {"g": 90, "m": 85}, {"g": 85, "m": 90}]
+TANKS = [{"g": 20, "m": 15}, {"g": 30, "m": 25}, {"g": 25, "m": 30}]
 
 FIRST = "update/positional"
 FIRST_CASES: list[Case] = [
@@ -126,9 +126,9 @@ ALL_CASES: list[Case] = [
     case(ALL, doc([1, 2]), {"$set": {"a.$[]": 1}}, doc([1, 1])),
     case(
         ALL,
-        doc(GRADES),
+        doc(TANKS),
         {"$inc": {"a.$[].m": 10}},
-        doc([{"g": 80, "m": 85}, {"g": 90, "m": 95}, {"g": 85, "m": 100}]),
+        doc([{"g": 20, "m": 25}, {"g": 30, "m": 35}, {"g": 25, "m": 40}]),
     ),
     case(
         ALL,
@@ -216,27 +216,27 @@ FILTERED = "update/positional-filtered"
 FILTERED_CASES: list[Case] = [
     case(
         FILTERED,
-        doc([95, 102, 90]),
-        {"$set": {"a.$[e]": 100}},
-        doc([95, 100, 90]),
-        array_filters=[{"e": {"$gte": 100}}],
+        doc([35, 47, 30]),
+        {"$set": {"a.$[e]": 40}},
+        doc([35, 40, 30]),
+        array_filters=[{"e": {"$gte": 40}}],
     ),
     case(
-        FILTERED, doc([1, 2]), {"$set": {"a.$[e]": 100}}, SAME, array_filters=[{"e": {"$gte": 100}}]
-    ),
-    case(
-        FILTERED,
-        doc(GRADES),
-        {"$set": {"a.$[e].m": 100}},
-        doc([{"g": 80, "m": 75}, {"g": 90, "m": 100}, {"g": 85, "m": 100}]),
-        array_filters=[{"e.g": {"$gte": 85}}],
+        FILTERED, doc([1, 2]), {"$set": {"a.$[e]": 40}}, SAME, array_filters=[{"e": {"$gte": 40}}]
     ),
     case(
         FILTERED,
-        doc(GRADES),
+        doc(TANKS),
+        {"$set": {"a.$[e].m": 40}},
+        doc([{"g": 20, "m": 15}, {"g": 30, "m": 40}, {"g": 25, "m": 40}]),
+        array_filters=[{"e.g": {"$gte": 25}}],
+    ),
+    case(
+        FILTERED,
+        doc(TANKS),
         {"$inc": {"a.$[e].m": -5}},
-        doc([{"g": 80, "m": 75}, {"g": 90, "m": 85}, {"g": 85, "m": 85}]),
-        array_filters=[{"e.g": {"$gte": 85}, "e.m": {"$gte": 90}}],
+        doc([{"g": 20, "m": 15}, {"g": 30, "m": 25}, {"g": 25, "m": 25}]),
+        array_filters=[{"e.g": {"$gte": 25}, "e.m": {"$gte": 30}}],
     ),
     case(
         FILTERED,
