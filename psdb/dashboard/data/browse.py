@@ -5,7 +5,6 @@ Documents are returned as canonical Extended JSON, so that the page can show exa
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
 from bson import json_util
@@ -19,6 +18,7 @@ from psdb.dashboard.data.queries import QUERY_MS, Query, query_of
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_world.real import RealClock
 
 PAGE_DOCUMENTS: Final = 25
 PAGE_DOCUMENTS_MAX: Final = 100
@@ -97,11 +97,12 @@ def explain(session: Session, request: Document) -> Document:
     else:
         parts = {"filter": query.filter, "sort": query.sort, "projection": query.projection}
         command = {"find": name} | {part: value for part, value in parts.items() if value}
-    began = time.monotonic()
+    clock = RealClock()
+    began = clock.monotonic()
     reply = query.collection.database.command(
         {"explain": command, "verbosity": "executionStats", "maxTimeMS": QUERY_MS}
     )
-    summary = summarize(reply, round((time.monotonic() - began) * 1000))
+    summary = summarize(reply, round((clock.monotonic() - began) * 1000))
     for field in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
         reply.pop(field, None)
     return {

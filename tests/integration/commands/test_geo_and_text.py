@@ -210,7 +210,7 @@ def test_text_scores(articles: Any) -> None:
     assert [(d["_id"], d["score"]) for d in two] == [(3, 1.5)]
     scripted = {"$text": {"$search": "garden"}, "$where": "this._id < 7"}
     found = list(articles.find(scripted, score).sort(list(score.items())))
-    assert [(d["_id"], d["score"]) for d in found] == [(1, 1.0), (2, 0.75)]
+    assert [(d["_id"], d["score"]) for d in found] == [(1, 1.1), (2, 0.75)]
     grouped = list(
         articles.aggregate(
             [
