@@ -377,7 +377,7 @@ def test_costly_filters_are_flagged() -> None:
     costly = [
         {"a": {"$regex": "(a+)+$"}},
         {"$or": [{"a": {"$not": Regex("a*b*")}}, {"b": 1}]},
-        {"a": {"$elemMatch": {"$in": [Regex("(x)")]}}},
+        {"a": {"$elemMatch": {"$in": [Regex("(x+)+y")]}}},
         {"$jsonSchema": {}},
     ]
     assert [compile_filter(spec, CTX).is_costly for spec in cheap] == [False] * 4
