@@ -57,6 +57,10 @@ def load(db: Database) -> None:
     sizes = {"large": DOCUMENTS, "medium": KEYS, "small": GROUPS}
     for name, count in (sizes | {"moved" if db.client.is_mongos else "changed": 4000}).items():
         db[name].insert_many(_rows(count))
+    if not db.client.is_mongos:
+        db.long.insert_many(
+            row | {"body": str([*range(row["v"], row["v"] + 300)])} for row in _rows(DOCUMENTS)
+        )
     db.large.create_index("k")
     db.large.create_index(["g", "v"])
     db.create_collection("view", viewOn="large", pipeline=[{"$unset": "tags"}])
@@ -111,7 +115,7 @@ def _update_and_group(db: Database) -> None:
 
 def _scan_fields(db: Database) -> None:
     for field in ("$v", "$k", "$g", "$text0", "$text1", "$text2"):
-        list(db.large.aggregate([total(field)]))
+        list(db.long.aggregate([total(field)]))
 
 
 def _longest_ping(db: Database) -> float:
@@ -152,7 +156,9 @@ CASES = {
     ),
     "preparedStatements": Case("Count by an index", lambda db: db.large.count_documents({"k": 7})),
     "requestTemplates": Case("Small `distinct`", lambda db: db.large.distinct("g", {"k": 7})),
-    "rereadRecords": Case("Scan six fields in turn after a restart", _scan_fields, cold=True),
+    "rereadRecords": Case(
+        "Scan six fields of 2 KB documents in turn after a restart", _scan_fields, cold=True
+    ),
     "slicedWrites": Case(
         "Longest ping during an insert of 100,000 index keys", _longest_ping, is_latency=True
     ),

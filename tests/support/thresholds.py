@@ -301,6 +301,7 @@ _BY_MODULE = {
     "psdb_store.columns.reader": {
         "_ENCODED_BYTES_MIN": SIZES,
         "_ENCODED_ROWS_MIN": FEW,
+        "_KEPT_BYTES_MIN": (1,),
         "_UNCACHED_ROWS": FEW,
     },
     "psdb_store.indexes.btree": {

@@ -32,6 +32,8 @@ from psdb_store.records.states import State, sees_latest
 _ENCODED_ROWS_MIN: Final = 64
 _ENCODED_BYTES_MIN: Final = 32 * 1024
 """For fewer and smaller records, decoding is faster than working on their bytes."""
+_KEPT_BYTES_MIN: Final = 1024
+"""Shorter documents are read from their blocks about as fast as from the record cache."""
 _DOC: Final = attrgetter("doc")
 _UNCACHED_ROWS: Final = 1024
 
@@ -154,7 +156,8 @@ class ColumnReader:
     def _open(self, chunk: Chunk) -> BsonValues | Column:
         if type(chunk.records) is PagedRows and len(chunk):
             # A single scan should not pay for caching records. A second one suggests more.
-            keeps = chunk.columns.size_bytes > 0 and self._uses("rereadRecords")
+            is_wide = self._collection.data_size_bytes >= _KEPT_BYTES_MIN * self._collection.count
+            keeps = is_wide and chunk.columns.size_bytes > 0 and self._uses("rereadRecords")
             if cold := chunk.records.cold_raws(keeps=keeps):
                 raws, unusual = cold
                 return BsonValues.of_documents(raws, is_plain=not unusual)

@@ -158,6 +158,26 @@ def test_selected_records_earn_the_caching_of_their_columns(extracted, selected,
     run(scenario, SimDisk(1))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_on", [False, True])
+def test_a_second_scan_caches_wide_records(is_on):
+    async def scenario(world):
+        engine = await open_engine(world, eager_documents=0, unpaged_ratio=0)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": n, "b": n, "text": "x" * 1100} for n in range(150)))
+        await engine.checkpoint()
+        engine.record_cache.make_room(10**10)
+        reads = []
+        for name in ("_id", "a", "b"):
+            before = engine.record_cache.reads
+            batch = ColumnReader(c, lambda _name: is_on).slice_after(0).documents
+            assert batch.field(name).values() == list(range(150))
+            reads.append(engine.record_cache.reads - before)
+        assert reads == [150, 150, 0 if is_on else 150]
+
+    run(scenario, SimDisk(1))
+
+
 def test_documents_that_differ_within_a_run_of_fields_are_read_correctly():
     usual = {"first_long_name": 1, "second_long_name": 2.5, "c": True, "text": "x", "e": Int64(5)}
     unusual = [{}, {"first_long_name": 1}, usual | {"c": 7}, usual | {"text": "x" * 600}]
