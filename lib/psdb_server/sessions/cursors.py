@@ -11,9 +11,7 @@ cursor that is in use therefore kills the `getMore`, which closes the source as 
 from __future__ import annotations
 
 import weakref
-from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from itertools import accumulate
 from typing import Any, Final, Protocol
 
 from msgspec import Struct, field
@@ -197,7 +195,7 @@ class Cursor(Struct, eq=False):
     async def batch(self, op: Operation, count: int) -> list[bytes]:
         """Fetch the next batch: at most `count` documents (0 for no limit) and 16 MiB."""
         documents = self.pending
-        self.pending = []
+        self.pending, size = [], None
         if not count or len(documents) < count:
             wanted = count - len(documents) if count else _BATCH_DOCUMENTS
             size = _size(documents)
@@ -216,7 +214,7 @@ class Cursor(Struct, eq=False):
             if size > YIELD_BYTES and op.connection is not None:
                 self.pending = documents  # in case the wait is interrupted
                 await op.connection.wait_to_reply(size)
-        taken = _fitting(documents, count)
+        taken = _fitting(documents, count, size)
         self.pending = documents[taken:]
         self.returned += taken
         if self.memory is not None and not self.exhausted:
@@ -283,16 +281,17 @@ def _size(documents: list[bytes]) -> int:
     return sum(map(len, documents))
 
 
-def _fitting(documents: list[bytes], count: int) -> int:
-    """Return how many documents fit into one reply (at least one)."""
+def _fitting(documents: list[bytes], count: int, size: int | None) -> int:
+    """Return how many documents fit into one reply (at least one). `size` is that of all."""
     limit = min(count, len(documents)) if count else len(documents)
-    if limit * 512 < REPLY_BATCH_BYTES_MAX and _size(documents) <= REPLY_BATCH_BYTES_MAX:
+    if size is None or limit < len(documents):
+        size = _size(documents[:limit])
+    if limit * 512 < REPLY_BATCH_BYTES_MAX and size <= REPLY_BATCH_BYTES_MAX:
         return limit
-    totals = list(accumulate(map(len, documents)))
-    fitting = bisect_right(
-        range(limit), REPLY_BATCH_BYTES_MAX, key=lambda at: totals[at] + _ELEMENT_BYTES * (at + 1)
-    )
-    return max(fitting, min(1, limit))
+    while limit > 1 and size + _ELEMENT_BYTES * limit > REPLY_BATCH_BYTES_MAX:
+        limit -= 1
+        size -= len(documents[limit])
+    return limit
 
 
 _ROUTER_CODES: Final = {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning.cardinality import has_sort
 from psdb_shardsvr.planning.nodes import Node
@@ -80,7 +81,8 @@ class Execution:
             want = min(max(self._slice, min(missing, PULL_MAX)), PULL_MAX)
             rows = self.root.pull(want)
             budget -= want
-            self._slice = min(self._slice * 2, PULL_MAX)
+            if len(rows) < max(want, YIELD_DOCUMENTS):  # reading ahead pays only if a pull has few
+                self._slice = min(self._slice * 2, PULL_MAX)
             batch += rows[:missing]
             self._buffer = rows[missing:]
         if not self._buffer and self.root.done:
