@@ -179,7 +179,7 @@ def _count_if_small(value: Any, nodes_max: int) -> int | None:
         kinds = set(map(type, level))
         objects = [each for each in level if type(each) is dict] if dict in kinds else []
         arrays = [each for each in level if type(each) is list] if list in kinds else []
-        nodes += sum(map(len, objects + arrays))
+        nodes += sum(map(len, objects)) + sum(map(len, arrays))
         length += sum(map(length_hint, level))
         if nodes > nodes_max or length > EXPANDED_BYTES_MAX:
             return None
