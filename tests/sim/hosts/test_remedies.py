@@ -67,6 +67,18 @@ async def test_a_silent_member(incident, _one, _two, three):
     await three.start()
 
 
+@remedy("unreachable", shape=SHARDED)
+async def test_a_diagnosis_ends_within_five_seconds(incident, _one, two, three):
+    now = asyncio.get_running_loop().time
+    for node in (three, two):
+        stop(node)
+        began = now()
+        await incident.status()
+        assert now() - began < 5
+        await incident.finding("unreachable")
+    await restart(two, three)
+
+
 @remedy("partitioned")
 async def test_running_members_that_cannot_reach_each_other(incident, *nodes):
     for one in nodes:

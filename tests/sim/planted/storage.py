@@ -42,13 +42,8 @@ FAULTS = (
         (_TREE, "            self._latest.append((ordered, sign))\n", "            pass\n"),
         (
             _TREE,
-            "            is_certain = is_certain and self._rebuilt_in != self._store.epoch\n",
+            "                is_certain = is_certain and self._rebuilt_in != self._store.epoch\n",
             "",
-        ),
-        (
-            _TREE,
-            "        if ordered:\n            pass\n",
-            ("        is_certain = is_certain and self._rebuilt_in != self._store.epoch\n"),
         ),
     ),
     _in_histories(
