@@ -150,8 +150,9 @@ def _on_mongodb(client, scenario):
 
 def _on_checkout(scenario, checkout):
     roots = ("tests", ".", "lib", "router", "shardsvr", "configsvr")
+    installed = checkout / ".venv/bin/python"
     output = subprocess.check_output(
-        [sys.executable, scripts.__file__],
+        [installed if installed.exists() else sys.executable, scripts.__file__],
         input=pickle.dumps((scenario.placed, scenario.sharded)),
         env=os.environ | {"PYTHONPATH": os.pathsep.join(str(checkout / root) for root in roots)},
     )
