@@ -88,7 +88,7 @@ def _refusal(command: Declaration) -> str:
 def check_namespace(command: Declaration, db: object, target: object) -> None:
     """Reject access to internal databases and system collections.
 
-    A router checks only the first field, and a member also the request's other targets.
+    A router checks the first field and `nsInfo`, and a member all of the request's targets.
     """
     if db == "config":
         raise not_supported("Cannot run command against the config database in a transaction.")

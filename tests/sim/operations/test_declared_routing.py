@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from bson import Binary, Int64
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.documents.values import Symbol
@@ -95,3 +96,16 @@ async def test_each_operation_of_a_bulk_write_has_its_own_cluster_time(cluster, 
     assert len((await cluster.data(distinct="c", key="t"))["values"]) == 6
     await cluster.data(update="c", updates=[{"q": {"_id": n}, "u": stamp} for n in range(6)])
     assert len((await cluster.data(distinct="c", key="t"))["values"]) == 1
+
+
+@scripted
+async def test_a_router_checks_every_namespace_of_a_bulk_write(cluster):
+    async def code(other, at, **fields):
+        ops, info = [{"insert": at, "document": {}}], [{"ns": NS}, {"ns": other}]
+        reply = await cluster.reply("admin", None, bulkWrite=1, ops=ops, nsInfo=info, **fields)
+        return reply.get("code")
+
+    assert await code("local.c", 1) == 20
+    start = {"lsid": {"id": Binary(bytes(16), 4)}, "autocommit": False, "startTransaction": True}
+    for number, unused in enumerate(("config.c", "local.c")):
+        assert await code(unused, 0, txnNumber=Int64(number), **start) == 263

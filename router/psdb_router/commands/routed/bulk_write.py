@@ -25,6 +25,7 @@ from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.dispatch.first_batch import listing
 from psdb_server.dispatch.replies import document_elements, error_document
 from psdb_server.sessions.cursors import batch_size_of
+from psdb_server.sessions.transactions import check_namespace
 from psdb_wire.frames import BODY_AT, Message
 
 
@@ -42,6 +43,10 @@ async def bulk_write(request: Request[Router]) -> Any:
         ns = row.get("ns") if type(row) is dict else None
         if type(ns) is str:
             namespace = split_namespace(ns)
+            if request.generic.autocommit is not None:
+                check_namespace(request.command, *namespace)
+            if namespace[0] == "local":  # a shard reports other invalid names
+                router.check_database("local")
             namespaces.append(namespace)
             placements.append(await router.routing.find(*namespace, create=True))
     targets = [
