@@ -269,7 +269,7 @@ def _compare(node: tree.Compare, scope: Scope) -> FieldBounds:
     if kind is MinKey or kind is MaxKey:
         return _compare_with_extreme(op, kind)
     if value is None:
-        # `$gte` and `$lte` null also match undefined and missing fields.
+        # A superset: since 8.0, the filter rejects undefined.
         both = union((point(UNDEFINED), point(None)))
         return _bounds(both if op in ("$gte", "$lte") else NOTHING, exact=False)
     if kind is list:

@@ -23,7 +23,7 @@ from bson.min_key import MinKey
 from bson.objectid import ObjectId
 
 from psdb_base.documents import order
-from psdb_base.documents.values import MISSING, UNDEFINED, Symbol, raw_bytes
+from psdb_base.documents.values import MISSING, Symbol, raw_bytes
 from psdb_base.encoding import decimal_bits
 from psdb_base.scheduling.pausing import paced
 from psdb_query.filters.traverse import Test
@@ -144,11 +144,9 @@ def _collated(op: CompareOp, operand: str, collation: Any) -> Test:
 
 
 def _null(op: CompareOp) -> Test:
-    if op == "$eq":
-        # Since MongoDB 8.0, equality with null does not match undefined.
+    if op == "$eq" or op in _OR_EQUAL:
+        # Since MongoDB 8.0, null does not match undefined.
         return lambda value: value is None or value is MISSING
-    if op in _OR_EQUAL:
-        return lambda value: value is None or value is MISSING or value is UNDEFINED
     return never
 
 

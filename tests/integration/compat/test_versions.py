@@ -228,6 +228,10 @@ def test_null_joins_undefined_before_8_0(versioned):
             for more in ({}, {"pipeline": [{"$project": {"_id": 1}}]}):
                 joined = next(db.c.aggregate([{"$lookup": join | more}]))["j"]
                 assert sorted(row["_id"] for row in joined) == ([1, 2] if position else former)
+            for bound in ({"$gte": None}, {"$lte": None}):
+                found = foreign.distinct("_id", {"v": bound})
+                assert found == ([1, 2] if position else former)
+                assert foreign.count_documents({"v": {"$not": bound}}) == count - len(found)
             foreign.create_index("v")
 
 

@@ -121,7 +121,7 @@ CASES: list[FilterCase] = [
     ("Query for Null", NULLS, {"a": {"$eq": None}}, [0, 1, 15, 17]),
     ("Query for Null", NULLS, {"a": {"$in": [None]}}, [0, 1, 15, 17]),
     ("Query for Null", NULLS, {"a": {"$in": [None, 4]}}, [0, 1, 3, 15, 16, 17]),
-    ("Query for Null", NULLS, {"a": {"$gte": None}}, [0, 1, 2, 15, 17, 18]),
+    ("Query for Null", NULLS, {"a": {"$gte": None}}, [0, 1, 15, 17]),
     (
         "Query for Null",
         NULLS,
@@ -129,7 +129,7 @@ CASES: list[FilterCase] = [
         [2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 16, 18],
     ),
     ("Query for Null", NULLS, {"a": {"$exists": False}}, [0]),
-    ("Query for Null", NULLS, {"a": {"$not": {"$gte": None}}}, [3, 4, *range(5, 15), 16]),
+    ("Query for Null", NULLS, {"a": {"$not": {"$gte": None}}}, [*range(2, 15), 16, 18]),
     ("Query for Null", NULLS, {"a": {"$elemMatch": {"$eq": None}}}, [15, 17]),
     ("Query for Null", NULLS, {"a": {"$elemMatch": {"$ne": None}}}, [*range(9, 15), 16, 17, 18]),
     ("Query for Null", NULLS, {"a.b": None}, [0, 1, 2, 3, 4, 5, 10, 12, 14]),
@@ -138,7 +138,7 @@ CASES: list[FilterCase] = [
     ("Query for Null", NULLS, {"a.b": {"$exists": True}}, [5, 6, 7, 10, 11, 12, 13, 14]),
     ("Query for Null", NULLS, {"a.b": {"$in": [None, 1]}}, [0, 1, 2, 3, 4, 5, 10, 11, 12, 14]),
     ("Query for Null", NULLS, {"a.b": {"$nin": [None, 1]}}, [6, 7, 8, 9, 13, 15, 16, 17, 18]),
-    ("Query for Null", NULLS, {"a.b": {"$gte": None}}, [0, 1, 2, 3, 4, 5, 6, 10, 12, 13, 14]),
+    ("Query for Null", NULLS, {"a.b": {"$gte": None}}, [0, 1, 2, 3, 4, 5, 10, 12, 14]),
     ("Query for Null", NULLS, {"a": {"$elemMatch": {"b": None}}}, [9, 10, 12, 14]),
     (
         "Query for Null",

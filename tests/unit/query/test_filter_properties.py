@@ -111,7 +111,7 @@ def compares(value: Any, op: str, operand: Any) -> bool:
     if operand is None and value is MISSING:
         return op in ("$eq", "$gte", "$lte")
     if operand is None and value is UNDEFINED:
-        return op in ("$gte", "$lte")
+        return False
     if isinstance(operand, (MinKey, MaxKey)) and type(value) is not type(operand):
         return op in (("$gt", "$gte") if isinstance(operand, MinKey) else ("$lt", "$lte"))
     if value is MISSING or order.type_rank(value) != order.type_rank(operand):
