@@ -162,8 +162,10 @@ def _split(pipeline: Pipeline, shard_key: tuple[str, ...], *excluded: str) -> Sp
             order = {".".join(stage.distance_parts): 1}
             sorter = compile_sort(order, context)
             rest = stages[at + 1 :]
-            if "geoNearDistance" in pipeline.dependencies.metadata:
-                rest.insert(0, RestoreDistanceStage(stage.distance_parts))
+            # The metadata is not scaled, and a multiplier of zero would erase the order.
+            if "geoNearDistance" in pipeline.dependencies.metadata or not stage.multiplier:
+                stages[at], scaling = stage.without_multiplier()
+                rest = [RestoreDistanceStage(stage.distance_parts), *scaling, *rest]
             return _make_split(pipeline, stages[: at + 1], rest, sorter)
     return _make_split(pipeline, stages, [], None)
 

@@ -150,13 +150,22 @@ class GeoNearStage(Stage):
     def _documents(self, records: list[Record]) -> MetaBatch:
         result = MetaBatch()
         for _, record in records:
-            distance = record["distance"] * self.multiplier
-            doc = set_at(record["doc"], self.distance_parts, distance)
+            distance = record["distance"]
+            doc = set_at(record["doc"], self.distance_parts, distance * self.multiplier)
             if self.location_parts is not None:
                 doc = set_at(doc, self.location_parts, record["location"])
             result.append(doc)
             result.meta.append({"geoNearDistance": distance, "geoNearPoint": record["location"]})
         return result
+
+    def without_multiplier(self) -> tuple[Stage, list[Stage]]:
+        """Return this stage with unscaled distances, and the stages that scale them afterward."""
+        if self.multiplier == 1:
+            return self, []
+        field = self.spec["distanceField"]
+        scaling = {field: {"$multiply": [f"${field}", self.multiplier]}}
+        unscaled = GeoNearStage({**self.spec, "distanceMultiplier": 1}, self.near, self.context)
+        return unscaled, PROJECTIONS["$addFields"](scaling, self.context)
 
     def modified(self) -> ModifiedPaths:
         return modified_by_setting(self.spec["distanceField"], self.spec.get("includeLocs"))

@@ -68,7 +68,7 @@ def test_geo_near_stage(places: Any) -> None:
             [{"$geoNear": scaled}, {"$project": {"m": {"$meta": "geoNearDistance"}, "d": 1}}]
         )
     )
-    assert [d["m"] for d in meta] == kilometres
+    assert [d["m"] * 0.001 for d in meta] == kilometres
     plan = places.database.command(
         "explain", {"aggregate": "places", "pipeline": [{"$geoNear": scaled}], "cursor": {}}
     )

@@ -47,6 +47,16 @@ def test_the_nearest_of_all_shards_come_first(places: Any) -> None:
     assert [row["at"] for row in rows] == [d["loc"] for d in found[:10]]
 
 
+@pytest.mark.parametrize("multiplier", [0, 6371])
+def test_a_multiplier_changes_neither_metadata_nor_order(places: Any, multiplier: int) -> None:
+    stage = {"near": [0, 0], "distanceField": "d", "spherical": True}
+    plain = list(places.aggregate([{"$geoNear": stage}]))
+    scaled = {"$geoNear": {**stage, "distanceMultiplier": multiplier}}
+    assert [d["_id"] for d in places.aggregate([scaled])] == [d["_id"] for d in plain]
+    found = places.aggregate([scaled, {"$set": {"m": {"$meta": "geoNearDistance"}}}])
+    assert [(d["m"], d["d"]) for d in found] == [(d["d"], d["d"] * multiplier) for d in plain]
+
+
 def test_scores_come_from_the_shards(places: Any) -> None:
     texts = [d["t"] for d in places.find()]
     expected = sorted([{"red fox": 0.75, "red red": 1.5}[t] for t in texts if t != "hen"])[::-1]
