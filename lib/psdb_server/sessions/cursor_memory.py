@@ -47,14 +47,12 @@ class Cursor(Protocol):
 
 
 class CursorMemory:
-    """The charges of one server's cursors, of which `cursors` are the open ones."""
+    """The charges of one server's cursors."""
 
-    def __init__(
-        self, disk: Disk, parameters: Mapping[str, Any], cursors: Mapping[int, Cursor]
-    ) -> None:
+    def __init__(self, disk: Disk, parameters: Mapping[str, Any]) -> None:
         self._files = ResultFiles(disk)
         self._parameters = parameters
-        self._cursors = cursors
+        self._unestimated: set[Cursor] = set()
         self.used_bytes = 0
 
     @property
@@ -63,9 +61,10 @@ class CursorMemory:
 
     async def settle(self, cursor: Cursor, op: Operation) -> None:
         """Charge a cursor that a request leaves open, and spill it if it exceeds the budget."""
-        if op.elapsed_seconds() < _BRIEF_SECONDS and len(self._cursors) < _FEW_CURSORS:
-            return
         if cursor.returned < cursor.next_estimate or cursor.is_endless:
+            return
+        if op.elapsed_seconds() < _BRIEF_SECONDS and len(self._unestimated) < _FEW_CURSORS:
+            self._unestimated.add(cursor)
             return
         cursor.next_estimate = 2 * cursor.returned + 1
         self.charge(cursor)
@@ -87,6 +86,7 @@ class CursorMemory:
             self.used_bytes += size
 
     def discharge(self, cursor: Cursor) -> None:
+        self._unestimated.discard(cursor)
         self.used_bytes -= cursor.charged_bytes
         cursor.charged_bytes = 0
 

@@ -330,7 +330,7 @@ class Cursors:
         self._clock = world.clock
         self._random = world.random
         self.open: dict[int, Cursor] = {}
-        self.memory = CursorMemory(world.disk, parameters, self.open)
+        self.memory = CursorMemory(world.disk, parameters)
         self.total_opened = 0
         self.timed_out = 0
 

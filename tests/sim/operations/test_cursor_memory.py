@@ -130,3 +130,18 @@ async def test_a_find_reads_little_more_than_its_batch(cluster):
     await cluster.data(find="c", batchSize=4000)
     (cursor,) = cluster.primary(A).member.cursors.open.values()
     assert sum(map(len, cursor.pending)) < 8 << 20
+
+
+@scripted
+async def test_streams_do_not_make_brief_requests_pay_for_estimates(cluster, monkeypatch):
+    monkeypatch.setattr(cursor_memory, "_BRIEF_SECONDS", 60)
+    monkeypatch.setattr(cursor_memory, "_FEW_CURSORS", 2)
+    registries = await fill(cluster)
+    for _ in range(3):
+        await start(cluster, [{"$changeStream": {}}])
+        more = await start(cluster, GROUP)
+        assert holds_nothing(registries)
+        await rest(cluster, more)
+    for _ in range(3):
+        await start(cluster, GROUP)
+    assert spilled(registries) == 1
