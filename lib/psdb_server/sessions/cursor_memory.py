@@ -70,7 +70,9 @@ class CursorMemory:
         self.charge(cursor)
         # A transaction's cursor must see its later writes, and ends with it.
         may_spill = cursor.charged_bytes and cursor.spilled is None and cursor.txn_number is None
-        if may_spill and self.used_bytes > self._budget_bytes and self._files.has_room():
+        # One fetch cannot be suspended, and may use up a time limit that the request has met.
+        budgets = 1 if op.deadline is None else _CLOSING_BUDGETS
+        if may_spill and self.used_bytes > budgets * self._budget_bytes and self._files.has_room():
             seconds = _SPILL_SECONDS + 2 * op.elapsed_seconds()
             if (left := op.remaining_seconds()) is not None:
                 seconds = min(seconds, left / 4)

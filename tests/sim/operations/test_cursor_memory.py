@@ -145,3 +145,16 @@ async def test_streams_do_not_make_brief_requests_pay_for_estimates(cluster, mon
     for _ in range(3):
         await start(cluster, GROUP)
     assert spilled(registries) == 1
+
+
+@scripted
+async def test_a_query_with_a_time_limit_spills_last(cluster):
+    member, *_ = await fill(cluster)
+    command = {"aggregate": "c", "pipeline": GROUP, "cursor": {}, "maxTimeMS": 60_000}
+    await cluster.data(**command)
+    assert member.memory.used_bytes > BUDGET
+    assert not spilled([member])
+    for _ in range(8):
+        await cluster.data(**command)
+    assert spilled([member])
+    assert member.memory.used_bytes <= 8 * BUDGET
