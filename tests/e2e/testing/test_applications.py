@@ -260,7 +260,7 @@ def test_a_seeded_collection_can_have_dots(tmp_path, standalone):
 
 
 def test_seeds_declare_types_and_exclude_backups(tmp_path, standalone):
-    table = "_id,lit.boolean(),zip.string(),avg.weight(kg)\n1,false,501,2\n"
+    table = "_id,lit.boolean(),zip.String(),avg.weight(kg)\n1,false,501,2\n"
     for name in ("lamps.csv", "lamps.csv~", "#lamps.csv#", "lamps.csv.orig", "lamps.BAK"):
         (tmp_path / name).write_text(table)
     seed(database := standalone.client().seeded, tmp_path)

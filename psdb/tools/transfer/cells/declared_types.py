@@ -125,7 +125,8 @@ _PARSERS: Final[dict[str, Callable[[str], Any] | None]] = {
 def has_type(heading: str) -> bool:
     """Return whether a heading ends with a known type, unlike `avg.weight(kg)`."""
     match = _TYPED_HEADING.fullmatch(heading)
-    return match is not None and (match[2] in _PARSERS or match[2].partition("(")[0] in _LAYOUTS)
+    text = match[2].lower() if match else ""
+    return text in map(str.lower, _PARSERS) or text.partition("(")[0] in _LAYOUTS
 
 
 def split_heading(heading: str) -> tuple[str, str]:
@@ -143,7 +144,7 @@ def declared_type(text: str) -> DeclaredType:
     """Parse a type such as `date(2006-01-02)`. Empty parentheses are optional."""
     match = _TYPE.fullmatch(text)
     name, argument = match.groups("") if match else ("", "")
-    name = {"objectid": "objectId", "uuid": "uuid", "json": "json"}.get(name.lower(), name)
+    name = name.lower().replace("objectid", "objectId")
     if name in _LAYOUTS and argument:
         layout = argument.upper() if name == "date_oracle" else argument
         return DeclaredType("date", _date_parser(layout, _LAYOUTS[name]))
