@@ -93,6 +93,13 @@ def check_array_length(elements: int, operator: str) -> None:
         )
 
 
+def _is_summary(spec: Document) -> bool:
+    """Return whether an operator has a small result. An `onNull` argument is returned as it is."""
+    return _SUMMARIZING.issuperset(spec) and not any(
+        type(argument) is dict and "onNull" in argument for argument in spec.values()
+    )
+
+
 def repeats(spec: Any) -> bool:
     """Return whether an expression may hold the same path or variable more than once."""
     references = list(_references(spec, skips_summaries=True))
@@ -107,7 +114,7 @@ def copies(spec: Document) -> int:
         pace(1)
         if type(part) is dict and not next(iter(part), "").startswith("$"):
             pending += part.values()
-        elif not (type(part) is dict and _SUMMARIZING.issuperset(part)):
+        elif not (type(part) is dict and _is_summary(part)):
             counts.update(set(_references(part)))
     return max(counts.values(), default=0)
 
@@ -152,7 +159,7 @@ def _references(spec: Any, *, skips_summaries: bool = False) -> Iterator[str]:
         pace(1)
         part = pending.pop()
         if type(part) is dict and "$literal" not in part:
-            if not (skips_summaries and _SUMMARIZING.issuperset(part)):
+            if not (skips_summaries and _is_summary(part)):
                 pending += part.values()
         elif type(part) is list:
             pending += part

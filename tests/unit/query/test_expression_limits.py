@@ -59,6 +59,25 @@ def chain(steps: int) -> Any:
     return spec
 
 
+@pytest.mark.parametrize(
+    "same",
+    [
+        {"$dateToString": {"date": "$absent", "onNull": "$$v"}},
+        {"$dateFromString": {"dateString": "$absent", "onNull": "$$v"}},
+        {"$convert": {"input": "$absent", "to": "int", "onNull": "$$v"}},
+        {"$max": ["$absent", "$$v"]},
+    ],
+)
+@pytest.mark.slow
+def test_an_operator_that_returns_its_argument_cannot_hide_growth(same: Any) -> None:
+    spec: Any = {"$size": "$$v"}
+    for value in [[same, same]] * 20 + ["$s"]:
+        spec = {"$let": {"vars": {"v": value}, "in": spec}}
+    with pytest.raises(MongoError) as error:
+        compile_expression(spec, CompileContext()).evaluate({"s": "x" * 100_000}, {})
+    assert error.value.code == 13548
+
+
 LIMITED: list[tuple[Any, int]] = [
     (chain(40), 146),
     ({"$eq": [chain(40), chain(40)]}, 146),
