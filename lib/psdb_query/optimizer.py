@@ -43,7 +43,7 @@ from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.streaming.match import MatchStage, make_match
-from psdb_query.stages.streaming.projection import ProjectionStage
+from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
 from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 from psdb_query.stages.streaming.unwind import UnwindStage
 from psdb_query.stages.table import STAGES
@@ -156,6 +156,8 @@ def _split_expression(
 def _allows_pushdown(stage: Stage) -> bool:
     if isinstance(stage, SortStage):
         return stage.limit is None and not stage.sorter.needs_meta
+    if isinstance(stage, ReplaceRootStage):  # a filter must not hide its errors
+        return bool(stage.modified().renames)
     return STAGES[stage.name].passes_filters
 
 

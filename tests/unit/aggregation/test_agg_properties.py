@@ -130,6 +130,7 @@ WINDOW = st.tuples(
 )
 ANY_STAGE = st.one_of(
     PER_DOCUMENT, PER_DOCUMENT, SORT, SLICE, group(st.one_of(UNORDERED, ORDERED)), JOIN, WINDOW,
+    st.dictionaries(FIELD, REF).map(lambda fields: {"$replaceWith": {"_id": "$_id", **fields}}),
     st.just({"$sortByCount": "$c"}), st.just({"$count": "n"}),
     st.just({"$facet": {"a": [{"$limit": 2}], "b": [{"$group": {"_id": "$c"}}]}}),
 )  # fmt: skip

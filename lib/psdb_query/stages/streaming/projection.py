@@ -9,10 +9,10 @@ from typing import Any, Final
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
-from psdb_query.accumulators.core import Values, values_of
+from psdb_query.accumulators.core import Values, cannot_fail, values_of
 from psdb_query.context import SCRIPT, Env
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.expressions.core import OBJECT_LITERAL, Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
 from psdb_query.projections import tree
 from psdb_query.projections.placeholders import in_order, with_placeholders
@@ -209,7 +209,13 @@ class ReplaceRootStage(Transform):
         return result
 
     def modified(self) -> ModifiedPaths:
-        return REPLACED
+        """Describe an object literal that cannot fail like the projection that it resembles."""
+        expr = self.expression
+        if expr.operator != OBJECT_LITERAL or not cannot_fail(expr):
+            return REPLACED
+        fields = zip(expr.argument, paced(expr.operands), strict=True)
+        renames = {name: each.path for name, each in fields if each.path and "." not in each.path}
+        return ModifiedPaths(everything=True, paths=frozenset(expr.argument), renames=renames)
 
     @property
     def one_to_one(self) -> bool:
