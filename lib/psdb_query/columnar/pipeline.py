@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_query.columnar.bson_writer import encode_documents
-from psdb_query.columnar.column import Column
+from psdb_query.columnar.column import Column, batch_of
 from psdb_query.columnar.fallback import attempt
 from psdb_query.columnar.stages.model import (
     Batches,
@@ -29,6 +29,7 @@ from psdb_query.stages.table import STAGES
 
 _ENCODED_ROWS_MIN: Final = 32
 _ENCODED_ROWS_MAX: Final = 2048
+_SHARED_ROWS: Final = 4096
 
 
 class ColumnPipeline:
@@ -128,6 +129,17 @@ def projected(projection: Projection, batch: Column, env: Env) -> list[bytes] | 
     """Apply the projection of a `find` and return BSON, or None if it cannot be vectorized."""
     project = Project(ProjectionStage("$project", projection.spec, projection), ())
     return encode_documents(project.transform(batch, env)) if project.is_supported else None
+
+
+class SharedInput:
+    """Documents that several executions read. Each of their columns is extracted once."""
+
+    def __init__(self, documents: Batch) -> None:
+        starts = range(0, len(documents), _SHARED_ROWS)
+        self._batches = [batch_of(documents[at : at + _SHARED_ROWS]) for at in starts]
+
+    def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:
+        return ColumnPipeline(pipeline).run(stream_of(self._batches.copy()), run)
 
 
 def _vectorized(stage: Stage, later: Sequence[Stage]) -> ColumnStage[Any] | None:

@@ -14,6 +14,9 @@ If the first correlated stage is a `$match` whose `$expr` equates a foreign path
 the cached documents are hashed on that path. If the optimizer has moved such a `$match` to the
 front, an index on the path is used instead. With many matches for each local document, or with an
 index for a range, the sub-pipeline runs as a planned query; see `subqueries`.
+
+A scan for a sub-pipeline keeps only the fields that it reads. Many cached documents that cannot be
+hashed are filtered as columns.
 """
 
 from __future__ import annotations
@@ -30,8 +33,10 @@ from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.former_behavior import Former
+from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
+from psdb_query import columnar
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
@@ -59,6 +64,8 @@ _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
 _FEW_DOCUMENTS: Final = 3
 """For this many local documents, even routed subqueries cost less than reading a collection."""
+_COLUMN_DOCUMENTS_MIN: Final = 1000
+"""This many cached documents repay the fixed costs of vectorized execution."""
 _SUBQUERY_WORK: Final = 32
 """Planning a subquery counts as this many documents toward a yield."""
 
@@ -118,6 +125,18 @@ class Join:
     def _full_scan(self) -> Pipeline:
         context = self._stage.context
         return Pipeline((), (), None, replace(context, place="$lookup", depth=context.depth + 1))
+
+    def _projection(self, reader: Pipeline) -> list[Document]:
+        """Return the stage, if any, that keeps only the join path and the input of a pipeline."""
+        if reader.paths is None:
+            return []
+        needed = reader.paths | {self._path} if self._path else reader.paths
+        roots = paced_sorted(list({path.partition(".")[0] for path in paced(needed)}))
+        if not roots or any(root[:1] in ("", "$") for root in roots):
+            return []  # a projection cannot name them
+        if not self._context.uses("pruneFields"):
+            return []
+        return [{"$project": {"_id": 0} | dict.fromkeys(roots, 1)}]
 
     def _new_table(self) -> HashTable:
         return HashTable(self._path, self._collation, self._undefined_is_null)
@@ -300,7 +319,9 @@ class EqualityJoin(Join):
         return _deduplicate(found)
 
     async def _scan(self, keys: set[Any] | None, bytes_max: float) -> HashTable | None:
-        source = self._read(self._full_scan, self._run.env)
+        projection = self._projection(self._pipeline)
+        scan = compile_slice(self._stage, projection) if projection else self._full_scan
+        source = self._read(scan, self._run.env)
         return await self._new_table().load(source, self._run, keys, bytes_max)
 
 
@@ -413,11 +434,12 @@ class CorrelatedJoin(Join):
     async def _read_uncorrelated(self, env: Env) -> _CachedInput | None:
         """Read the output of the stages before `at`. Return None if it exceeds the limit."""
         stage, spec = self._stage, list(self._pipeline.spec)
-        source = self._read(compile_slice(stage, spec[: self._at]), env)
+        rest = compile_slice(stage, spec[self._at :])
+        projection = self._projection(rest) if stage.collection else []
+        source = self._read(compile_slice(stage, spec[: self._at] + projection), env)
         documents = await collect(source, self._run.memory_bytes)
         if documents is None:
             return None
-        rest = compile_slice(stage, spec[self._at :])
         conditions = _correlated(rest, stage)
         keys = [k for op in ("$eq", "$in") for k in _equalities(conditions, op, self._collation)]
         key = keys[0] if keys and self._context.uses("hashJoin") else None
@@ -481,7 +503,19 @@ class _CachedInput:
         if self._key is not None and (keys := self._key.keys(env)) is not None:
             found = [at for key in paced(keys) for at in self._positions.get(key, ())]
             documents = [documents[at] for at in paced(paced_sorted(found))]
+        elif self._columns is not None:
+            return await collect(self._columns.run(self._pipeline, replace(run, env=env))) or []
         return await run_over(self._pipeline, documents, run, env)
+
+    @cached_property
+    def _columns(self) -> columnar.pipeline.SharedInput | None:
+        pipeline, context = self._pipeline, self._pipeline.context.expressions
+        if len(self._documents) < _COLUMN_DOCUMENTS_MIN or pipeline.match is None:
+            return None
+        if pipeline.dependencies.metadata or not (context.vectorized and has_numpy()):
+            return None
+        context.note_use("vectorized")
+        return columnar.pipeline.SharedInput(self._documents)
 
 
 class EqualityKey:
