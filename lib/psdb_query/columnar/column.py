@@ -52,6 +52,7 @@ NUMBERS: Final = INTEGERS | {DOUBLE}
 IN_DICTIONARY: Final = frozenset((STRING, OBJECT_ID, OTHER))
 IN_HEAP: Final = frozenset((OBJECT, ARRAY))
 
+UNDEFINED_ENTRY: Final = "06"
 DECIMAL_PREFIX: Final = "13"
 """The start of a decimal's dictionary entry."""
 

@@ -7,12 +7,14 @@ called once for each distinct value, which also covers regular expressions and c
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from decimal import Decimal
 from functools import partial
 from itertools import repeat, takewhile
 from operator import contains
 from typing import Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
+from bson.decimal128 import Decimal128
 from bson.objectid import ObjectId
 from msgspec import Struct
 
@@ -27,12 +29,14 @@ from psdb_query.columnar.column import (
     NUMBERS,
     OBJECT,
     OBJECT_ID,
+    OTHER,
     STRING,
     Column,
     used_strings,
 )
+from psdb_query.columnar.decimals import Scaled
 from psdb_query.columnar.expressions.core import Scope, evaluate, is_vectorizable, truth
-from psdb_query.columnar.fallback import count_kernel
+from psdb_query.columnar.fallback import attempt, count_kernel
 from psdb_query.columnar.nested import distinct_values
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Ints, Mask, owners_of
@@ -298,10 +302,14 @@ def _compare(node: tree.Compare) -> Kernel | None:
         return _on_dictionary(
             _TEXTUAL[type(operand)], lambda all_: map(relation, all_, repeat(text))
         )
+    if type(operand) is Decimal128:
+        return partial(attempt, _compare_decimals, relation, operand.to_decimal())
     if type(operand) not in PLAIN_NUMBERS or operand != operand:
         return None
 
     def compare_numbers(values: Column) -> Any:
+        if values.kinds == {OTHER}:
+            return attempt(_compare_decimals, relation, Decimal(operand), values)
         if values.kinds <= INTEGERS and type(operand) is not float:
             return relation(values.data, int(operand))
         if values.kinds <= NUMBERS and float(operand) == operand:
@@ -310,6 +318,10 @@ def _compare(node: tree.Compare) -> Kernel | None:
         return None
 
     return compare_numbers
+
+
+def _compare_decimals(relation: Callable[[Any, Any], Any], number: Decimal, values: Column) -> Any:
+    return relation(Scaled.of(values).compare(number), 0)
 
 
 def _compare_collated(node: tree.Compare, collation: Collation) -> Kernel:

@@ -23,7 +23,8 @@ from psdb_query.columnar.column import (
     Column,
     used_strings,
 )
-from psdb_query.columnar.fallback import require
+from psdb_query.columnar.decimals import without_decimals
+from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import distinct_rows, distinct_values
 from psdb_query.columnar.segments import Floats, Ints, first_rows
 from psdb_query.context import Collation
@@ -46,6 +47,8 @@ def sort_keys(column: Column, *, may_widen: bool = False) -> list[Ints]:
     A missing value sorts before null. Keys of different calls are not comparable. Objects and
     arrays are unsupported. With `may_widen`, a large dictionary yields more keys instead of ranks.
     """
+    if OTHER in column.kinds:
+        column = attempt(without_decimals, column) or column
     kinds, keys = column.kinds, column.data
     require(kinds.isdisjoint(IN_HEAP))
     if OTHER in kinds or (DOUBLE in kinds and not column.integers_within(EXACT_BITS)):
@@ -141,11 +144,11 @@ def extremes(column: Column, groups: Ints, size: int, *, greatest: bool) -> Colu
 
     The first of equal values wins.
     """
-    require(OTHER not in column.kinds)  # it includes undefined
     rows = np.flatnonzero(~column.has(NULLISH))
     present = np.ones(len(rows), bool)
     column, groups = column.take(rows), groups[rows]
-    for keys in sort_keys(column):
+    # The other rare types include undefined, which is nullish.
+    for keys in sort_keys(without_decimals(column) if OTHER in column.kinds else column):
         keys = np.where(present, ~keys if greatest else keys, INT64_MAX)
         least = np.full(size, INT64_MAX)
         np.minimum.at(least, groups, keys)

@@ -7,6 +7,7 @@ from decimal import Decimal
 import pytest
 from bson import Decimal128, Int64, decode
 
+from psdb_base.documents.values import UNDEFINED
 from psdb_base.encoding.bson_codec import encode
 from psdb_query import numeric
 from psdb_query.accumulators.sums import Total
@@ -67,6 +68,44 @@ def test_arithmetic_has_the_digits_and_signs_of_row_execution(operator):
     stages = [{"$project": {f"v{at}": {operator: each} for at, each in enumerate(operands)}}]
     vectorized, expected = group_both_ways(documents, stages)
     assert vectorized == expected
+
+
+def computed(expression):
+    return [{"$project": {"v": expression}}]
+
+
+DIVISOR = {"$cond": ["$b", "$b", 7]}
+ON_AMOUNTS = [
+    *(computed({op: ["$a", "$b"]}) for op in ("$cmp", "$max", "$min", "$sum")),
+    *(computed({op: [0.1, "$b"]}) for op in ("$multiply", "$subtract")),
+    computed({"$multiply": ["$a", "$b", 1.5, "$b", "$a"]}),
+    computed({"$sum": ["$b", "$k", "text"]}),
+    computed({"$divide": ["$a", DIVISOR]}),
+    computed({"$round": [{"$divide": ["$b", 8]}, 2]}),
+    computed({"$toDouble": "$b"}),
+    computed({"$ifNull": ["$b", 1]}),
+    [{"$unwind": "$b"}],
+    [{"$sort": {"b": -1, "_id": 1}}],
+    [{"$group": {"_id": "$k", "low": {"$min": "$b"}, "high": {"$max": "$b"}}}],
+    *(
+        [{"$match": {"b": {op: bound}}}]
+        for op in ("$eq", "$gt", "$lt")
+        for bound in (0, 0.05, -0.5, 1e300, Decimal128("-0.00501"), Decimal128("NaN"))
+    ),
+]
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("stages", ON_AMOUNTS)
+def test_other_operations_agree_with_row_execution(stages):
+    rng = random.Random(4)
+    documents = [{"_id": n, "k": n // 7, "a": amount(rng), "b": amount(rng)} for n in range(500)]
+    others = [0, -5, Int64(2**62), 2.5, None, UNDEFINED, *map(Decimal128, [*UNUSUAL, "1E+200"])]
+    for at, value in enumerate(others):
+        documents[20 * at]["b"] = value
+    for part in (documents, documents[300:]):
+        vectorized, expected = group_both_ways(part, stages)
+        assert vectorized == expected
 
 
 def test_sums_of_long_decimals_are_exact():

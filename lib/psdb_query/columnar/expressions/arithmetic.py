@@ -1,13 +1,14 @@
 """Kernels for arithmetic on numbers and dates; see `psdb_query.numeric`.
 
-Long decimals, results near the limits of a long, and errors are left to row code.
+Special decimals, results near the limits of a long, and errors are left to row code.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from decimal import Decimal
 from functools import partial, reduce
-from operator import add, mul
+from operator import add, mul, sub
 from typing import Any, Final
 
 from psdb_base.former_behavior import Former
@@ -25,12 +26,13 @@ from psdb_query.columnar.column import (
     Column,
     widened,
 )
-from psdb_query.columnar.decimals import Scaled
+from psdb_query.columnar.decimals import Scaled, elementwise
 from psdb_query.columnar.expressions.core import Kernel, Scope, strict
-from psdb_query.columnar.fallback import require
+from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.ordering import EXACT_BITS
 from psdb_query.columnar.segments import Array, Floats, Ints
 from psdb_query.expressions.core import Expr
+from psdb_query.numeric import CONTEXT
 
 _SAFE_BITS: Final = 61
 """The sum or difference of two integers of this size fits in a long."""
@@ -92,11 +94,15 @@ def _are_decimal(*operands: Column) -> bool:
     return any(operand.kinds == {OTHER} for operand in operands[:2])
 
 
+def _exactly(operation: Callable[[Scaled, Scaled], Scaled], *operands: Column) -> Column:
+    return reduce(operation, map(Scaled.of, operands)).column()
+
+
 def _add(*operands: Column) -> Column:
     require(operands)
     zero = Column.uniform(INT, np.zeros(len(operands[0]), np.int64))
     if _are_decimal(*operands):
-        return reduce(add, map(Scaled.of, operands), Scaled.of(zero)).column()
+        return _exactly(add, zero, *operands)
     if len(operands) > 1 and operands[0].kinds <= INTEGERS and operands[1].kinds <= INTEGERS:
         zero, operands = operands[0], operands[1:]  # adding to zero changes only -0.0
     if sum(DATE in operand.kinds for operand in operands) == 1:
@@ -107,7 +113,8 @@ def _add(*operands: Column) -> Column:
 
 def _subtract(left: Column, right: Column) -> Column:
     if _are_decimal(left, right):
-        return (Scaled.of(left) + -Scaled.of(right)).column()
+        exact = attempt(_exactly, sub, left, right)
+        return exact or elementwise(CONTEXT.subtract, left, right)
     if left.kinds != {DATE}:
         return _combine(np.subtract, left, right)
     difference = _combine(np.subtract, _milliseconds(left), _milliseconds(right))
@@ -116,8 +123,9 @@ def _subtract(left: Column, right: Column) -> Column:
 
 def _multiply(*operands: Column) -> Column:
     if _are_decimal(*operands):
-        product: Scaled = reduce(mul, map(Scaled.of, operands))
-        return product.column()
+        exact = attempt(_exactly, mul, *operands)
+        require(exact or len(operands) > 1)
+        return exact or reduce(partial(elementwise, CONTEXT.multiply), operands)
     tags = _widest(*operands)
     integers, doubles = np.ones(len(tags), np.int64), np.ones(len(tags))
     for operand in operands:
@@ -127,6 +135,8 @@ def _multiply(*operands: Column) -> Column:
 
 
 def _divide(left: Column, right: Column) -> Column:
+    if _are_decimal(left, right):
+        return elementwise(CONTEXT.divide, left, right)
     require(left.kinds <= NUMBERS and right.kinds <= NUMBERS and right.doubles().all())
     return Column.uniform(DOUBLE, left.doubles() / right.doubles())
 
@@ -162,6 +172,9 @@ def _round(operand: Column, precision: Column | None = None) -> Column:
     digits = 0 if precision is None else int(precision.data[0])
     if precision is not None:
         require(precision.kinds == {INT} and 0 <= digits <= 15 and (precision.data == digits).all())
+    if _are_decimal(operand):
+        quantum = Decimal(f"1E-{digits}")
+        return elementwise(lambda number: CONTEXT.quantize(number, quantum), operand)
     tags, doubles = _widest(operand), operand.doubles()
     scaled = doubles * 10.0**digits
     rounded = np.rint(scaled) / 10.0**digits
@@ -178,6 +191,8 @@ def _square_root(operand: Column) -> Column:
 
 
 def _to_double(operand: Column) -> Column:
+    if OTHER in operand.kinds:
+        return Column.uniform(DOUBLE, Scaled.of(operand).doubles())
     require(operand.kinds <= NUMBERS and operand.integers_within(EXACT_BITS))
     return Column.uniform(DOUBLE, operand.doubles())
 

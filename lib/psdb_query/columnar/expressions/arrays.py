@@ -24,6 +24,7 @@ from psdb_query.columnar.column import (
     OTHER,
     Column,
 )
+from psdb_query.columnar.decimals import Scaled
 from psdb_query.columnar.expressions.core import (
     Kernel,
     Scope,
@@ -298,19 +299,25 @@ def _aggregated(*operands: Column) -> tuple[Column, Ints]:
     return Column.concat(operands).take(interleaved), np.repeat(np.arange(size), count)
 
 
-def _sums(*operands: Column) -> RangeSums:
-    values, rows = _aggregated(*operands)
-    offsets = offsets_of(np.bincount(rows, minlength=len(operands[0])))
+def _sums(values: Column, rows: Ints, size: int) -> RangeSums:
+    offsets = offsets_of(np.bincount(rows, minlength=size))
     return range_sums(values, offsets[:-1], offsets[1:], joined=True)
 
 
 def _sum(*operands: Column) -> Column:
-    sums = _sums(*operands)
-    return sums.totals(sums.doubles)
+    values, rows = _aggregated(*operands)
+    size, is_decimal = len(operands[0]), values.tags == OTHER
+    sums = _sums(values.blank(is_decimal, NULL), rows, size)
+    totals = sums.totals(sums.doubles)
+    if OTHER not in values.kinds:
+        return totals
+    is_number, owners = values.has(NUMBERS | {OTHER}), np.unique(rows[is_decimal])
+    decimals = Scaled.of(values.take(is_number)).sums(rows[is_number], size)
+    return totals.replaced(owners, decimals.column().take(owners))
 
 
 def _average(*operands: Column) -> Column:
-    sums = _sums(*operands)
+    sums = _sums(*_aggregated(*operands), len(operands[0]))
     return Column.uniform(DOUBLE, sums.doubles / sums.counts).blank(sums.counts == 0, NULL)
 
 

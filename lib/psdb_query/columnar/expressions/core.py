@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from psdb_base.numpy_import import np
+from psdb_base.scheduling.pausing import pace, paced
 from psdb_query.columnar.column import (
     ARRAY,
     BOOL,
@@ -26,7 +27,9 @@ from psdb_query.columnar.column import (
     NULLISH,
     OBJECT,
     OTHER,
+    UNDEFINED_ENTRY,
     Column,
+    used_strings,
 )
 from psdb_query.columnar.fallback import UnsupportedError, count_kernel, require
 from psdb_query.columnar.nested import arrays, distinct_inputs, objects, pruned
@@ -38,6 +41,7 @@ from psdb_query.expressions.table import COMPARING, VECTORIZED
 from psdb_query.sizes import repeats
 from psdb_query.stages.batch_sizes import memory_of
 
+_ROW_STEPS: Final = 10
 _VALUE_BYTES_MAX: Final = 32 * 1024 * 1024
 
 
@@ -92,7 +96,7 @@ def evaluate(expr: Expr, scope: Scope) -> Column:
     values = [operand.take(first).values() for operand in operands]
     # A result can be as large as its operands. Row code handles large ones a few at a time.
     require(sum(map(memory_of, values)) <= _VALUE_BYTES_MAX)
-    return Column.of(list(map(expr.function, *values))).take(groups)
+    return Column.of(list(map(expr.function, *map(paced, values)))).take(groups)
 
 
 def operands_of(expr: Expr, scope: Scope) -> list[Column]:
@@ -128,6 +132,7 @@ def by_rows(expr: Expr, scope: Scope) -> Column:
     results: list[Any] = []
     size = 0
     while some := list(islice(pending, 16)):
+        pace(_ROW_STEPS * len(some))
         results += some
         size += len(some) * memory_of(some[0])
         require(size <= _VALUE_BYTES_MAX)
@@ -156,8 +161,10 @@ def truth(column: Column) -> Mask:
 
 
 def nullish(column: Column) -> Mask:
-    """Return which rows are null or missing. `OTHER` is unsupported, as it includes undefined."""
-    require(OTHER not in column.kinds)
+    """Return which rows are null or missing. Undefined is unsupported."""
+    if OTHER in column.kinds:
+        entries, _ = used_strings(column.strings, column.data[column.tags == OTHER])
+        require(UNDEFINED_ENTRY not in entries)
     return column.has(NULLISH)
 
 
