@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from bson import MaxKey
+from bson import Decimal128, MaxKey
 
 from parity.reads import scripts
 from parity.simulated import simulated
+from psdb_query.columnar.decimals import Scaled
 from psdb_router.writes.sharded_writes import WriteBatch
 
 pytestmark = [pytest.mark.slow, pytest.mark.workload]
@@ -94,6 +95,23 @@ def test_filters_and_pages_pass_a_rename(cluster):
 
 
 @placements
+def test_filters_pass_a_new_root_of_renamed_fields(cluster):
+    root = {"$replaceWith": {"a": "$b", "b": "$a", "g": 9}}
+    found = cluster.aggregate(root, {"$match": {"a": 8, "g": 9, "_id": None}}, documents=2)
+    assert found == [{"a": 8, "b": 7, "g": 9}]
+
+
+@placements
+@pytest.mark.parametrize(("op", "counts"), [("$eq", [240] * 5), ("$lt", [240, 480, 720, 960])])
+def test_a_correlated_scan_reads_only_the_needed_fields_once(cluster, op, counts):
+    inner = [{"$match": {"$expr": {op: ["$g", "$$x"]}}}, {"$count": "n"}]
+    related = {"$lookup": {"from": "c", "let": {"x": "$a"}, "pipeline": inner, "as": "j"}}
+    few = {"$match": {"_id": {"$lt": 5}}}
+    found = cluster.aggregate(few, related, {"$unwind": "$j"}, documents=COUNT + 5, bytes=60_000)
+    assert [each["j"]["n"] for each in found] == counts
+
+
+@placements
 def test_a_joined_view_uses_indexes_and_keeps_its_order(cluster):
     stages = [{"$sort": {"b": -1}}, {"$project": {"key": "$a", "w": [1, 2]}}, {"$unwind": "$w"}]
     cluster.run(create="v", viewOn="c", pipeline=stages)
@@ -104,6 +122,20 @@ def test_a_joined_view_uses_indexes_and_keeps_its_order(cluster):
     (found,) = cluster.aggregate(ONE, {"$graphLookup": graph | {"as": "j"}}, documents=10)
     assert ids(found["j"]) == [7]
     assert cluster.aggregate(ONE, join("v", "b", "b"))[0]["j"] == []  # the view hides it
+
+
+@pytest.mark.parametrize("cluster", [False], indirect=True)
+def test_an_index_plan_compares_decoded_decimals_as_columns(cluster, monkeypatch):
+    cluster.run(insert="f", documents=[{"a": n, "p": Decimal128(f"{n}.5")} for n in range(3000)])
+    cluster.index("f", "a")
+    cluster.aggregate({"$redact": "$$KEEP"}, {"$count": "n"}, on="f")  # decodes every record
+    compared, compare = [], Scaled.compare
+    monkeypatch.setattr(
+        Scaled, "compare", lambda each, to: compared.extend(each.magnitudes) or compare(each, to)
+    )
+    match = {"$match": {"a": {"$gte": 10}, "p": {"$lt": 110}}}
+    assert cluster.aggregate(match, {"$count": "n"}, on="f") == [{"n": 100}]
+    assert len(compared) > 2000
 
 
 def test_shards_send_one_page_of_a_sorted_view(cluster):

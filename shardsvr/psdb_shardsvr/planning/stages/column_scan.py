@@ -5,6 +5,9 @@ from __future__ import annotations
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final
 
+from bson.decimal128 import Decimal128
+
+from psdb_base.documents import paths
 from psdb_base.documents.values import Document
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import paced, pausable
@@ -196,7 +199,7 @@ class _ColumnSelector(Selector):
     The first records are decoded and cached, which is best for a small query that is repeated.
     """
 
-    __slots__ = ("_columns", "_query", "_reader", "_source", "_undecoded")
+    __slots__ = ("_columns", "_costly", "_query", "_reader", "_source")
 
     def __init__(self, query: Query, filter_: Filter) -> None:
         super().__init__(query, filter_)
@@ -204,7 +207,7 @@ class _ColumnSelector(Selector):
         self._columns: ColumnFilter | None = None
         self._reader: GatheringReader | None = None
         self._source: Stage | None = None
-        self._undecoded = 0
+        self._costly = 0
 
     @pausable
     def select_fetched(self, records: list[Record], source: Stage) -> list[Record]:
@@ -213,9 +216,8 @@ class _ColumnSelector(Selector):
 
     @pausable
     def _select(self, records: list[Record]) -> list[Record]:
-        undecoded = len(records) - [type(record.doc) for record in records].count(dict)
-        self._undecoded += undecoded
-        is_large = undecoded >= _FETCHED_MIN and self._undecoded > _DECODED_MAX
+        self._costly += (costly := self._count_costly(records))
+        is_large = costly >= _FETCHED_MIN and self._costly > _DECODED_MAX
         if is_large and "" not in self._filter.paths and has_numpy():
             self._reader = self._reader or gathering_reader(self._query, self._source)
             matches = columnar.fallback.attempt(self._select_columns, self._reader.gather(records))
@@ -223,6 +225,14 @@ class _ColumnSelector(Selector):
                 return matches
         self._state.warm(records)
         return super()._select(records)
+
+    def _count_costly(self, records: list[Record]) -> int:
+        """Estimate how many records row code would have to decode, or to compare as decimals."""
+        if len(records) >= _FETCHED_MIN and type(sample := records[0].doc) is dict:
+            for path in () if self._filter.is_long else self._filter.paths - {""}:
+                if Decimal128 in map(type, paths.values_along(sample, paths.split(path))):
+                    return len(records)
+        return len(records) - [type(record.doc) for record in records].count(dict)
 
     @pausable
     def _select_columns(self, batch: Column) -> list[Record]:
