@@ -303,7 +303,8 @@ def _compare(node: tree.Compare) -> Kernel | None:
             _TEXTUAL[type(operand)], lambda all_: map(relation, all_, repeat(text))
         )
     if type(operand) is Decimal128:
-        return partial(attempt, _compare_decimals, relation, operand.to_decimal())
+        number = operand.to_decimal()
+        return lambda values: attempt(_compare_decimals, relation, number, values)
     if type(operand) not in PLAIN_NUMBERS or operand != operand:
         return None
 
