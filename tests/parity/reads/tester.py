@@ -58,6 +58,8 @@ def compare(seed, uses, mongodb=None, *, examined=False, version=LATEST):
         references["MongoDB"] = _on_mongodb(mongodb.client, scenario)
     drawn = {} if scenario.is_large or rng.random() < 0.3 else draw_thresholds(rng)
     thresholds = {name: value for name, value in drawn.items() if name.startswith(OF_READS)}
+    if scenario.restart_at:  # few scenarios restart, and fewer still have wide documents
+        thresholds["psdb_store.columns.reader._KEPT_BYTES_MIN"] = 1
     parameters = {DISABLED: rng.sample(sorted(SWITCHES), rng.choice([0, 0, 0, 5]))}
     parameters[PARAMETER] = str(version)
     options = {"parameters": parameters, "store_options": PAGED if scenario.restart_at else None}
