@@ -69,6 +69,25 @@ def test_a_directory_after_a_crash_and_its_backup(tmp_path, role):
         assert "in place" in tool("import", "--dbpath", data / "shard0", "-c", "c").stderr
 
 
+def test_a_backup_verifies_the_json_that_blocks_hide(tmp_path):
+    data = tmp_path / "data"
+    documents = [{"_id": n, "text": f"mark{n}." + "x" * 1000} for n in range(10_001)]
+    with (
+        Server(["shardsvr", "--dbpath", str(data)], data) as server,
+        MongoClient(server.uri) as client,
+    ):
+        client.test.c.insert_many(documents)
+        client.admin.command("fsync")
+        (blocks,) = data.rglob("*.blocks")
+        assert 0 < blocks.stat().st_size < client.test.command("collStats", "c")["size"]
+        lines = max((data / "data").rglob("*.jsonl"), key=lambda path: path.stat().st_size)
+        with lines.open("r+b") as file:
+            file.seek(lines.read_bytes().index(b"mark9000."))
+            file.write(b"mork")
+        result = tool("backup", tmp_path / "backup", "--uri", server.uri)
+        assert (result.returncode, lines.name in result.stderr) == (1, True), result.stderr
+
+
 def test_a_stopped_cluster_and_its_parts(tmp_path):
     data, backup = tmp_path / "data", tmp_path / "backup"
     with Cluster(data, "--shards", "2") as cluster:

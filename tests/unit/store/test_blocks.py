@@ -216,10 +216,13 @@ def test_nothing_is_written_while_checkpoints_are_held():
     run(scenario, SimDisk())
 
 
-def test_a_full_disk_gets_the_space_of_the_blocks():
+@pytest.mark.parametrize("damage", [None, *sample(range(8), 2)])
+def test_a_full_disk_gets_the_space_of_the_blocks(damage):
     async def scenario(world):
         state, disk = await stopped(world), world.disk
         engine = await open_engine(world, **PAGED, background=True)
+        if damage is not None:
+            damage_blocks(disk, random.Random(damage))
         disk.capacity_bytes = disk.used_bytes
         with pytest.raises(MongoError, match="no space"):
             await put(engine, engine.collection("db", "c"), {"_id": -1})
