@@ -5,8 +5,7 @@ needs. Once enough records have come, or are expected, those columns are taken f
 the whole range of record ids. Each later batch then only gathers its rows from them.
 
 Loading a range costs time in proportion to its size, so the selected records pay for it: each
-earns the loading of a few others. A selective query therefore never reads a large range. One that
-could afford the range only if it were cached adds a part to the cache, for its repetitions.
+earns the loading of a few others. A selective query therefore never reads a large range.
 
 A gathered value is always that of the given version of a record. One that differs from the cached
 version, because of a write, a snapshot or a transaction, is read from its own bytes.
@@ -15,7 +14,6 @@ version, because of a write, a snapshot or a transaction, is read from its own b
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from operator import attrgetter, is_
 from typing import Final
 
@@ -26,14 +24,15 @@ from psdb_query.columnar.fallback import UnsupportedError, require
 from psdb_query.columnar.segments import Array, Ints
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.columns.cache import Segment
-from psdb_store.columns.chunk import CachedColumns, Chunk
+from psdb_store.columns.chunk import CachedColumns, Chunk, PagedRows
 from psdb_store.columns.packing import Packed, Path, Unpacked
 from psdb_store.columns.reader import ColumnReader, RecordHeap
+from psdb_store.pages.tables import PagedRecords
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.records.states import State
+from psdb_store.records.states import State, sees_latest
 
-_EXTRACTED_PER_RECORD: Final = 4
+_EXTRACTED_PER_RECORD: Final = 8
 _CACHED_PER_RECORD: Final = 16
 """The rows of a range that one selected record earns, if their columns are absent or cached."""
 _EXPECTED_PER_RECORD_MAX: Final = 64
@@ -59,15 +58,17 @@ class _Range:
         self._rids = np.concatenate([rids for _, rids, _ in versions])
         self.columns = columns
 
-    def rows_of(self, records: list[Record], rids: Ints) -> Ints:
-        """Return the row of each record, or -1 if the range does not have that version."""
+    def rows_of(self, records: list[Record] | None, rids: Ints) -> Ints:
+        """Return the row of each record, or else -1. None stands for the latest versions."""
         collection, own = self._collection, self._rids
         if collection.column_cache is not self._cache or collection.dropped:
             return np.full(len(rids), -1)
         is_dense = own[-1] - own[0] == len(own) - 1
         rows = (rids - own[0] if is_dense else np.searchsorted(own, rids)).clip(0, len(own) - 1)
         is_valid = own[rows] == rids
-        is_valid &= np.fromiter(map(is_, map(collection.in_memory, rids.tolist()), records), bool)
+        if records is not None:
+            latest = map(collection.in_memory, rids.tolist())
+            is_valid &= np.fromiter(map(is_, latest, records), bool)
         if written := self._written():
             is_valid &= ~np.isin(rids, np.concatenate(written))
         return np.where(is_valid, rows, -1)
@@ -113,7 +114,6 @@ class GatheringReader(ColumnReader):
         self._row_bytes: dict[Path, float] = {}
         self._range: _Range | None = None
         self._selected = self._spent = 0.0
-        self._prepared = self._prepared_until = 0
 
     @pausable
     def gather(self, records: list[Record]) -> Column:
@@ -126,11 +126,38 @@ class GatheringReader(ColumnReader):
         if self._range is None or rows is None or rows.max() < 0:
             return self.batch_of(records)
         held = np.fromiter(records, object, len(records))
+        return self._batch(held, rids, rows, held[rows < 0].tolist())
+
+    @property
+    def takes_ids(self) -> bool:
+        """Whether `gather_ids` may be used, which spares a cache miss for each use of a record."""
+        is_paged = type(self._collection.records) is PagedRecords
+        return is_paged and self._has_all_columns and sees_latest(self._state)
+
+    @pausable
+    def gather_ids(self, ids: list[int]) -> Column:
+        """Like `gather`, for the present versions of records."""
+        records, rids = self._collection.records, np.array(ids, np.int64)
+        if self._range is not None and type(records) is PagedRecords and self.takes_ids:
+            if (rows := self._range.rows_of(None, rids)).min() >= 0:
+                self._selected += len(ids)
+                pinned = records.pin(0, self._collection.next_rid)
+                return self._batch(PagedRows(pinned, rids), rids, rows, [])
+        found = self._state.get_all(ids)
+        return self.gather(found) if found else self.batch_of([])
+
+    def _batch(
+        self, held: Array | PagedRows, rids: Ints, rows: Ints, others: list[Record]
+    ) -> Column:
+        assert self._range is not None
         chunk = _Selection(held, rids, np.zeros(len(rids), np.uint16), CachedColumns())
-        others = held[rows < 0].tolist()
         chunk.source, chunk.rows = self._range.columns, rows
         chunk.others = Chunk.of(others) if others else None
-        return Column.over(OBJECT, RecordHeap(self, chunk, len(records)))
+        return Column.over(OBJECT, RecordHeap(self, chunk, len(rids)))
+
+    @property
+    def _has_all_columns(self) -> bool:
+        return self._range is not None and len(self._range.columns) >= len(self._row_bytes)
 
     def column(self, chunk: Chunk, path: Path) -> Packed:
         if type(chunk) is _Selection and path in chunk.source:
@@ -146,7 +173,7 @@ class GatheringReader(ColumnReader):
 
     def _serves(self, rows: Ints | None) -> bool:
         """Return whether the range has all columns that were read so far, and most records."""
-        if self._range is None or rows is None or len(self._range.columns) < len(self._row_bytes):
+        if rows is None or not self._has_all_columns:
             return False
         return bool(4 * np.count_nonzero(rows < 0) <= len(rows))
 
@@ -165,12 +192,9 @@ class GatheringReader(ColumnReader):
         if (
             count * row_bytes > _RANGE_BYTES_MAX
             or absent * row_bytes > max(0, COLUMN_BUDGET.bytes_max - COLUMN_BUDGET.used_bytes)
-            or not self._affords(count / _CACHED_PER_RECORD)
+            or not self._affords(cost)
             or not self._uses("gatheredColumns")
         ):
-            return False
-        if not self._affords(cost):
-            self._prepare(first, last, paths)
             return False
         self._spent += cost
         if self._range is not None:  # a consumer that holds its batches must not hold each range
@@ -187,21 +211,6 @@ class GatheringReader(ColumnReader):
         if needed > self._selected * _EXPECTED_PER_RECORD_MAX:
             return False
         return needed * self._progress() <= self._selected
-
-    @pausable
-    def _prepare(self, first: int, last: int, paths: list[Path]) -> None:
-        """Cache the columns of as many segments as the selected records have earned."""
-        after = max(first - 1, self._prepared_until)
-        while after < last and self._prepared < self._selected and not self._collection.dropped:
-            if (found := self._latest_after(after)) is None:
-                return
-            segment, chunk = found
-            after = self._prepared_until = segment.last
-            if not all(map(chunk.columns.get, paths)):
-                self._prepared += len(chunk)
-                with suppress(UnsupportedError):
-                    self._columns_of(chunk, paths)
-        self._pinned = None
 
     @pausable
     def _columns_of(self, chunk: Chunk, paths: list[Path]) -> list[Packed]:

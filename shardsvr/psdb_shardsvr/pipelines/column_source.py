@@ -24,7 +24,7 @@ _ROWS_MIN: Final = 512
 _UNWOUND_ROWS_MIN: Final = 256
 """The same for a pipeline that multiplies its rows with `$unwind`."""
 _BATCH_ROWS: Final = 4096
-_STEP_ROWS: Final = 1024
+_STEP_ROWS: Final = 2048
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 
 
@@ -62,11 +62,15 @@ class ColumnSource:
         is_enough = rows_min is not None and len(self._plan.found) >= rows_min
         return (is_enough or not self._execution.done) and has_numpy()
 
+    @property
+    def _step_rows(self) -> int:
+        collection = self._execution.query.collection
+        fitting: int = _BATCH_BYTES * collection.count // max(collection.data_size_bytes, 1)
+        return min(_STEP_ROWS, max(fitting, YIELD_DOCUMENTS))
+
     async def _gather(self, op: Operation, count: int) -> None:
         execution, size = self._execution, 0
-        collection = execution.query.collection
-        average = collection.data_size_bytes // max(collection.count, 1)
-        step = YIELD_DOCUMENTS if average * _STEP_ROWS > _BATCH_BYTES else min(count, _STEP_ROWS)
+        step = min(count, self._step_rows)
         while len(self._plan.found) < count and size < _BATCH_BYTES and not execution.done:
             records = await next_records(execution, op, step)
             self._plan.found = [*self._plan.found, *records]
@@ -92,6 +96,15 @@ class ColumnSource:
             root.warms = False
         reader = gathering_reader(execution.query, root)
         while self._plan.found or not execution.done:
+            if (
+                root
+                and reader.takes_ids
+                and (ids := execution.next_ids(self._step_rows)) is not None
+            ):
+                if ids and len(batch := reader.gather_ids(ids)):
+                    yield batch
+                await current_op().yield_point()
+                continue
             if not self._plan.found:  # the first batch is small, because it is read from its bytes
                 await self._gather(current_op(), _BATCH_ROWS)
             records, self._plan.found = list(self._plan.found), ()

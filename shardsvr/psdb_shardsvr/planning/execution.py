@@ -103,6 +103,17 @@ class Execution:
         self.done = self.root.done
         return batch
 
+    @pausable
+    def next_ids(self, work: int) -> list[int] | None:
+        """Return the ids of the next matches, possibly none; see `Stage.pull_ids`."""
+        if self.root.done or self._guard is not None or self._keeps_versions():
+            return None
+        if (rids := self.root.pull_ids(work)) is not None:
+            rids[:0] = [record.rid for record in self._from_buffer(self.found)]
+            self.returned += len(rids)
+            self.done = self.root.done
+        return rids
+
     def first(self) -> Record | None:
         """Return the first record, with no bound on the number of documents examined."""
         while not self.done:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -75,7 +75,7 @@ def _has_prefix(prefix: bytes, pair: tuple[bytes, int]) -> bool:
 
 
 class _GroupScan(Stage):
-    __slots__ = ("_descending", "_forward", "_node", "_query", "_steps")
+    __slots__ = ("_descending", "_forward", "_node", "_query", "_steps", "_wants_ids")
 
     def __init__(self, query: Query, node: GroupScan) -> None:
         super().__init__()
@@ -87,12 +87,13 @@ class _GroupScan(Stage):
         self._descending = tuple(column.descending for column in columns)
         self._forward = self._open(reverse=node.scan.reverse)
         self._steps = self._scan()
+        self._wants_ids = False
 
     def progress(self) -> float:
         return self._forward.progress()
 
     @pausable
-    def pull(self, want: int) -> list[Record]:
+    def pull(self, want: int) -> list[Any]:
         found: list[Record] = []
         end = self.works + want
         while self.works < end and not self.done:
@@ -101,6 +102,19 @@ class _GroupScan(Stage):
             found += records or ()
         self.advanced += len(found)
         return found
+
+    def pull_ids(self, want: int) -> list[int] | None:
+        if not self._is_unfiltered or self._node.ends.last:  # `_tail` keeps rows between pulls
+            return None
+        self._wants_ids = True
+        try:
+            return self.pull(want)
+        finally:
+            self._wants_ids = False
+
+    @property
+    def _is_unfiltered(self) -> bool:
+        return self._node.filter is None and not self._node.index.multikey
 
     def counters(self) -> Document:
         return {"keysExamined": self.keys_examined, "docsExamined": self.docs_examined}
@@ -178,11 +192,11 @@ class _GroupScan(Stage):
         return pairs
 
     @pausable
-    def _matches(self, pairs: list[tuple[bytes, int]]) -> list[Record]:
-        query = self._query
-        records = query.state.get_all(list(map(rid_of_entry, pairs)))
+    def _matches(self, pairs: list[tuple[bytes, int]]) -> list[Any]:
+        query, rids = self._query, list(map(rid_of_entry, pairs))
+        records: list[Any] = rids if self._wants_ids else query.state.get_all(rids)
         self.docs_examined += len(records)
-        if self._node.filter is None and not self._node.scan.index.multikey:
+        if self._is_unfiltered:
             return records
         return Selector(query, query.filter).select(records)
 

@@ -129,7 +129,12 @@ def test_gathered_columns_are_those_of_the_given_versions(options):
             write()
             if turn % 3 == 0:
                 read(c, "a")
-            batch = columns.gather(records)
+            if turn % 4 == 3:
+                records = c.get_all(rids := [record.rid for record in records])
+                batch = columns.gather_ids(rids[: rng.choice([3, 150])])
+                records = records[: len(batch)]
+            else:
+                batch = columns.gather(records)
             write()
             if options and turn % 2:
                 await engine.checkpoint()
@@ -140,7 +145,7 @@ def test_gathered_columns_are_those_of_the_given_versions(options):
     run(scenario, SimDisk(1))
 
 
-@pytest.mark.parametrize(("selected", "runs"), [(1500, 1), (300, 3), (60, None)])
+@pytest.mark.parametrize(("selected", "runs"), [(1500, 1), (300, 1), (60, None)])
 def test_selected_records_earn_the_caching_of_their_columns(extracted, selected, runs):
     async def scenario(world):
         engine = await open_engine(world)

@@ -83,8 +83,11 @@ class DistinctKeys(Stage):
         self._bound = b"" if self.done else ranges.ranges[0][0]
 
     def pull(self, want: int) -> list[Record]:
+        return self._collection.get_all(self.pull_ids(want))
+
+    def pull_ids(self, want: int) -> list[int]:
         check_index(self._collection, self._index)
-        found: list[Record] = []
+        found: list[int] = []
         self._chunk, self._hits = [], 0  # a write may have changed the index
         end = self.works + want
         while self.works < end and not self.done:
@@ -98,7 +101,7 @@ class DistinctKeys(Stage):
                 self._bound, self._after = edge, None
                 continue
             if self._guard is None:
-                found += self._collection.get_all(self._firsts(entry, edge, end - self.works))
+                found += self._firsts(entry, edge, end - self.works)
                 continue
             record = self._collection.get(rid)
             if record is None or not self._represents_key(record):
@@ -106,7 +109,7 @@ class DistinctKeys(Stage):
                 continue
             ends = component_ends(key, self._descending)
             self._bound, self._after = key[: ends[-1]] + PREFIX_END, None
-            found.append(record)
+            found.append(rid)
         self.advanced += len(found)
         return found
 

@@ -65,6 +65,10 @@ class Stage:
         """Do about `want` units of work and return the resulting rows."""
         raise NotImplementedError
 
+    def pull_ids(self, want: int) -> list[int] | None:  # noqa: ARG002
+        """Like `pull`, but return record ids. Return None if the stage must read its records."""
+        return None
+
     def counters(self) -> Document:
         """Return the `explain` counters specific to this type of stage."""
         return {}
@@ -520,6 +524,16 @@ class IndexScan(Stage):
         }
 
 
+def _passed_on(stage: Stage, want: int) -> list[int]:
+    """Return the record ids of the next index entries of a stage's child. This never pauses."""
+    (child,) = stage.children
+    rids = list(map(rid_of_entry, child.pull(want)))
+    stage.done = child.done
+    stage.works += len(rids)
+    stage.advanced += len(rids)
+    return rids
+
+
 class Fetch(Stage):
     """Fetches the records of index entries and filters them.
 
@@ -562,6 +576,14 @@ class Fetch(Stage):
         found = self._child.pull(want)
         self.done = self._child.done
         return self._fetch(found)
+
+    @pausable
+    def pull_ids(self, want: int) -> list[int] | None:
+        if self._selector() is not None:
+            return None
+        rids = _passed_on(self, want)
+        self.docs_examined += len(rids)
+        return rids
 
     @pausable
     def _fetch(self, found: list[tuple[bytes, int]]) -> list[Any]:
@@ -620,17 +642,14 @@ class CountOwned(Fetch):
 class Covered(Stage):
     """Returns the records of a covered query, without filtering or counting them as examined."""
 
-    __slots__ = ("_child", "_state")
+    __slots__ = ("_state",)
 
     def __init__(self, child: Stage, collection: State) -> None:
         super().__init__(child)
-        self._child = child
         self._state = collection
 
     def pull(self, want: int) -> list[Record]:
-        found = self._child.pull(want)
-        self.done = self._child.done
-        self.works += len(found)
-        records = self._state.get_all(list(map(rid_of_entry, found)))
-        self.advanced += len(records)
-        return records
+        return self._state.get_all(self.pull_ids(want))
+
+    def pull_ids(self, want: int) -> list[int]:
+        return _passed_on(self, want)
