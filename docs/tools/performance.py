@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from statistics import geometric_mean
 from typing import Any, Final
 
 import comparison
@@ -35,7 +36,9 @@ def page() -> str:
     )
     machine = (
         f"The machine is a shared virtual machine ({results['machine']}), idle unless noted. Its "
-        "speed can vary by a factor of two within minutes, so compare figures only within a table."
+        "speed can vary by a factor of two within minutes, so compare figures only within a table. "
+        "The interpreter was built without profile-guided optimization; an optimized build is "
+        "about 1.2 times as fast."
     )
     blocks = [
         "# Performance",
@@ -48,6 +51,7 @@ def page() -> str:
         *_measured(_footprint, "footprint"),
         *_measured(_memory, "memory"),
         *_measured(_documents, "documents"),
+        *_measured(_clickbench, "clickbench"),
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
     ]
@@ -79,7 +83,7 @@ def _switches() -> list[str]:
         "`bench/switches.py --publish` turns each optimization off in turn, for one workload that "
         f"is named in advance, on up to {results['documents']:,} documents. Times are the CPU time "
         f"of all servers, as medians of {results['rounds']} interleaved rounds. `slicedWrites` "
-        "shows a latency instead."
+        "shows a latency instead. The second core was busy."
     )
     heading = ("Optimization", "Workload", "On, ms", "Off, ms", "Gain")
     return ["### Optimizations", method, table(heading, rows)]
@@ -98,12 +102,29 @@ def _documents(results: Results) -> list[str]:
     rows = [[step, *(f"{ratio:.1f}" for ratio in row.values())] for step, row in results.items()]
     method = (
         "`bench/documents.py` stores 30 MB of each kind of document in one-member replica sets. "
-        "A figure is PSDB's CPU time over that of MongoDB 7.0.34, from one run. Cold work is the "
+        "A figure is PSDB's CPU time over that of MongoDB 7.0.34, from one run while the second "
+        "core was busy. Cold work is the "
         "first after a restart, with the files in the operating system's cache. A load costs most "
         "for ObjectIds, dates, UUIDs and decimals, because each becomes a Python object on its way "
         "to JSON."
     )
     return ["## Kinds of document", method, table(("Work", *results["Load"]), rows)]
+
+
+def _clickbench(results: Results) -> list[str]:
+    rows = [
+        [f"{indexes}, {run.lower()}", f"{geometric_mean(ratios):.2f}", f"{max(ratios):.1f}"]
+        for indexes in reversed(list(results))
+        for run, ratios in results[indexes].items()
+    ]
+    method = (
+        "`bench/clickbench.py` runs the 43 MongoDB pipelines of ClickHouse's ClickBench twice "
+        "after a restart. **Its 100,000 rows are generated**, so the figures cannot be compared "
+        "with published results. A figure is PSDB's CPU time over that of MongoDB 7.0.34, with "
+        "10 ms added to each, from one run while the second core was busy. Indexes gain less than "
+        "in MongoDB, and one that selects most rows is still slower than a scan of cached columns."
+    )
+    return ["## ClickBench", method, table(("Run", "Geometric mean", "Worst query"), rows)]
 
 
 def _cold_reads() -> dict[str, float]:
