@@ -10,6 +10,7 @@ from msgspec import Struct, field
 from psdb_base.limits import YIELD_DOCUMENTS
 
 _SEGMENT_BYTES_MIN: Final = 1024 * 1024
+_BACKLOG_BYTES_MIN: Final = 8 * 1024 * 1024
 _ADMISSION_BYTES_MIN: Final = 32 * 1024 * 1024
 _PINNED_BYTES_MIN: Final = 128 * 1024 * 1024
 
@@ -92,8 +93,11 @@ class StoreOptions(Struct, frozen=True):
 
     @property
     def backlog_bytes(self) -> int:
-        """The size beyond which uncommitted entries make writes wait."""
-        return min(self.admission_bytes // 4, self.uncommitted_bytes)
+        """The size beyond which uncommitted entries make writes wait.
+
+        Every write is committed only after those before it, so a long backlog delays all clients.
+        """
+        return min(max(self.admission_bytes // 16, _BACKLOG_BYTES_MIN), self.uncommitted_bytes)
 
     @property
     def pinned_bytes(self) -> int:
