@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
-from typing import Any
+from typing import Any, Final
 
 from bson.int64 import Int64
 from bson.timestamp import Timestamp
@@ -61,6 +61,9 @@ from psdb_world.ports import World
 
 __all__ = ["LOCK_NAME", "Engine", "LogEntry", "ReadView", "StoreOptions", "WriteUnit"]
 
+_STALL_SECONDS: Final = 1.0
+"""A write that waits this long without any commit treats the log as stalled."""
+
 
 class Engine:
     """An open data directory. Create one with `Engine.open`.
@@ -95,6 +98,8 @@ class Engine:
         self.clock = clock
         self.options = options
         self._backlog_bytes = options.backlog_bytes
+        self._stalled_backlog_bytes = options.stalled_backlog_bytes
+        self._stalled_index = -1
         self.member = recovered.member
         self.state = state = recovered.state
         self.catalog = state.catalog
@@ -471,7 +476,11 @@ class Engine:
 
     def is_backlogged(self, ns: str | None = None) -> bool:
         """Return whether writes must `throttle`, because too much is unsaved or uncommitted."""
-        return self.versions.tail_bytes > self._backlog_bytes or self.schedule.delays(ns)
+        size = self.versions.tail_bytes
+        return (
+            size > self._backlog_bytes
+            and (size > self._stalled_backlog_bytes or self.commit_index != self._stalled_index)
+        ) or self.schedule.delays(ns)
 
     async def throttle(self, ns: str | None = None) -> None:
         """Wait while the uncommitted or the unsaved data exceeds its bound.
@@ -484,8 +493,15 @@ class Engine:
         while self.is_backlogged(ns):
             if self.schedule.delays(ns):
                 await self.schedule.caught_up()
-            else:
+            elif self.versions.tail_bytes > self._stalled_backlog_bytes:
                 await self.committed(self.versions.tail[0].index)
+            else:
+                index = self.commit_index
+                try:
+                    async with asyncio.timeout(_STALL_SECONDS):
+                        await self.committed(self.versions.tail[0].index)
+                except TimeoutError:
+                    self._stalled_index = index
 
     async def committed(self, index: int, *, lone: bool = False) -> None:
         """Wait until the log is committed up to `index`.

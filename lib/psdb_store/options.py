@@ -37,7 +37,7 @@ class StoreOptions(Struct, frozen=True):
         slice_documents: Documents that a long operation handles between yields to the event loop.
             Only tests depart from the common budget.
         compact_garbage_bytes: Minimum garbage in a data file before it is compacted.
-        uncommitted_bytes: A limit on `backlog_bytes`, whatever the size of the cache.
+        uncommitted_bytes: A limit on both bounds of the backlog, whatever the size of the cache.
         queue_bytes: Unapplied entries beyond this size are kept only in the journal.
         recent_bytes: Size of the in-memory cache of the latest log lines.
         session_bytes: A session's results leave memory if its checkpointed line is longer.
@@ -98,6 +98,11 @@ class StoreOptions(Struct, frozen=True):
         Every write is committed only after those before it, so a long backlog delays all clients.
         """
         return min(max(self.admission_bytes // 16, _BACKLOG_BYTES_MIN), self.uncommitted_bytes)
+
+    @property
+    def stalled_backlog_bytes(self) -> int:
+        """Replaces `backlog_bytes` while nothing commits, so that writes reach their `wtimeout`."""
+        return min(self.admission_bytes // 4, self.uncommitted_bytes)
 
     @property
     def pinned_bytes(self) -> int:
