@@ -67,7 +67,7 @@ class PagedRows:
 
     def cold_raws(self, *, keeps: bool) -> tuple[list[bytes], list[int]] | None:
         span = self._pinned.rids  # a range is cheaper to look up in the directory
-        rids = span if len(span) == len(self._rids) else self._rids.tolist()
+        rids = span if type(span) is range and len(span) == len(self._rids) else self._rids.tolist()
         return self._pinned.cold_raws(rids, keeps=keeps)
 
 
@@ -110,7 +110,7 @@ class Chunk:
     def pinned(self, records: PagedRecords) -> Chunk:
         """Return the same version with access to its records. It must be up to date."""
         first, last = (int(self.rids[0]), int(self.rids[-1])) if len(self) else (0, 0)
-        rows = PagedRows(records.pin(first, last), self.rids)
+        rows = PagedRows(records.pin(range(first, last + 1)), self.rids)
         chunk = Chunk(rows, self.rids, self.stamps, self.columns)
         chunk.is_latest = True
         return chunk

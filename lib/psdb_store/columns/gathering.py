@@ -86,6 +86,19 @@ class _Range:
         return written
 
 
+class _LazySet:
+    """Record ids that are hashed at the first lookup, because most batches meet no write."""
+
+    def __init__(self, rids: Ints) -> None:
+        self._rids = rids
+        self._hashed: set[int] | None = None
+
+    def __contains__(self, rid: object) -> bool:
+        if self._hashed is None:
+            self._hashed = set(self._rids.tolist())
+        return rid in self._hashed
+
+
 class _Selection(Chunk):
     """Records whose columns a range has, except for those in `others`.
 
@@ -141,7 +154,7 @@ class GatheringReader(ColumnReader):
         if self._range is not None and type(records) is PagedRecords and self.takes_ids:
             if (rows := self._range.rows_of(None, rids)).min() >= 0:
                 self._selected += len(ids)
-                pinned = records.pin(0, self._collection.next_rid)
+                pinned = records.pin(_LazySet(rids))
                 return self._batch(PagedRows(pinned, rids), rids, rows, [])
         found = self._state.get_all(ids)
         return self.gather(found) if found else self.batch_of([])

@@ -7,7 +7,7 @@ identity of its `Record`, so an evicted one is forgotten only once nothing else 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from functools import reduce
 from itertools import compress, filterfalse, repeat
 from operator import and_, or_
@@ -192,9 +192,9 @@ class PagedRecords(MutableMapping[int, Record]):
                 loaded[record.rid] = record
                 self._evicted.append(record.rid)
 
-    def pin(self, first: int, last: int) -> PinnedRecords:
-        """Keep the current versions of a range of records readable, without loading them."""
-        pinned = PinnedRecords(self, range(first, last + 1))
+    def pin(self, rids: Container[int]) -> PinnedRecords:
+        """Keep the current versions of some records readable, without loading them."""
+        pinned = PinnedRecords(self, rids)
         self._pins = self._pins or WeakSet()
         self._pins.add(pinned)
         return pinned
@@ -241,13 +241,13 @@ class PagedRecords(MutableMapping[int, Record]):
 
 
 class PinnedRecords:
-    """A range of records as they were at one moment; see `PagedRecords.pin`.
+    """Some records as they were at one moment; see `PagedRecords.pin`.
 
     Attributes:
         superseded: The versions of that moment that have been changed or deleted since.
     """
 
-    def __init__(self, records: PagedRecords, rids: range) -> None:
+    def __init__(self, records: PagedRecords, rids: Container[int]) -> None:
         self._records = records
         self.rids = rids
         self.superseded: dict[int, Record] = {}

@@ -436,3 +436,23 @@ def test_the_last_of_duplicate_fields_counts(monkeypatch):
 def test_irregular_documents_are_read(odd):
     documents = [{"a": [n]} for n in range(70)] + [odd]
     assert shown(stored_batch(documents)) == shown(batch_of(documents))
+
+
+def test_a_batch_of_ids_keeps_only_the_old_versions_of_its_own_records():
+    async def scenario(world):
+        engine = await open_engine(world, eager_documents=0, unpaged_ratio=0)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": n} for n in range(1, 201)))
+        await engine.checkpoint()
+        columns = GatheringReader(c, lambda _: True, lambda: 1.0)
+        for _ in range(2):
+            columns.gather(c.scan(0, 200)).field("a")
+        batch = columns.gather_ids([200, 1, 70])
+        with engine.unit() as unit:
+            for n in range(1, 201):
+                unit.put(c, {"_id": n})
+            unit.commit()
+        assert batch.values() == [{"_id": n, "a": n} for n in (200, 1, 70)]
+        assert len(batch.heap.chunk.records._pinned.superseded) == 3
+
+    run(scenario, SimDisk(1))
