@@ -1,0 +1,69 @@
+"""Pipelines to which an index passes record ids, on a paged collection."""
+
+from __future__ import annotations
+
+import pytest
+
+from psdb_shardsvr.pipelines import column_source
+from psdb_store.columns import gathering
+from psdb_store.options import StoreOptions
+from support.sim_members import command
+from support.sim_replica_scripts import play
+
+COUNT = 3000
+RANGE = {"$match": {"k": {"$gte": 10}}}
+GROUP = {"$group": {"_id": "$v", "sum": {"$sum": "$k"}, "last": {"$last": "$_id"}}}
+PIPELINES = [
+    [RANGE, GROUP],
+    [RANGE, {"$set": {"w": {"$add": ["$v", 1]}}}, {"$sort": {"w": 1, "_id": 1}}, {"$limit": 50}],
+    [{"$match": {"tags": {"$gte": 0}}}, GROUP],
+    [{"$match": {"$or": [{"k": {"$lt": 2000}}, {"_id": {"$lt": 900}}]}}, GROUP],
+    [{"$group": {"_id": "$k"}}],
+    [{"$sort": {"k": 1}}, {"$group": {"_id": "$k", "v": {"$first": "$v"}}}],
+]
+
+
+@pytest.mark.slow
+def test_ids_give_the_answers_and_counts_of_records(monkeypatch):
+    batches, batch_of = [], gathering.GatheringReader.gather_ids
+
+    def noting(self, ids):
+        batch = batch_of(self, ids)
+        batches.append(type(batch.heap.chunk.records))
+        return batch
+
+    monkeypatch.setattr(gathering.GatheringReader, "gather_ids", noting)
+    monkeypatch.setattr(column_source, "_BATCH_ROWS", 512)
+    monkeypatch.setattr(column_source, "_STEP_ROWS", 512)
+
+    @play({}, options=StoreOptions(eager_documents=0, unpaged_ratio=0))
+    async def scenario(replicas, one):
+        async def run(db="db", **body):
+            reply = await command(replicas, one, body, db)
+            assert reply["ok"], reply
+            return reply
+
+        async def answer(pipeline, disabled):
+            batches.clear()
+            one.member.engine.record_cache.make_room(10**9)
+            await run("admin", setParameter=1, disabledOptimizations=disabled)
+            reply = await run(aggregate="c", pipeline=pipeline, cursor={"batchSize": COUNT + 1})
+            profile = await run(find="system.profile", filter={"ns": "db.c"})
+            noted = profile["cursor"]["firstBatch"][-1]
+            return reply["cursor"]["firstBatch"], noted["keysExamined"], noted["docsExamined"]
+
+        documents = [
+            {"_id": n, "k": n * 617 % COUNT, "v": n % 7, "tags": [n % 5, n % 11]}
+            for n in range(COUNT)
+        ]
+        await run(insert="c", documents=documents)
+        await run(createIndexes="c", indexes=[{"key": {k: 1}, "name": k} for k in ("k", "tags")])
+        await one.member.engine.checkpoint()
+        await run(profile=2)
+        for pipeline in PIPELINES:
+            expected = await answer(pipeline, ["gatheredColumns"])
+            assert not batches
+            assert await answer(pipeline, []) == expected
+            assert gathering.PagedRows in batches, pipeline
+
+    scenario()
