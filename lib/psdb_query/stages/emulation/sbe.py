@@ -100,16 +100,17 @@ def supports_filter(spec: Document, node: tree.Node | None) -> bool:
 def _supports_group(stage: GroupStage) -> bool:
     names = {accumulator.name for accumulator in stage.accumulators.values()}
     return names.isdisjoint(_CLASSIC_ONLY_ACCUMULATORS) and _CLASSIC_ONLY_EXPRESSIONS.isdisjoint(
-        _operators(stage)
+        _operators(_expressions(stage))
     )
 
 
-def _operators(stage: GroupStage) -> Iterator[str]:
-    """Yield the names of all operators in a group's expressions."""
-    pending = [
-        stage.key.spec,
-        *(accumulator.argument for accumulator in stage.accumulators.values()),
-    ]
+def _expressions(stage: GroupStage) -> list[object]:
+    return [stage.key.spec, *(accumulator.argument for accumulator in stage.accumulators.values())]
+
+
+def _operators(expressions: list[object]) -> Iterator[str]:
+    """Yield the names of all operators in some expressions."""
+    pending = list(expressions)
     while pending:
         pace(2)
         value = pending.pop()
@@ -122,6 +123,8 @@ def _operators(stage: GroupStage) -> Iterator[str]:
 
 
 def _translator(stage: GroupStage) -> Callable[[MongoError], MongoError]:
+    expressions = _expressions(stage)  # the stage holds the result, which must not refer back to it
+
     def translate(error: MongoError) -> MongoError:
         if error.code in _N_CODES:
             return MongoError(
@@ -129,7 +132,7 @@ def _translator(stage: GroupStage) -> Callable[[MongoError], MongoError]:
             )
         if error.code == 40400:
             return MongoError(5911200, "$mergeObjects only supports objects")
-        used = set(_operators(stage))
+        used = set(_operators(expressions))
         for classic_code, pattern, code, message in SBE_ERRORS_BY_MESSAGE:
             if classic_code == error.code and re.search(pattern, error.message):
                 return MongoError(code, message)
