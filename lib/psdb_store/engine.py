@@ -83,6 +83,9 @@ class Engine:
         release_lock: Unlocks the directory.
     """
 
+    _stalled_index = -1
+    """The commit index at which a write last found the log stalled."""
+
     def __init__(
         self,
         world: World,
@@ -98,8 +101,6 @@ class Engine:
         self.clock = clock
         self.options = options
         self._backlog_bytes = options.backlog_bytes
-        self._stalled_backlog_bytes = options.stalled_backlog_bytes
-        self._stalled_index = -1
         self.member = recovered.member
         self.state = state = recovered.state
         self.catalog = state.catalog
@@ -479,7 +480,10 @@ class Engine:
         size = self.versions.tail_bytes
         return (
             size > self._backlog_bytes
-            and (size > self._stalled_backlog_bytes or self.commit_index != self._stalled_index)
+            and (
+                size > self.options.stalled_backlog_bytes
+                or self.commit_index != self._stalled_index
+            )
         ) or self.schedule.delays(ns)
 
     async def throttle(self, ns: str | None = None) -> None:
@@ -493,7 +497,7 @@ class Engine:
         while self.is_backlogged(ns):
             if self.schedule.delays(ns):
                 await self.schedule.caught_up()
-            elif self.versions.tail_bytes > self._stalled_backlog_bytes:
+            elif self.versions.tail_bytes > self.options.stalled_backlog_bytes:
                 await self.committed(self.versions.tail[0].index)
             else:
                 index = self.commit_index
