@@ -25,6 +25,19 @@ def _payload(value: Any, _path: str) -> bytes:
         raise MongoError(10270, "Failed decoding SASL payload: invalid base64") from None
 
 
+_HELLO_FIELDS: Final = (
+    Field("client", "object"),
+    Field("clusterKey", "bool"),
+    Field("clusterNonce", "binary"),
+    Field("compression", "array"),
+    Field("helloOk", "safe bool"),
+    Field("internalClient", "object"),
+    Field("loadBalanced", "bool"),
+    Field("maxAwaitTimeMS", "count"),
+    Field("speculativeAuthenticate", "object"),
+    Field("topologyVersion", "object"),
+)
+
 COMMANDS: Final = (
     control(
         "_psdbLogin",
@@ -56,18 +69,7 @@ COMMANDS: Final = (
     control(
         "hello",
         "Describe this server's role and limits.",
-        (
-            Field("client", "object"),
-            Field("clusterKey", "bool"),
-            Field("clusterNonce", "binary"),
-            Field("compression", "array"),
-            Field("helloOk", "safe bool"),
-            Field("internalClient", "object"),
-            Field("loadBalanced", "bool"),
-            Field("maxAwaitTimeMS", "count"),
-            Field("speculativeAuthenticate", "object"),
-            Field("topologyVersion", "object"),
-        ),
+        _HELLO_FIELDS,
         rule=PUBLIC,
         api_v1=True,
         strict=False,
@@ -84,18 +86,7 @@ COMMANDS: Final = (
     control(
         "isMaster",
         "The legacy name of hello.",
-        (
-            Field("client", "object"),
-            Field("clusterKey", "bool"),
-            Field("clusterNonce", "binary"),
-            Field("compression", "array"),
-            Field("helloOk", "safe bool"),
-            Field("internalClient", "object"),
-            Field("loadBalanced", "bool"),
-            Field("maxAwaitTimeMS", "count"),
-            Field("speculativeAuthenticate", "object"),
-            Field("topologyVersion", "object"),
-        ),
+        _HELLO_FIELDS,
         rule=PUBLIC,
         lowercase=True,
         strict=False,
@@ -110,18 +101,7 @@ COMMANDS: Final = (
     control(
         "ismaster",
         "The legacy name of hello.",
-        (
-            Field("client", "object"),
-            Field("clusterKey", "bool"),
-            Field("clusterNonce", "binary"),
-            Field("compression", "array"),
-            Field("helloOk", "safe bool"),
-            Field("internalClient", "object"),
-            Field("loadBalanced", "bool"),
-            Field("maxAwaitTimeMS", "count"),
-            Field("speculativeAuthenticate", "object"),
-            Field("topologyVersion", "object"),
-        ),
+        _HELLO_FIELDS,
         rule=PUBLIC,
         strict=False,
         ends_on_disconnect=True,
