@@ -18,11 +18,18 @@ from typing import Any, Final
 from msgspec import Struct
 
 from psdb_base.numpy_import import bitwise_count, np
-from psdb_query.accumulators.keys import numbered
 from psdb_query.columnar import column as tags
-from psdb_query.columnar.column import Column
+from psdb_query.columnar.column import Column, dictionary_encode
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.segments import Array, Ints, Mask, factorize, offsets_of, owners_of
+from psdb_query.columnar.segments import (
+    Array,
+    Ints,
+    Mask,
+    factorize,
+    is_uniform,
+    offsets_of,
+    owners_of,
+)
 
 BSON_OBJECT: Final = 0x03
 BSON_ARRAY: Final = 0x04
@@ -128,7 +135,7 @@ class Buffer:
         A header is a type and a name. The ends count from `starts`. A value that starts with its
         size is the last, and its end lacks that size.
         """
-        if types.tobytes() != types[:1].tobytes() * len(types):
+        if not is_uniform(types):
             return []
         samples = int(starts[0]), int(starts[-1])
         first, last = [bytes(self.raw[at : at + _RUN_BYTES_MAX]) for at in samples]
@@ -156,7 +163,7 @@ class Buffer:
     def value_ends(self, types: Array, starts: Ints) -> Ints:
         """Return the offset after each value."""
         first = int(types[0])
-        if first != _BSON_REGEX and types.tobytes() == bytes((first,)) * len(types):
+        if first != _BSON_REGEX and is_uniform(types):
             _, fixed_size, is_sized = _BY_TYPE[first]
             ends: Ints = starts + fixed_size
             return ends + self.int32[starts] if is_sized else ends
@@ -367,9 +374,9 @@ def _read_strings(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:
         codes, first = _deduplicate(buffer, starts, lengths)
         return codes, _decode(buffer, starts[first], lengths[first])
     if lengths.all():
-        return _encoded(_decode(buffer, starts, lengths))
+        return dictionary_encode(_decode(buffer, starts, lengths))
     codes, rows = np.zeros(len(starts), np.int64), np.flatnonzero(lengths)
-    others, texts = _encoded(_decode(buffer, starts[rows], lengths[rows]))
+    others, texts = dictionary_encode(_decode(buffer, starts[rows], lengths[rows]))
     codes[rows] = others + 1
     return codes, ["", *texts]
 
@@ -378,12 +385,9 @@ def _read_rare(buffer: Buffer, types: Array, offsets: Ints) -> tuple[Ints, list[
     spans = zip(
         types.tolist(), offsets.tolist(), buffer.value_ends(types, offsets).tolist(), strict=True
     )
-    return _encoded([f"{code:02x}{buffer.raw[start:end].hex()}" for code, start, end in spans])
-
-
-def _encoded(texts: list[str]) -> tuple[Ints, list[str]]:
-    codes: dict[str, int] = {}
-    return np.fromiter(numbered(texts, codes), np.int64, len(texts)), list(codes)
+    return dictionary_encode(
+        [f"{code:02x}{buffer.raw[start:end].hex()}" for code, start, end in spans]
+    )
 
 
 def _read_object_ids(buffer: Buffer, offsets: Ints) -> tuple[Ints, list[str]]:

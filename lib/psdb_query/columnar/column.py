@@ -37,7 +37,16 @@ from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.numpy_import import np
 from psdb_query.accumulators.keys import numbered
 from psdb_query.columnar.fallback import require
-from psdb_query.columnar.segments import Array, Floats, Ints, Mask, factorize, offsets_of, ranges
+from psdb_query.columnar.segments import (
+    Array,
+    Floats,
+    Ints,
+    Mask,
+    factorize,
+    is_uniform,
+    offsets_of,
+    ranges,
+)
 from psdb_query.numeric import INT32_MAX, INT32_MIN
 
 if TYPE_CHECKING:
@@ -213,8 +222,7 @@ class Column:
         """The tags that occur."""
         if self._kinds is None:
             tags = self.tags
-            is_uniform = tags.tobytes() == tags[:1].tobytes() * len(tags)
-            found = tags[:1] if is_uniform else np.flatnonzero(np.bincount(tags))
+            found = tags[:1] if is_uniform(tags) else np.flatnonzero(np.bincount(tags))
             self._kinds = frozenset(found.tolist())
         return self._kinds
 
@@ -277,11 +285,10 @@ class Column:
             return self
         rows = slice(None) if self.kinds <= IN_DICTIONARY else self.has(IN_DICTIONARY)
         strings, codes = used_strings(self.strings, self.data[rows])
-        numbers: dict[str, int] = {}
-        merged = np.fromiter(numbered(strings, numbers), np.int64, len(strings))
+        merged, distinct = dictionary_encode(strings)
         data = self.data.copy()
         data[rows] = merged[codes]
-        return Column(self.tags, data, list(numbers), self.heap)
+        return Column(self.tags, data, distinct, self.heap)
 
     def null_if_missing(self) -> Column:
         return self.blank(self.tags == MISSING, NULL) if MISSING in self.kinds else self
@@ -380,6 +387,12 @@ def _decode_rare(text: str) -> Any:
         return Decimal128.from_bid(typed[1:])
     size = (len(typed) + 6).to_bytes(4, "little")
     return bson_codec.decode(b"%b%b\0%b\0" % (size, typed[:1], typed[1:]))[""]
+
+
+def dictionary_encode(texts: Sequence[str]) -> tuple[Ints, list[str]]:
+    """Return the code of each text, and the distinct texts in the order of their codes."""
+    codes: dict[str, int] = {}
+    return np.fromiter(numbered(texts, codes), np.int64, len(texts)), list(codes)
 
 
 def used_strings(strings: Sequence[str], codes: Ints) -> tuple[Sequence[str], Ints]:

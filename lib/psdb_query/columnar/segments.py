@@ -55,6 +55,11 @@ def bounded_slices(weights: Ints, weight_max: int) -> Iterator[slice]:
         start = end
 
 
+def is_uniform(values: Array) -> bool:
+    """Return whether all elements have the same bytes."""
+    return values.tobytes() == values[:1].tobytes() * len(values)
+
+
 def first_rows(groups: Ints, count: int) -> Ints:
     """Return the first row of each of `count` groups, or `len(groups)` if it has none."""
     first = np.full(count, len(groups))

@@ -19,7 +19,7 @@ from typing import Final
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, pausable
-from psdb_query.columnar.column import OBJECT, Column, Heap
+from psdb_query.columnar.column import OBJECT, Column
 from psdb_query.columnar.fallback import UnsupportedError, require
 from psdb_query.columnar.segments import Array, Ints
 from psdb_store.columns.budget import COLUMN_BUDGET
@@ -248,7 +248,7 @@ class GatheringReader(ColumnReader):
             versions.append((segment, chunk.rids, chunk.stamps))
             for path, packed in zip(paths, self._columns_of(chunk, paths), strict=True):
                 size_bytes += _unpacked_bytes(packed)
-                parts[path].append(Unpacked(packed.unpack(Heap()), packed.counts))
+                parts[path].append(Unpacked.of(packed))
             require(collection.column_cache is self._cache and not collection.dropped)
             require(size_bytes <= 2 * _RANGE_BYTES_MAX)
         require(versions)

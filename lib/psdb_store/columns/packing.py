@@ -103,9 +103,7 @@ class Packed(Struct, frozen=True):
 
     def spliced(self, more: Packed, documents: Ints) -> Packed:
         """Select documents from the concatenation of this column's and those of `more`."""
-        both = Unpacked.concat(
-            [Unpacked(part.unpack(Heap()), part.counts) for part in (self, more)]
-        )
+        both = Unpacked.concat([Unpacked.of(part) for part in (self, more)])
         column, counts = both.select(documents)
         # Updates must not fragment a column of few values.
         is_small = len(column.strings) <= _SMALL_DICTIONARY
@@ -118,6 +116,10 @@ class Unpacked:
     def __init__(self, column: Column, counts: Array | None) -> None:
         self.column = column
         self.offsets = None if counts is None else offsets_of(counts.astype(np.int64))
+
+    @staticmethod
+    def of(packed: Packed) -> Unpacked:
+        return Unpacked(packed.unpack(Heap()), packed.counts)
 
     @staticmethod
     def concat(parts: list[Unpacked]) -> Unpacked:
