@@ -107,11 +107,12 @@ test-all: lint tools
 	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
 
 RELEASE = $(shell PYTHONPATH=tests $(BIN)/python -c "from support.releases import RELEASES; print([*RELEASES.values()][0])")
+RELEASE_TREE = .cache/release-$(RELEASE)
 test-release: install
-	rm -rf .cache/release && mkdir -p .cache/release
-	git archive $(RELEASE) | tar -x -C .cache/release
-	$(MAKE) -C .cache/release install
-	PYTHONPATH=tests $(BIN)/python -m parity.reads.tester --release .cache/release $(or $(ARGS),--count 10)
+	rm -rf $(RELEASE_TREE) && mkdir -p $(RELEASE_TREE)
+	git archive $(RELEASE) | tar -x -C $(RELEASE_TREE)
+	$(MAKE) -C $(RELEASE_TREE) install
+	PYTHONPATH=tests $(BIN)/python -m parity.reads.tester --release $(CURDIR)/$(RELEASE_TREE) $(or $(ARGS),--count 10)
 	PSDB_WHOLE=1 $(PYTEST) tests/e2e/formats/test_rolling_upgrade.py
 
 # The lowest versions shadow the locked ones, also in the servers that the tests start.

@@ -14,7 +14,14 @@ SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
 
 
 def checkout_of(commit, tmp_path):
-    """Return a wrapper command under which the interpreter finds a commit's packages first."""
+    """Return a wrapper command under which the interpreter finds a commit's packages first.
+
+    If `make test-release` has installed the commit, the wrapper substitutes that installation's
+    interpreter, so that the release also has its own dependencies.
+    """
+    if (venv := ROOT / f".cache/release-{commit}/.venv").joinpath(".installed").exists():
+        python = str(venv / "bin/python")
+        return "env", "-u", "PYTHONPATH", "sh", "-c", 'shift && exec "$0" "$@"', python
     try:
         archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
     except (OSError, subprocess.CalledProcessError):

@@ -1,6 +1,7 @@
 """A deployment of an earlier release is upgraded server by server, as the upgrade guide says.
 
-The release is extracted from the Git history, and runs with the current dependencies.
+The release is extracted from the Git history, and runs with the current dependencies unless
+`make test-release` has installed it.
 """
 
 from __future__ import annotations
