@@ -67,3 +67,39 @@ def test_ids_give_the_answers_and_counts_of_records(monkeypatch):
             assert gathering.PagedRows in batches, pipeline
 
     scenario()
+
+
+@pytest.mark.slow
+def test_idle_cursors_share_a_bound_on_their_ranges(monkeypatch):
+    ranges, read_range = [], gathering.GatheringReader._read_range
+
+    def noting(self, *arguments):
+        ranges.append(read_range(self, *arguments))
+        return ranges[-1]
+
+    monkeypatch.setattr(gathering.GatheringReader, "_read_range", noting)
+    monkeypatch.setattr(gathering, "_ALL_RANGES_BYTES_MAX", 50 * COUNT)
+    monkeypatch.setattr(column_source, "_BATCH_ROWS", 256)
+    monkeypatch.setattr(column_source, "_STEP_ROWS", 256)
+
+    @play({}, options=StoreOptions(eager_documents=0, unpaged_ratio=0))
+    async def scenario(replicas, one):
+        async def run(**body):
+            return await command(replicas, one, body, "db")
+
+        keys = [n * 617 % COUNT for n in range(COUNT)]
+        await run(insert="c", documents=[{"k": k, "v": 2 * k} for k in keys])
+        await run(createIndexes="c", indexes=[{"key": {"k": 1}, "name": "k"}])
+        await one.member.engine.checkpoint()
+        pipeline, results = [RANGE, {"$project": {"_id": 0, "w": {"$add": ["$v", 1]}}}], {}
+        for _ in range(5):
+            reply = await run(aggregate="c", pipeline=pipeline, cursor={"batchSize": 1500})
+            results[reply["cursor"]["id"]] = reply["cursor"]["firstBatch"]
+        assert [bool(each.columns) for each in ranges] == [False] * 3 + [True] * 2
+        for id_, documents in 3 * [*results.items()]:
+            one.member.engine.record_cache.make_room(10**9)
+            reply = await run(getMore=id_, collection="c", batchSize=500)
+            documents.extend(reply["cursor"]["nextBatch"])
+        assert [*results.values()] == [[{"w": 2 * k + 1} for k in range(10, COUNT)]] * 5
+
+    scenario()

@@ -7,6 +7,9 @@ the whole range of record ids. Each later batch then only gathers its rows from 
 Loading a range costs time in proportion to its size, so the selected records pay for it: each
 earns the loading of a few others. A selective query therefore never reads a large range.
 
+The ranges of all queries share one bound, because an idle cursor keeps its range. The least
+recently used range is released first. Its query continues from bytes until it has earned another.
+
 A gathered value is always that of the given version of a record. One that differs from the cached
 version, because of a write, a snapshot or a transaction, is read from its own bytes.
 """
@@ -16,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from operator import attrgetter, is_
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, pausable
@@ -38,6 +42,7 @@ _CACHED_PER_RECORD: Final = 16
 _EXPECTED_PER_RECORD_MAX: Final = 64
 """A client may abandon its cursor, so the records that are only expected count up to a limit."""
 _RANGE_BYTES_MAX: Final = 64 * 1024 * 1024
+_ALL_RANGES_BYTES_MAX: Final = 2 * _RANGE_BYTES_MAX
 _UNPACKED_BYTES: Final = 16
 """The memory of a row in each column of a range, in addition to twice its packed size."""
 _SEGMENT_STEPS: Final = 500
@@ -52,17 +57,28 @@ class _Range:
         collection: Collection,
         versions: list[tuple[Segment, Ints, Array]],
         columns: dict[Path, Unpacked],
+        size_bytes: int,
     ) -> None:
         self._collection, self._cache = collection, collection.column_cache
         self._versions = versions
         self._rids = np.concatenate([rids for _, rids, _ in versions])
         self.columns = columns
+        while _RANGES and sum(_RANGES.values()) + size_bytes > _ALL_RANGES_BYTES_MAX:
+            next(iter(_RANGES)).release()
+        _RANGES[self] = size_bytes
+
+    def release(self) -> None:
+        """Free the columns, also in the batches that still refer to them."""
+        _RANGES.pop(self, None)
+        self.columns.clear()
+        self._versions, self._rids = [], np.empty(0, np.int64)
 
     def rows_of(self, records: list[Record] | None, rids: Ints) -> Ints:
         """Return the row of each record, or else -1. None stands for the latest versions."""
         collection, own = self._collection, self._rids
-        if collection.column_cache is not self._cache or collection.dropped:
+        if not self.columns or collection.column_cache is not self._cache or collection.dropped:
             return np.full(len(rids), -1)
+        _RANGES[self] = _RANGES.pop(self)
         is_dense = own[-1] - own[0] == len(own) - 1
         rows = (rids - own[0] if is_dense else np.searchsorted(own, rids)).clip(0, len(own) - 1)
         is_valid = own[rows] == rids
@@ -84,6 +100,10 @@ class _Range:
             if segment.changed:
                 written.append(np.fromiter(segment.changed, np.int64))
         return written
+
+
+_RANGES: Final[WeakKeyDictionary[_Range, int]] = WeakKeyDictionary()
+"""The size of each range in this process, from the least to the most recently used."""
 
 
 class _LazySet:
@@ -211,7 +231,7 @@ class GatheringReader(ColumnReader):
             return False
         self._spent += cost
         if self._range is not None:  # a consumer that holds its batches must not hold each range
-            self._range.columns.clear()
+            self._range.release()
         try:
             self._range = self._read_range(first, last, paths)
         except UnsupportedError:
@@ -252,7 +272,8 @@ class GatheringReader(ColumnReader):
             require(collection.column_cache is self._cache and not collection.dropped)
             require(size_bytes <= 2 * _RANGE_BYTES_MAX)
         require(versions)
-        return _Range(collection, versions, {path: Unpacked.concat(parts[path]) for path in paths})
+        columns = {path: Unpacked.concat(parts[path]) for path in paths}
+        return _Range(collection, versions, columns, size_bytes)
 
 
 def _unpacked_bytes(packed: Packed) -> int:
