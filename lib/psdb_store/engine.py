@@ -61,8 +61,8 @@ from psdb_world.ports import World
 
 __all__ = ["LOCK_NAME", "Engine", "LogEntry", "ReadView", "StoreOptions", "WriteUnit"]
 
-_STALL_SECONDS: Final = 1.0
-"""A write that waits this long without any commit treats the log as stalled."""
+STALL_SECONDS: Final = 0.5
+"""A healthy set commits within this time, which is less than the default election timeout."""
 
 
 class Engine:
@@ -475,15 +475,17 @@ class Engine:
         """
         return WriteUnit(self.writer, by, unsharded)
 
+    @property
+    def is_stalled(self) -> bool:
+        """Whether `throttle` has waited in vain for a commit, and none has followed."""
+        return self.commit_index == self._stalled_index
+
     def is_backlogged(self, ns: str | None = None) -> bool:
         """Return whether writes must `throttle`, because too much is unsaved or uncommitted."""
         size = self.versions.tail_bytes
         return (
             size > self._backlog_bytes
-            and (
-                size > self.options.stalled_backlog_bytes
-                or self.commit_index != self._stalled_index
-            )
+            and (size > self.options.stalled_backlog_bytes or not self.is_stalled)
         ) or self.schedule.delays(ns)
 
     async def throttle(self, ns: str | None = None) -> None:
@@ -502,7 +504,7 @@ class Engine:
             else:
                 index = self.commit_index
                 try:
-                    async with asyncio.timeout(_STALL_SECONDS):
+                    async with asyncio.timeout(STALL_SECONDS):
                         await self.committed(self.versions.tail[0].index)
                 except TimeoutError:
                     self._stalled_index = index

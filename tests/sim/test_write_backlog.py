@@ -31,6 +31,19 @@ async def test_a_large_insert_reaches_its_wtimeout_while_replication_is_stalled(
         assert (reply["n"], reply["writeConcernError"]["code"]) == (count, 64)
 
 
+@pytest.mark.workload
+@play({}, {}, options=StoreOptions())
+async def test_its_wtimeout_expires_before_a_lone_primary_steps_down(replicas, one, two):
+    await insert(replicas, one, 0)
+    loop = asyncio.get_running_loop()
+    loop.pause(two.owner)
+    start = loop.time()
+    reply = await command(replicas, one, load(14), "db")
+    loop.resume(two.owner)
+    assert (reply["n"], reply["writeConcernError"]["code"]) == (14, 64)
+    assert 0.5 <= loop.time() - start < 0.75
+
+
 @pytest.mark.parametrize(
     ("cache", "usual", "stalled"), [(0, 8, 8), (256, 8, 32), (1024, 32, 128), (65536, 256, 256)]
 )

@@ -2,7 +2,8 @@
 
 MongoDB executes a command first and waits for replication afterward. In PSDB a catalog change takes
 effect only when it commits, so a command may have to wait midway, for its own change or for an
-earlier one. Such waits count against `wtimeout`. Work and backpressure do not.
+earlier one. Such waits count against `wtimeout`. Work does not, and backpressure counts only if it
+ended because replication has stalled.
 
 A command that went on after its reply could be overtaken by its client's next write. A wait is
 therefore cut short only while replication has stalled, and the outcome is then final:
@@ -22,13 +23,11 @@ from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
 from psdb_server.dispatch.operations import shutting_down
-from psdb_store.engine import Engine
+from psdb_store.engine import STALL_SECONDS, Engine
 from psdb_store.log.commands import CURRENT_COMMAND, LoggedCommand
 from psdb_world.background import BackgroundTasks
 
 T = TypeVar("T")
-_STALL_SECONDS: Final = 0.5
-"""A healthy set commits within this time, so a tiny `wtimeout` cuts no command short."""
 _POLL_SECONDS: Final = 0.05
 
 
@@ -60,6 +59,7 @@ class WriteTimeout:
 
     async def run(self, tasks: BackgroundTasks, work: Coroutine[Any, Any, T], *, is_ddl: bool) -> T:
         """Return the result of `work`, or raise WriteTimeoutError if it waits for too long."""
+        start, was_stalled = self._loop.time(), self._engine.is_stalled
         token = _current.set(self)
         try:
             self._task, self._is_ddl = tasks.detach(work), is_ddl
@@ -79,6 +79,8 @@ class WriteTimeout:
             raise
         finally:
             self._task, self._changes = None, []  # break the cycle: task, context, this object
+        if self._engine.is_stalled and not was_stalled:
+            self.left = max(0.0, self.left - min(STALL_SECONDS, self._loop.time() - start))
         return result
 
     def _end(self, _: Any = None) -> None:
@@ -104,7 +106,7 @@ class WriteTimeout:
         # MongoDB's `wtimeout` does not cover the primary's own disk either.
         if not commit_index == engine.commit_index < engine.journal.durable.index:
             stalled_since = now
-        if now - self._since >= self.left and now - stalled_since >= _STALL_SECONDS:
+        if now - self._since >= self.left and now - stalled_since >= STALL_SECONDS:
             self._expire()
         else:
             self._timer = self._loop.call_later(
