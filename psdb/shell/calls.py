@@ -10,9 +10,13 @@ from psdb.tools.notation import Parser
 NO_JAVASCRIPT: Final = "psdb shell runs no JavaScript; use mongosh for that, or type `help`"
 STATEMENT: Final = re.compile(r"\s*db(?![\w$])")
 JAVASCRIPT: Final = re.compile(
-    r"\s*(?:(?:async|await|const|for|function|if|let|var|while)\b"
+    r"\s*(?:(?:async|await|catch|const|do|else|finally|for|function|if|let|new|try|var|while)\b"
     r"|[\w$.]+\s*[(=]|\(?[\w$,\s]*\)\s*=>)"
 )
+SWITCH: Final = re.compile(
+    r"""(?:use|db\s*=\s*db\.getSiblingDB)\s*\(\s*(["'`])(?P<db>[^"'`.$]+)\1\s*\)\s*;?"""
+)
+"""The two statements with which scripts select a database."""
 _PROPERTY: Final = re.compile(r"\.\s*([\w$]+)")
 _FUNCTION: Final = re.compile(r"\s*(?:function\b|(?:[\w$]+|\([\w$,\s]*\))\s*=>)")
 
@@ -32,7 +36,7 @@ class _ChainParser(Parser):
                 self.fail(f"expected db: {NO_JAVASCRIPT}")
             self.position = start.end()
             chains.append(list(iter(self._step, None)))
-            if self._peek() not in ("", ";"):
+            if self._peek() not in ("", ";") and not STATEMENT.match(self._text, self.position):
                 self.fail(f'write a name with such characters as db["NAME"]; {NO_JAVASCRIPT}')
             while self._peek() == ";":
                 self.position += 1
@@ -68,3 +72,10 @@ class _ChainParser(Parser):
 def parse_statements(text: str) -> list[list[Step]]:
     """Return the steps after `db` of each statement. Raises NotationError."""
     return _ChainParser(text).chains()
+
+
+def without_comments(text: str) -> str:
+    """Return a text without its leading whitespace and comments."""
+    parser = Parser(text)
+    parser.skip()
+    return text[parser.position :]

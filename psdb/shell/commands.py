@@ -6,6 +6,7 @@ text that `help` prints.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
@@ -83,13 +84,14 @@ def create(session: Session, text: str) -> Iterator[str]:
 
 def use(session: Session, text: str) -> Iterator[str]:
     """Switch to a collection or an existing database. The first insert creates a collection."""
-    text = text.removesuffix(";")
     if _names_database(session, text):
         text += "."
     _select(session, text)
     if session.collection:
         yield f"using {session.db}.{session.collection}"
-        session.bare_name = "" if "." in text else text
+        session.bare_name = "" if "." in text or text == session.db else text
+        if session.bare_name and text in session.client.list_database_names():
+            sys.stderr.write(f"{text} is also a database; to switch to it, type `use {text}.`\n")
     else:
         yield f"using the database {session.db}; choose a collection with: use NAME"
 
@@ -123,10 +125,10 @@ def list_(session: Session, _text: str) -> Iterator[str]:
 
 def show(session: Session, text: str) -> Iterator[str]:
     """List the databases (show dbs), or the current one's collections (show collections)."""
-    if (subject := text.removesuffix(";")) in ("databases", "dbs"):
+    if text in ("databases", "dbs"):
         rows = [(row["name"], int(row["sizeOnDisk"])) for row in session.client.list_databases()]
         yield from columns(("database", "bytes"), rows)
-    elif subject in ("collections", "tables"):
+    elif text in ("collections", "tables"):
         yield from map(_printable, session.collection_names())
     else:
         raise UsageError("expected show dbs, or show collections")

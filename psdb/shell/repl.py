@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import importlib.util
+import io
+import re
+import select
 import sys
 from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from bson.errors import BSONError
 from pymongo import MongoClient
@@ -16,16 +20,19 @@ from pymongo.errors import PyMongoError
 
 from psdb.cli.failures import describe
 from psdb.shell import calls, statements
-from psdb.shell.commands import COMMANDS, Session
-from psdb.shell.continuation import PendingInput, of_script
+from psdb.shell.commands import COMMANDS, Session, format_value
+from psdb.shell.continuation import PendingInput
 from psdb.shell.methods import CURSOR_METHODS, DATABASE_METHODS, METHODS
 from psdb.tools.connecting import arguments
+from psdb.tools.transfer.text_encoding import detect_encoding
 from psdb_base import libraries
 
 HISTORY: Final = ".psdb_history"
 _HISTORY_LINES: Final = 1000
 _TIMEOUT_MS: Final = 10_000
 _EXIT_COMMANDS: Final = ("exit", "quit")
+_MONGOSH_COMMAND: Final = re.compile(r"(help|it|(?:show|use)\s+[^\s;]+)(?:\s*;|\s+(?=/[/*]))")
+"""A command that mongosh also has, up to a semicolon or a comment."""
 
 
 def run(options: argparse.Namespace) -> int:
@@ -35,6 +42,7 @@ def run(options: argparse.Namespace) -> int:
         list(options.addresses),
         serverSelectionTimeoutMS=_TIMEOUT_MS,
         appname="psdb shell",
+        datetime_conversion="DATETIME_AUTO",
         **arguments(),
     ) as client:
         client.admin.command("ping")  # fails at once, instead of at the first command
@@ -44,18 +52,25 @@ def run(options: argparse.Namespace) -> int:
             session.confirm = _confirm
             sys.stdout.write("PSDB shell. Type `help` for a list of commands, or Ctrl-D to exit.\n")
         with _history(session) if interactive else contextlib.nullcontext():
-            texts = _typed(session) if interactive else of_script(sys.stdin)
+            texts = _typed(session) if interactive else _piped()
             failed = [not _execute(session, text) for text in takewhile(_continues, texts)]
     return 0 if interactive or not any(failed) else 1
 
 
 def _continues(text: str) -> bool:
-    return text.strip().rstrip("();") not in _EXIT_COMMANDS
+    return re.split(r"[\s(;]", calls.without_comments(text))[0] not in _EXIT_COMMANDS
 
 
 def _output(session: Session, text: str) -> Iterator[str]:
-    name, _, rest = text.partition(" ")
-    if name in COMMANDS:
+    text = calls.without_comments(text)
+    name, rest, *_ = *text.split(maxsplit=1), "", ""
+    if first := calls.SWITCH.match(text):
+        yield from COMMANDS["use"](session, f"{first['db']}.")
+        yield from _output(session, text[first.end() :])
+    elif first := _MONGOSH_COMMAND.match(text):
+        yield from _output(session, first[1])
+        yield from _output(session, text[first.end() :])
+    elif name in COMMANDS:
         yield from COMMANDS[name](session, rest.strip())
     elif calls.STATEMENT.match(text):
         for chain in calls.parse_statements(text):
@@ -82,21 +97,40 @@ def _execute(session: Session, text: str) -> bool:
     return True
 
 
+def _piped() -> Iterator[str]:
+    stdin = cast("io.TextIOWrapper[io.BufferedReader]", sys.stdin)
+    if (encoding := detect_encoding(stdin.buffer.peek())) != "utf-8":
+        stdin.reconfigure(encoding=encoding)
+    stdin.reconfigure(newline=None)
+    pending = PendingInput()
+    for line in stdin:
+        yield from pending.feed(line)
+    yield pending.take()
+
+
 def _typed(session: Session) -> Iterator[str]:
     pending = PendingInput()
     while True:
         namespace = f"{session.db}.{session.collection}" if session.collection else session.db
         try:
-            pending.add(input("... " if pending.is_open else f"{namespace}> "))
+            text = input("... " if pending.lines else f"{namespace}> ")
         except KeyboardInterrupt:
-            pending.take()
+            pending.clear()
             sys.stdout.write("\n")
             continue
         except EOFError:
             sys.stdout.write("\n")
-            return
-        if not pending.is_open:
             yield pending.take()
+            return
+        for line in text.split("\n"):
+            yield from pending.feed(line)
+        if not (pending.is_open or _is_pasting()):
+            yield pending.take()
+
+
+def _is_pasting() -> bool:
+    """Return whether more input has already arrived, which may continue the statement."""
+    return sys.platform != "win32" and bool(select.select([sys.stdin], [], [], 0)[0])
 
 
 def _confirm(question: str) -> bool:
@@ -106,6 +140,9 @@ def _confirm(question: str) -> bool:
 @contextlib.contextmanager
 def _history(session: Session) -> Iterator[None]:
     """Load and save the history, and enable completion of commands, collections and methods."""
+    if importlib.util.find_spec("readline") is None:  # as on Windows
+        yield
+        return
     file = Path.home() / HISTORY
     with contextlib.suppress(OSError):
         libraries.readline.read_history_file(file)
@@ -114,7 +151,8 @@ def _history(session: Session) -> Iterator[None]:
     def complete(word: str, state: int) -> str | None:
         if not state:
             before = libraries.readline.get_line_buffer()[: libraries.readline.get_begidx()]
-            matches[:] = completions(session, before, word)
+            is_indentation = not (before + word).strip() and _is_pasting()
+            matches[:] = ["  "] if is_indentation else completions(session, before, word)
         return matches[state] if state < len(matches) else None
 
     libraries.readline.set_history_length(_HISTORY_LINES)
@@ -137,11 +175,16 @@ def completions(session: Session, before: str, word: str) -> list[str]:
     if receiver == "db":
         names = [f"db.{name}(" for name in (*DATABASE_METHODS, *statements.NAMING_METHODS)]
         names += [f"db.{name}." for name in collections]
+        match [name[3:-1] for name in names if name.startswith(word)]:
+            case [only] if not all(part.isidentifier() for part in only.split(".")):
+                return [f"db[{format_value(only)}]."]
     elif calls.STATEMENT.match(before + word) and receiver:
         is_cursor = any(f".{name}(" in before + receiver for name in ("aggregate", "find"))
         names = [f"{receiver}.{name}(" for name in (CURSOR_METHODS if is_cursor else METHODS)]
     elif before.strip() == "show":
         names = ["collections", "dbs"]
+    elif before.strip() == "use":
+        names = [f"{name} " for name in collections]
     else:
-        names = [f"{name} " for name in (collections if before else (*COMMANDS, *_EXIT_COMMANDS))]
+        names = [] if before else [f"{name} " for name in (*COMMANDS, *_EXIT_COMMANDS)]
     return sorted(name for name in names if name.startswith(word))

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import os
+import re
+import select
 import subprocess
 import sys
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,6 +16,7 @@ from bson.objectid import ObjectId
 from pymongo import MongoClient
 
 from psdb.shell.commands import Session
+from psdb.shell.continuation import PendingInput
 from psdb.shell.lambdas import LambdaError, compile_filter
 from psdb.shell.repl import completions
 from support.servers import Server
@@ -154,6 +159,7 @@ def test_use_switches_to_an_existing_database(server: Server) -> None:
         done = typed(server, "use bakery", "use loaves", "read 1", "use fresh.", "use rolls")
         client.drop_database("bakery")
         client.drop_database("loaves")
+    assert done.stderr == "loaves is also a database; to switch to it, type `use loaves.`\n"
     assert done.stdout.splitlines() == [
         "using the database bakery; choose a collection with: use NAME",
         "using bakery.loaves",
@@ -225,3 +231,60 @@ def test_completion(server: Server) -> None:
         assert completions(session, "", "db.orders.ag") == ["db.orders.aggregate("]
         assert completions(session, "db.orders.find({a: ", "1}).so") == ["1}).sort("]
         assert completions(session, "use ", "o") == ["orders "]
+
+
+@pytest.mark.parametrize("block", [
+    "/*\ndb.c.drop()\nclear\n*/",
+    "if (db.c.count() > 9) {\ndb.c.drop()\n} else {\ndb.d.drop()\n}",
+    "if (f(1))\n  db.c.drop()",
+    "function reset()\n{\ndb.c.drop()\n}",
+    "db.c.find().forEach(d => {\ndb.c.drop()\n})",
+    "db.c.insertOne({note: `(\ndb.c.drop()\n`})",
+    "db.c.find({a: {$in: [ /* (\n */\n /[/(]/\n]}})\n\n // first\n .limit(1)",
+    "db.c.insertOne({\n read : [\n1],\n update : 1})",
+    "db.c.find({", "if (a) print(1)", "read a/*(", "update a(` {n: 1}", "use a.",
+])  # fmt: skip
+def test_a_statement_stays_in_one_piece(block: str) -> None:
+    pending = PendingInput()
+    texts = [text for line in [*block.split("\n"), "list"] for text in pending.feed(line)]
+    assert list(filter(None, texts)) == [block, "list"]
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_each_way_to_select_a_database(server: Server, encoding: str) -> None:
+    script = (
+        "use('one');\r\ndb\r\n/* é */ db = db.getSiblingDB('two') // second\r\ndb\r\n"
+        "use two // again\r\ndb.c.count()\r\nuse\tthree.; db\r\n"
+    )
+    command = [sys.executable, "-m", "psdb", "shell", server.uri]
+    lines = subprocess.check_output(command, input=script.encode(encoding), timeout=60).splitlines()
+    assert [line for line in lines if b"using" not in line] == [b"one", b"two", b"0", b"three"]
+
+
+@pytest.mark.workload
+def test_tab_and_pasted_lines_on_a_terminal(server: Server, tmp_path: Path) -> None:
+    with MongoClient(server.uri) as client:
+        client.pasted["line-items"].insert_many({"_id": n} for n in range(3))
+    ours, theirs = os.openpty()
+
+    def answer(keys: bytes) -> bytes:
+        os.write(ours, keys)
+        shown = b""
+        while not shown.endswith(b"pasted> "):
+            assert select.select([ours], [], [], 60)[0], shown
+            shown += os.read(ours, 4096)
+        return shown
+
+    command = [sys.executable, "-m", "psdb", "shell", f"{server.uri}pasted"]
+    env = os.environ | {"HOME": str(tmp_path), "TERM": "dumb"}
+    with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=env) as shell:
+        try:
+            answer(b"")
+            assert b"\n3\r" in answer(b"db.li\tcountD\t)\r")
+            shown = answer(b"db['line-items'].find()\r\t\t.sort({_id: \t-1})\r\t.limit(1)\r")
+            assert re.findall(rb'"_id": (.)', shown) == [b"2"]
+        finally:
+            shell.kill()
+            os.close(ours)
+            os.close(theirs)
