@@ -64,7 +64,7 @@ class _ChainParser(Parser):
         return super().value(depth)
 
     def _fail_for_unknown(self, name: str, end: int) -> NoReturn:
-        if self._text.startswith((".", "("), end):
+        if name in ("print", "printjson") or self._text.startswith((".", "("), end):
             self.fail(NO_JAVASCRIPT)
         super()._fail_for_unknown(name, end)
 

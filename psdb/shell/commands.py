@@ -22,7 +22,7 @@ from pymongo.errors import CollectionInvalid, OperationFailure
 
 from psdb.cli.columns import columns
 from psdb.shell.lambdas import compile_filter
-from psdb.shell.methods import CURSOR_METHODS, METHODS, UsageError
+from psdb.shell.methods import CURSOR_METHODS, METHOD_NAMES, UsageError
 from psdb.tools import status
 from psdb.tools.notation import NotationError, parse
 from psdb_base.documents.values import Document
@@ -212,7 +212,7 @@ def help_(_session: Session, _text: str) -> Iterator[str]:
     for name, command in COMMANDS.items():
         yield f"{name:<{width}}  {(command.__doc__ or '').strip()}"
     yield "As in mongosh, but without JavaScript: db.runCommand(…), and db.NAME.method(…) with"
-    yield from wrap(f"{', '.join(METHODS)}. A cursor has {', '.join(CURSOR_METHODS)}.", 80)
+    yield from wrap(f"{', '.join(METHOD_NAMES)}. A cursor has {', '.join(CURSOR_METHODS)}.", 80)
     yield 'A lambda is compiled to a filter, never executed: query lambda d: d["price"] < 20'
 
 

@@ -18,6 +18,7 @@ _OF_COMMAND: Final = frozenset(
     ("bypassDocumentValidation", "comment", "commitQuorum", "let", "maxTimeMS", "writeConcern")
 )
 """The options that belong to a whole command, and not to its statement or index."""
+_STAGES: Final = {"limit": "$limit", "projection": "$project", "skip": "$skip", "sort": "$sort"}
 
 
 class UsageError(ValueError):
@@ -37,14 +38,18 @@ def _object(value: Any, meaning: str = "the options") -> Document:
     return value
 
 
-def _optional(value: Any, meaning: str = "the options") -> Document:
+def optional_document(value: Any, meaning: str = "the options") -> Document:
     return {} if value is None else _object(value, meaning)
 
 
 def _with_part(command: Document, field: str, parts: list[Document], options: Any) -> Document:
     """Return a command with a list of statements or indexes, and each option in its place."""
-    own = {name: value for name, value in _optional(options).items() if name not in _OF_COMMAND}
-    general = {name: value for name, value in _optional(options).items() if name in _OF_COMMAND}
+    own = {
+        name: value for name, value in optional_document(options).items() if name not in _OF_COMMAND
+    }
+    general = {
+        name: value for name, value in optional_document(options).items() if name in _OF_COMMAND
+    }
     if clash := next((name for name in own if name in ("limit", "multi", "q", "u", "key")), None):
         raise UsageError(f"{clash} is not an option of this method")
     return {**command, field: [part | own for part in parts], **general}
@@ -58,7 +63,12 @@ def _first(reply: Document) -> Any:
 
 
 def _find(name: str, query: Any = None, projection: Any = None, options: Any = None) -> Call:
-    command = {"find": name, "filter": _optional(query, "the filter"), **_optional(options)}
+    query = {"_id": query} if type(query) is ObjectId else query
+    command = {
+        "find": name,
+        "filter": optional_document(query, "the filter"),
+        **optional_document(options),
+    }
     return Call(command if projection is None else command | {"projection": projection})
 
 
@@ -70,16 +80,16 @@ def _find_one(name: str, query: Any = None, projection: Any = None, options: Any
 def _aggregate(name: str | int, *arguments: Any) -> Call:
     stages, options = list(arguments), {}
     if stages and type(stages[0]) is list and len(stages) <= 2:
-        stages, options = stages[0], dict(_optional([*stages, None][1]))
+        stages, options = stages[0], dict(optional_document([*stages, None][1]))
     cursor = {"batchSize": options.pop("batchSize")} if "batchSize" in options else {}
     command = {"aggregate": name, "pipeline": stages, "cursor": cursor, **options}
     return Call(command, dict if options.get("explain") else None)
 
 
 def _count_documents(name: str, query: Any = None, options: Any = None) -> Call:
-    rest = dict(_optional(options))
+    rest = dict(optional_document(options))
     page = [{f"${option}": rest.pop(option)} for option in ("skip", "limit") if option in rest]
-    stages = [{"$match": _optional(query, "the filter")}, *page, {"$count": "n"}]
+    stages = [{"$match": optional_document(query, "the filter")}, *page, {"$count": "n"}]
     return Call(
         _aggregate(name, stages, rest).command, lambda reply: (_first(reply) or {"n": 0})["n"]
     )
@@ -87,14 +97,18 @@ def _count_documents(name: str, query: Any = None, options: Any = None) -> Call:
 
 def _count(name: str, query: Any = None, options: Any = None) -> Call:
     return Call(
-        {"count": name, "query": _optional(query, "the filter"), **_optional(options)},
+        {
+            "count": name,
+            "query": optional_document(query, "the filter"),
+            **optional_document(options),
+        },
         itemgetter("n"),
     )
 
 
 def _distinct(name: str, field: Any, query: Any = None, options: Any = None) -> Call:
-    command = {"distinct": name, "key": field, "query": _optional(query, "the filter")}
-    return Call(command | _optional(options), itemgetter("values"))
+    command = {"distinct": name, "key": field, "query": optional_document(query, "the filter")}
+    return Call(command | optional_document(options), itemgetter("values"))
 
 
 # Writes
@@ -105,7 +119,7 @@ def _insert_many(name: str, documents: Any, options: Any = None) -> Call:
         raise UsageError("insertMany needs an array of documents")
     rows = [{"_id": ObjectId(), **_object(one, "each inserted value")} for one in documents]
     result = {"insertedIds": [row["_id"] for row in rows]}
-    return Call({"insert": name, "documents": rows, **_optional(options)}, lambda _: result)
+    return Call({"insert": name, "documents": rows, **optional_document(options)}, lambda _: result)
 
 
 def _insert_one(name: str, document: Any, options: Any = None) -> Call:
@@ -150,9 +164,22 @@ def _delete(limit: int, name: str, query: Any, options: Any = None) -> Call:
     return Call(command, lambda reply: {"deletedCount": reply["n"]})
 
 
+def _legacy_update(name: str, query: Any, change: Any, options: Any = None) -> Call:
+    rest = dict(optional_document(options))
+    method = "updateMany" if rest.pop("multi", False) else "updateOne"
+    return METHODS[method](name, query, change, rest)
+
+
+def _remove(name: str, query: Any, options: Any = None) -> Call:
+    rest = {"justOne": options} if type(options) is bool else dict(optional_document(options))
+    return _delete(1 if rest.pop("justOne", False) else 0, name, query, rest)
+
+
 def _modify(name: str, query: Any, action: Document, options: Any) -> Call:
     renamed = {"projection": "fields", "returnNewDocument": "new"}
-    rest = {renamed.get(option, option): value for option, value in _optional(options).items()}
+    rest = {
+        renamed.get(option, option): value for option, value in optional_document(options).items()
+    }
     if "returnDocument" in rest:
         if rest["returnDocument"] not in ("after", "before"):
             raise UsageError('returnDocument must be "before" or "after"')
@@ -170,16 +197,14 @@ def _find_and_change(
 # Indexes
 
 
+def _index_name(key: Document) -> str:
+    return "_".join(f"{path}_{kind}".removesuffix(".0") for path, kind in key.items())
+
+
 def _create_indexes(name: str, patterns: Any, options: Any = None) -> Call:
     if type(patterns) is not list:
         raise UsageError("createIndexes needs an array of key patterns")
-    indexes = [
-        {
-            "key": key,
-            "name": "_".join(f"{path}_{kind}" for path, kind in _object(key, "the key").items()),
-        }
-        for key in patterns
-    ]
+    indexes = [{"key": key, "name": _index_name(_object(key, "the key"))} for key in patterns]
     command = _with_part({"createIndexes": name}, "indexes", indexes, options)
     return Call(command, lambda _: [index["name"] for index in command["indexes"]])
 
@@ -187,6 +212,12 @@ def _create_indexes(name: str, patterns: Any, options: Any = None) -> Call:
 def _create_index(name: str, key: Any, options: Any = None) -> Call:
     command = _create_indexes(name, [key], options).command
     return Call(command, lambda _: command["indexes"][0]["name"])
+
+
+def _drop_index(name: str, index: Any) -> Call:
+    if index == "*":
+        raise UsageError("dropIndex drops one index; to drop all, use dropIndexes()")
+    return Call({"dropIndexes": name, "index": index}, dict)
 
 
 def _hide(hidden: bool, name: str, index: Any) -> Call:
@@ -209,10 +240,11 @@ METHODS: Final[dict[str, Callable[..., Call]]] = {
     "deleteOne": partial(_delete, 1),
     "distinct": _distinct,
     "drop": lambda name: Call({"drop": name}, lambda _: True),
-    "dropIndex": lambda name, index: Call({"dropIndexes": name, "index": index}, dict),
+    "dropIndex": _drop_index,
     "dropIndexes": lambda name, indexes="*": Call({"dropIndexes": name, "index": indexes}, dict),
     "estimatedDocumentCount": lambda name, options=None: _count(name, None, options),
     "find": _find,
+    "findAndModify": lambda name, spec: _modify(name, _object(spec).get("query"), {}, spec),
     "findOne": _find_one,
     "findOneAndDelete": lambda name, query, options=None: _modify(
         name, query, {"remove": True}, options
@@ -221,15 +253,21 @@ METHODS: Final[dict[str, Callable[..., Call]]] = {
     "findOneAndUpdate": partial(_find_and_change, False),
     "getIndexes": lambda name: Call({"listIndexes": name}),
     "hideIndex": partial(_hide, True),
+    "insert": lambda name, documents, options=None: _insert_many(
+        name, documents if type(documents) is list else [documents], options
+    ),
     "insertMany": _insert_many,
     "insertOne": _insert_one,
+    "remove": _remove,
     "replaceOne": partial(_update, False, True),
     "stats": lambda name: Call({"collStats": name}, dict),
     "unhideIndex": partial(_hide, False),
+    "update": _legacy_update,
     "updateMany": partial(_update, True, False),
     "updateOne": partial(_update, False, False),
 }
 """Each function takes the name of the collection, and then the method's arguments."""
+METHOD_NAMES: Final = sorted([*METHODS, "bulkWrite", "explain"])
 
 
 def _run_command(command: Any) -> Call:
@@ -242,9 +280,13 @@ DATABASE_METHODS: Final[dict[str, Callable[..., Call]]] = {
     "adminCommand": _run_command,
     "aggregate": partial(_aggregate, 1),
     "createCollection": lambda name, options=None: Call(
-        {"create": name, **_optional(options)}, dict
+        {"create": name, **optional_document(options)}, dict
     ),
     "dropDatabase": lambda: _run_command("dropDatabase"),
+    "getCollectionInfos": lambda query=None: Call(
+        {"listCollections": 1, "filter": optional_document(query, "the filter")}
+    ),
+    "hello": lambda: _run_command("hello"),
     "runCommand": _run_command,
     "serverStatus": lambda: _run_command("serverStatus"),
     "stats": lambda: _run_command("dbStats"),
@@ -257,8 +299,10 @@ DATABASE_METHODS: Final[dict[str, Callable[..., Call]]] = {
 
 def _option(field: str, call: Call, value: Any) -> Call:
     command = call.command
-    if "aggregate" in command and field in ("limit", "skip", "sort"):
-        return Call(command | {"pipeline": [*command["pipeline"], {f"${field}": value}]})
+    if "aggregate" in command and field in _STAGES:
+        return Call(command | {"pipeline": [*command["pipeline"], {_STAGES[field]: value}]})
+    if "aggregate" in command and field == "batchSize":
+        return Call(command | {"cursor": {field: value}})
     return Call(command | {field: value})
 
 
@@ -283,6 +327,7 @@ CURSOR_METHODS: Final[dict[str, Callable[..., Call]]] = {
     **{
         field: partial(_option, field)
         for field in (
+            "batchSize",
             "collation",
             "comment",
             "hint",
@@ -293,7 +338,8 @@ CURSOR_METHODS: Final[dict[str, Callable[..., Call]]] = {
             "sort",
         )
     },
-    "count": _count_of,
+    "allowDiskUse": lambda call, allow=True: _option("allowDiskUse", call, allow),
+    **dict.fromkeys(("count", "itcount", "size"), _count_of),
     "explain": explained,
     "pretty": lambda call: call,
     "toArray": lambda call: call,

@@ -22,7 +22,7 @@ from psdb.cli.failures import describe
 from psdb.shell import calls, statements
 from psdb.shell.commands import COMMANDS, Session, format_value
 from psdb.shell.continuation import PendingInput
-from psdb.shell.methods import CURSOR_METHODS, DATABASE_METHODS, METHODS
+from psdb.shell.methods import CURSOR_METHODS, DATABASE_METHODS, METHOD_NAMES
 from psdb.tools.connecting import arguments
 from psdb.tools.transfer.text_encoding import detect_encoding
 from psdb_base import libraries
@@ -180,7 +180,7 @@ def completions(session: Session, before: str, word: str) -> list[str]:
                 return [f"db[{format_value(only)}]."]
     elif calls.STATEMENT.match(before + word) and receiver:
         is_cursor = any(f".{name}(" in before + receiver for name in ("aggregate", "find"))
-        names = [f"{receiver}.{name}(" for name in (CURSOR_METHODS if is_cursor else METHODS)]
+        names = [f"{receiver}.{name}(" for name in (CURSOR_METHODS if is_cursor else METHOD_NAMES)]
     elif before.strip() == "show":
         names = ["collections", "dbs"]
     elif before.strip() == "use":

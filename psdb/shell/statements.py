@@ -5,9 +5,13 @@ from __future__ import annotations
 import difflib
 import inspect
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 
-from psdb.shell.calls import Step
+from pymongo.database import Database
+
+from psdb.shell.bulk_writes import bulk_write
+from psdb.shell.calls import NO_JAVASCRIPT, Step
 from psdb.shell.commands import Session, format_value, it
 from psdb.shell.methods import (
     CURSOR_METHODS,
@@ -19,6 +23,7 @@ from psdb.shell.methods import (
 )
 from psdb_base.documents.values import Document
 
+T = TypeVar("T")
 NAMING_METHODS = ("getCollection", "getCollectionNames", "getName", "getSiblingDB")
 
 
@@ -40,16 +45,25 @@ def execute(session: Session, chain: list[Step]) -> Iterator[str]:
             f"`use {meant}` has selected a collection of {db}. To switch to the new database "
             f"{meant}, type `use {meant}.` with the dot; to stay, type `use {db}.`"
         )
-    call, used = _call(name, steps), [step.name for step in steps]
+    used = [step.name for step in steps]
     database = session.client["admin" if used[0] == "adminCommand" else db]
-    if call.result is not None:
-        result = call.result(_checked(database.command(call.command)))
-        yield format_value(result, indent=2 if "explain" in used else None)
+    if name and used == ["bulkWrite"]:
+        run = partial(_result, database)
+        yield format_value(_invoke({"bulkWrite": bulk_write}, steps[0], run, name))
+        return
+    if (call := _call(name, steps)).result is not None:
+        yield format_value(_result(database, call), indent=2 if "explain" in used else None)
         return
     indent = 2 if "pretty" in used else None
-    lines = (format_value(row, indent) for row in database.cursor_command(call.command))
+    rows = database.cursor_command(call.command, codec_options=database.codec_options)
+    lines = (format_value(row, indent) for row in rows)
     session.pending = None if "toArray" in used else lines
     yield from lines if session.pending is None else it(session, "")
+
+
+def _result(database: Database[Document], call: Call) -> Any:
+    reply = database.command(call.command, codec_options=database.codec_options)
+    return (call.result or dict)(_checked(reply))
 
 
 def _target(db: str, chain: list[Step]) -> tuple[str, str, list[Step]]:
@@ -74,6 +88,8 @@ def _call(name: str, steps: list[Step]) -> Call:
         return _invoke({"explain": explained}, first, _call(name, rest))
     call = _invoke(METHODS, first, name) if name else _invoke(DATABASE_METHODS, first)
     for step in rest:
+        if step.arguments is None and step.name not in CURSOR_METHODS:
+            raise UsageError(f"cannot read the property {step.name}: {NO_JAVASCRIPT}")
         if call.result is not None:
             raise UsageError(
                 f"{step.name} must follow a cursor, such as that of find(); nothing was run"
@@ -82,7 +98,7 @@ def _call(name: str, steps: list[Step]) -> Call:
     return call
 
 
-def _invoke(methods: Mapping[str, Callable[..., Call]], step: Step, *receiver: Any) -> Call:
+def _invoke(methods: Mapping[str, Callable[..., T]], step: Step, *receiver: Any) -> T:
     if (method := methods.get(step.name)) is None:
         others = difflib.get_close_matches(step.name, methods) or sorted(methods)
         raise UsageError(f"unknown method {step.name}; try {', '.join(others)}")

@@ -186,13 +186,35 @@ STATEMENTS = {
     "db.cars.distinct('n')": "[0, 2]",
     "db.cars.deleteOne({n: 0})": '{"deletedCount": 1}',
     "db.cars.aggregate([{$sortByCount: '$n'}]).limit(1)": '{"_id": 0, "count": 2}',
-    "db.cars.createIndex({n: -1}, {sparse: true})": '"n_-1"',
+    "db.cars.insert([{_id: 5}, {_id: 6}])": '{"insertedIds": [5, 6]}',
+    "db.cars.update({n: null}, {$set: {n: 7}}, {multi: true})": (
+        '{"matchedCount": 2, "modifiedCount": 2}'
+    ),
+    "db.cars.findAndModify({query: {_id: 5}, update: {n: 7, at: new Date(8e15)}, new: true})": (
+        '{"_id": 5, "n": 7, "at": {"$date": {"$numberLong": "8000000000000000"}}}'
+    ),
+    "db.cars.remove({n: 7}, true)": '{"deletedCount": 1}',
+    "db.cars.bulkWrite([{insertOne: {document: {n: 7}}}, {updateOne: {filter: {_id: 8}, "
+    "update: {$set: {n: 7}}, upsert: true}}, {deleteMany: {filter: {n: 7}}}])": (
+        '{"insertedCount": 1, "matchedCount": 0, "modifiedCount": 0, "deletedCount": 3, '
+        '"upsertedCount": 1}'
+    ),
+    "db.cars.aggregate({$match: {n: 2}}).projection({n: 0}).batchSize(1).allowDiskUse()": (
+        '{"_id": 4}'
+    ),
+    "db.cars.findOne(ObjectId()); db.cars.find().skip(1).size()": "null\n2",
+    "db.cars.createIndex({n: -1.0}, {sparse: true})": '"n_-1"',
     "db.runCommand({ping: 1})": '{"ok": 1.0}',
     "show collections": "cars",
 }
 MISTAKES = {
     "db.c.find().forEach(d => print(d))": "runs no JavaScript",
     "const x = 1": "runs no JavaScript",
+    "db.c.find().forEach(printjson)": "runs no JavaScript",
+    "db.c.find().toArray().length": "runs no JavaScript",
+    "db.c.dropIndex('*')": "use dropIndexes",
+    "db.c.bulkWrite([{deleteMany: {filter: {}}}, {deleteOne: {}}])": "needs filter",
+    "db.c.bulkWrite([{insertOne: {document: {_id: 1}}}, {deleteOne: {filter: {}}}])": "E11000",
     "db.c.fnd()": "try find",
     "db.c.deleteMany()": "missing a required argument",
     "db.c.deleteMany({}).limit(1)": "nothing was run",
