@@ -318,3 +318,11 @@ def test_the_notation_of_users():
 )
 def test_another_default_database_keeps_the_login(given, expected):
     assert with_database(f"mongodb://{given}", "t") == f"mongodb://{expected}"
+
+
+def test_a_blank_cell_of_a_typed_seed_omits_its_field(tmp_path, standalone):
+    (tmp_path / "lamps.csv").write_text(
+        "_id,lit.boolean(),on.date(),w.int32(),s.string()\n1,,, ,\n"
+    )
+    seed(database := standalone.client().blanks, tmp_path)
+    assert list(database.lamps.find()) == [{"_id": 1, "s": ""}]

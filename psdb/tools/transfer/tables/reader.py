@@ -216,6 +216,8 @@ class TableReader:
         except PARSE_ERRORS:
             message = f"{excerpt(cell)} in column {excerpt(column.name)} is not a valid"
             message += f" {declared.name}"
+        if not text.strip() and self._options.columns_may_have_types:
+            return _SKIP_FIELD  # a seed has no --ignoreBlanks
         grace = self._options.parse_grace
         if grace == "stop":
             remedy = "add --ignoreBlanks" if cell == "" else "correct it, or choose a --parseGrace"
