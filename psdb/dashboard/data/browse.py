@@ -14,7 +14,7 @@ from psdb.dashboard.data.editing import document_key
 from psdb.dashboard.data.index_advice import advise, suggest_indexes
 from psdb.dashboard.data.index_review import review
 from psdb.dashboard.data.plans import problem_of, summarize
-from psdb.dashboard.data.queries import QUERY_MS, Query, query_of
+from psdb.dashboard.data.queries import QUERY_MS, Query, exact, query_of
 from psdb.dashboard.sessions import Session
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -105,9 +105,11 @@ def explain(session: Session, request: Document) -> Document:
     summary = summarize(reply, round((clock.monotonic() - began) * 1000))
     for field in ("$clusterTime", "operationTime", "ok", "serverParameters", "serverInfo"):
         reply.pop(field, None)
+    command = exact(command)
+    advice = advise(name, command, problem_of(summary))
     return {
         **summary,
-        "advice": review(query.collection.database, advise(name, command, problem_of(summary))),
+        "advice": review(query.collection.database, advice),
         "plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS),
         "suggestedIndexes": suggest_indexes(command),
     }

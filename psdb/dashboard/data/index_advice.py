@@ -6,6 +6,7 @@ compares it with the collection.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterator, Mapping
 from enum import StrEnum
@@ -15,6 +16,11 @@ from bson.regex import Regex
 
 from psdb.dashboard.data.document_text import format_value
 from psdb_base.documents.values import Document
+from psdb_base.errors import MongoError
+from psdb_query.context import CompileContext
+from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
+from psdb_query.filters.parse import parse_filter
+from psdb_query.pipeline_compiler import compile_pipeline
 
 _FIELDS_MAX: Final = 6
 _WASTE_RATIO: Final = 5
@@ -32,11 +38,16 @@ class Reason(StrEnum):
 
 
 class Pattern(NamedTuple):
-    """The three parts of a key pattern, which share no field."""
+    """The three parts of a key pattern, which share no field.
+
+    Attributes:
+        allows_arrays: False for `$expr`, which cannot use a multikey index.
+    """
 
     equal: dict[str, int]
     sort: dict[str, int]
     ranges: dict[str, int]
+    allows_arrays: bool = True
 
     @property
     def key(self) -> Document:
@@ -76,6 +87,11 @@ def is_wasteful(examined: int, returned: int) -> bool:
     return examined >= max(_WASTE_MIN, _WASTE_RATIO * returned)
 
 
+def is_unselective(examined: int, returned: int) -> bool:
+    """Return whether a filter passes so much of a collection that a scan is the best plan."""
+    return _WASTE_MIN <= examined < 2 * returned
+
+
 def patterns_of(query: Document) -> list[Pattern]:
     """Return the patterns that together serve a query, or none if an index cannot help.
 
@@ -93,7 +109,7 @@ def suggest_indexes(query: Document) -> list[str]:
 
 
 def filtered_fields(query: Document) -> frozenset[str]:
-    return frozenset(path for path, _ in _conjuncts(_filter_and_sort(query)[0], ""))
+    return frozenset(path for path, _ in _conjuncts(_filter_and_sort(query)[0], "")) - {"$expr"}
 
 
 def for_joins(pipeline: Any) -> Iterator[Advice]:
@@ -121,6 +137,10 @@ def _filter_and_sort(query: Document) -> tuple[Any, Any]:
     pipeline = query.get("pipeline")
     if not isinstance(pipeline, list):
         return query.get("filter"), query.get("sort")
+    if any(isinstance(stage, dict) and "$match" in stage for stage in pipeline[1:]):
+        with contextlib.suppress(MongoError):  # the optimizer may move it to the front
+            stages = compile_pipeline(pipeline, _context(pipeline)).stages
+            pipeline = [spec for stage in stages for spec in stage.wire()]
     matches, sort = [], None
     for stage in pipeline:
         if isinstance(stage, dict) and "$match" in stage:
@@ -130,6 +150,11 @@ def _filter_and_sort(query: Document) -> tuple[Any, Any]:
         else:
             break
     return {"$and": matches}, sort
+
+
+def _context(spec: Any) -> CompileContext:
+    """Return a context that evaluates nothing, and defines whatever may be a variable."""
+    return CompileContext(variables=set(re.findall(r"\$\$([^\WA-Z]\w*)", repr(spec))), fold=False)
 
 
 def _patterns(condition: Any, sort: Any) -> list[Pattern]:
@@ -148,7 +173,8 @@ def _patterns(condition: Any, sort: Any) -> list[Pattern]:
     ordered = {}
     if isinstance(sort, dict) and all(order in (1, -1) for order in sort.values()):
         ordered = {path: int(sort[path]) for path in sort if path not in (*equal, "$natural")}
-    pattern = Pattern(equal, ordered, {path: 1 for path in ranges if path not in equal | ordered})
+    ranges = {path: 1 for path in ranges if path not in equal | ordered}
+    pattern = Pattern(equal, ordered, ranges, all(path != "$expr" for path, _ in predicates))
     return [pattern] if pattern.key else []
 
 
@@ -163,7 +189,9 @@ def _conjuncts(condition: Any, prefix: str) -> Iterator[tuple[str, Any]]:
             for part in value:
                 yield from _conjuncts(part, prefix)
         elif name == "$expr":
-            yield from _comparisons(value)
+            with contextlib.suppress(MongoError):  # such as a script, which gives no bounds
+                for part in required_conditions(parse_filter({name: value}, _context(value))):
+                    yield from _predicates_of(part)
         elif name.startswith("$"):
             if not prefix:
                 yield name, value
@@ -171,22 +199,20 @@ def _conjuncts(condition: Any, prefix: str) -> Iterator[tuple[str, Any]]:
                 yield prefix.removesuffix("."), {name: value}
         elif isinstance(value, dict) and "$elemMatch" in value:
             yield from _conjuncts(value["$elemMatch"], f"{prefix}{name}.")
+        elif isinstance(value, dict) and isinstance(value.get("$all"), list):
+            for part in value["$all"]:
+                yield from _conjuncts({name: part}, prefix)
         else:
             yield prefix + name, value
 
 
-def _comparisons(expression: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the conjuncts of `$expr` that compare a field with a constant or a variable."""
-    for name, operands in expression.items() if isinstance(expression, dict) else ():
-        if not isinstance(operands, list):
-            continue
-        if name == "$and":
-            for operand in operands:
-                yield from _comparisons(operand)
-        elif name in {"$eq", *_RANGE} and not any(isinstance(one, dict | list) for one in operands):
-            paths = [one for one in operands if isinstance(one, str) and re.match(r"\$[^$]", one)]
-            if len(paths) == 1:
-                yield paths[0][1:], {name: None}
+def _predicates_of(condition: Condition) -> Iterator[tuple[str, Any]]:
+    """Yield what a conjunct of `$expr` contributes to `_conjuncts`."""
+    if isinstance(condition, Comparison) and condition.is_indexable:
+        yield "$expr", None
+        yield condition.path, {condition.op: None}
+    elif isinstance(condition, Junction):
+        yield "$or", [{"$expr": part.node.spec} for part in condition.parts]
 
 
 def _bounds(condition: Any) -> str | None:

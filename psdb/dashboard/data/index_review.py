@@ -26,7 +26,7 @@ def review(database: Database[Document], advice: Iterable[Advice]) -> list[Docum
             buildable = _without_parallel_arrays(database, name, pattern)
         except PyMongoError:  # a view, a missing privilege or an unavailable shard
             continue
-        if not _exists(buildable, indexes):
+        if buildable.key and not _exists(buildable, indexes):
             keys = format_value(buildable.key)
             rows.setdefault((name, keys), {"collection": name, "keys": keys, "reason": reason})
     return list(rows.values())
@@ -40,22 +40,32 @@ def _exists(pattern: Pattern, indexes: list[Any]) -> bool:
         or (
             not any(map(index.get, ("hidden", "sparse", "partialFilterExpression")))
             and index.get("collation") == default_collation
-            and pattern.is_served_by(index["key"])
+            and (pattern.is_served_by(index["key"]) or _identifies(index, pattern))
         )
         for index in indexes
     )
 
 
+def _identifies(index: Document, pattern: Pattern) -> bool:
+    """Return whether an index already finds at most one document for each compared value."""
+    is_unique = bool(index.get("unique")) or index["name"] == "_id_"
+    return is_unique and not pattern.sort and set(index["key"]) <= pattern.equal.keys()
+
+
 def _without_parallel_arrays(database: Database[Document], name: str, pattern: Pattern) -> Pattern:
     """Keep the fields of only one array, because an index cannot hold those of two."""
-    if len(pattern.key) == 1:
+    if len(pattern.key) == 1 and pattern.allows_arrays:
         return pattern
     projection = {path.partition(".")[0]: 1 for path in pattern.key}
     sample = list(database[name].find({}, projection, limit=_SAMPLE_DOCUMENTS))
     arrays = {path: max((_array_on(d, path) for d in sample), default="") for path in pattern.key}
-    first = next(filter(None, arrays.values()), "")
+    first = next(filter(None, arrays.values()), "") if pattern.allows_arrays else ""
     kept = {path for path, array in arrays.items() if array in ("", first)}
-    return Pattern(*({path: part[path] for path in part if path in kept} for part in pattern))
+    equal, sort, ranges = (
+        {path: part[path] for path in part if path in kept}
+        for part in (pattern.equal, pattern.sort, pattern.ranges)
+    )
+    return Pattern(equal, sort, ranges)
 
 
 def _array_on(value: Any, path: str) -> str:

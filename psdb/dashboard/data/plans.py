@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from psdb.dashboard.data.document_text import format_value
-from psdb.dashboard.data.index_advice import Reason, is_wasteful
+from psdb.dashboard.data.index_advice import Reason, is_unselective, is_wasteful
 from psdb.dashboard.data.queries import exact
 from psdb_base.documents.values import Document
 
@@ -82,6 +82,8 @@ def _tree(plan: Document, run: Document) -> Document:
     problem = {"COLLSCAN": Reason.SCAN, "SORT": Reason.SORT}.get(plan["stage"])
     if "foreignCollection" in plan:
         problem = None if "indexName" in plan else Reason.JOIN
+    elif problem is Reason.SCAN and is_unselective(docs or 0, returned or 0):
+        problem = None
     elif not problem and is_wasteful(docs or keys or 0, returned or 0):
         problem = Reason.WASTE
     shown = [name for name in _DETAILS if plan.get(name) not in (None, "forward")]

@@ -92,7 +92,8 @@ def _field_shape(name: str, value: Any) -> str:
 def group(entries: Iterable[Entry]) -> list[tuple[Document, list[Advice]]]:
     """Return a row and the index advice for each shape, in descending order of total time."""
     shapes: dict[tuple[str, ...], dict[Entry, list[Entry]]] = {}
-    for request, parts in _requests(list(entries)).items():
+    # The Plan tab runs `explain`, which would otherwise displace the application's queries.
+    for request, parts in _requests([one for one in entries if one.command != "explain"]).items():
         named = _named(request, parts)
         key = named.row["ns"], named.command, named.shape, named.row["sort"]
         shapes.setdefault(key, {})[request] = parts
@@ -146,10 +147,13 @@ def _sum(rows: list[Document], field: str) -> int | None:
 
 def _problem(query: Document, rows: list[Document]) -> Reason | None:
     plans = {row["plan"] for row in rows}
-    if any("COLLSCAN" in plan for plan in plans):
-        return Reason.SCAN
     examined = max(_sum(rows, "docs") or 0, _sum(rows, "keys") or 0)
-    if index_advice.is_wasteful(examined, _sum(rows, "returned") or 0):
+    returned = _sum(rows, "returned") or 0
+    if any("COLLSCAN" in plan for plan in plans):
+        only_filters = not (query.get("sort") or query.get("pipeline"))
+        is_best = only_filters and index_advice.is_unselective(examined, returned)
+        return None if is_best else Reason.SCAN
+    if index_advice.is_wasteful(examined, returned):
         return Reason.WASTE
     # The log does not record sort stages, but it names the index.
     keys = [{path: int(order) for path, order in _INDEX_FIELD.findall(plan)} for plan in plans]

@@ -62,7 +62,8 @@ def generate(kind: str, name: str, rng: random.Random) -> tuple[str, str | None,
     first, second, third = rng.sample("abc", 3)
     value = rng.randrange(19)
     equal = rng.choice([value, {"$eq": value}, {"$in": [value, value + 1]}])
-    correlated = [{"$match": {"$expr": {"$eq": rng.sample([f"${first}", "$$k"], 2)}}}]
+    variable = rng.choice(["$$k", {"$toInt": "$$k"}])
+    correlated = [{"$match": {"$expr": {"$eq": rng.sample([f"${first}", variable], 2)}}}]
     source, lookup = {"from": name, "as": "m"}, JOIN | {"from": name, "foreignField": first}
     graph = {"startWith": "$k", "connectFromField": "none", "connectToField": first}
     joins = {
@@ -78,7 +79,15 @@ def generate(kind: str, name: str, rng: random.Random) -> tuple[str, str | None,
         order = {second: rng.choice([1, -1]), third: rng.choice([1, -1])}
         stages = [{"$match": {first: equal}}, {"$sort": order}, {"$limit": 3}]
         return "sort", first, {"collection": name, "pipeline": stages}
+    if kind == "late":
+        before = rng.choice([{"$set": {"z": 1}}, {"$unwind": "$x"}, {"$project": {first: 1}}])
+        return "scan", None, {"collection": name, "pipeline": [before, {"$match": {first: equal}}]}
+    compared = [{"$eq": [f"${path}", {"$literal": value}]} for path in (first, second)]
     reason, index, condition = {
+        "expr": ("scan", None, {"$expr": {"$and": [compared[0], {"$gte": ["$x", 0]}]}}),
+        "expr-in": ("scan", None, {"$expr": {"$in": [f"${first}", [value, value + 1]]}}),
+        "expr-or": ("scan", None, {"$expr": {"$or": compared}}),
+        "all": ("scan", None, {"x": {"$all": [{"$elemMatch": {"k": value}}]}}),
         "scan": ("scan", None, {second: {"$lt": rng.randrange(5, 20)}, first: equal}),
         "or": ("scan", None, {"$or": [{first: equal}, {second: value}]}),
         "arrays": ("scan", None, {"x": value % 9, "y": value % 7, first: equal}),
@@ -92,7 +101,10 @@ def generate(kind: str, name: str, rng: random.Random) -> tuple[str, str | None,
 @pytest.mark.parametrize("name", ["whole", "split"])
 @pytest.mark.parametrize(
     "kind",
-    ["scan", "or", "arrays", "waste", "sort", "lookup", "correlated", "graph", "union", "facet"],
+    [
+        *("scan", "or", "arrays", "all", "waste", "sort", "late", "expr", "expr-in", "expr-or"),
+        *("lookup", "correlated", "graph", "union", "facet"),
+    ],
 )
 @pytest.mark.parametrize("seed", range(2))
 def test_advice_reduces_the_work(
@@ -108,6 +120,17 @@ def test_advice_reduces_the_work(
     assert all(index_name in after["plan"] for index_name in built)
     assert after["total"]["docs"] < before["total"]["docs"] / 2
     assert (after["total"]["returned"], after["advice"]) == (before["total"]["returned"], [])
+
+
+@pytest.mark.usefixtures("db")
+@pytest.mark.parametrize("stage", [
+    {"$match": {"a": {"$gte": 1}}},
+    {"$match": {"$expr": {"$eq": ["$a", "$$ROOT.b"]}}},
+    {"$match": {"$expr": {"$eq": ["$x", 1]}}},
+    {"$unionWith": {"coll": "whole", "pipeline": [{"$match": {"_id": 1, "a": 1}}]}},
+])  # fmt: skip
+def test_no_index_is_advised_that_would_not_help(dashboard: Dashboard, stage: Any) -> None:
+    assert explain(dashboard, "whole", pipeline=[stage])["advice"] == []
 
 
 @pytest.mark.usefixtures("db")
@@ -140,7 +163,7 @@ def test_chunks_are_as_wide_as_their_data(dashboard: Dashboard, browser: Browser
 
 def test_runs_on_all_shards_form_one_shape(db: Any, dashboard: Dashboard) -> None:
     for value in range(3):
-        slow = "if (this._id % 600 == 0) sleep(150); return true"
+        slow = "if (this._id % 600 == 0) sleep(150); return false"
         list(db.split.find({"c": {"$gte": -value}, "$where": slow}, batch_size=2 * ROWS))
 
     def shapes() -> list[Any]:

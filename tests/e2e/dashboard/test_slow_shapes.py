@@ -50,3 +50,14 @@ def test_a_sort_is_reported_unless_the_index_provides_it() -> None:
     for plan, reasons in {"IXSCAN { a: 1 }": ["sort"], "IXSCAN { a: 1, b: 1 }": []}.items():
         ((_, advice),) = group([entry(1, 200, query, plan)])
         assert [one.reason for one in advice] == reasons
+
+
+def test_a_scan_that_returns_most_documents_needs_no_index() -> None:
+    for returned, count in {900: 0, 90: 1}.items():
+        work: dict[str, Any] = {"docsExamined": 1000, "nreturned": returned}
+        ((_, advice),) = group([entry(1, 200, {"filter": {"a": 1}}, "COLLSCAN", **work)])
+        assert len(advice) == count
+
+
+def test_explain_is_not_listed() -> None:
+    assert group([entry(1, 200, {}, command="explain")]) == []
