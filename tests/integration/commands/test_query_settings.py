@@ -16,23 +16,23 @@ from support.servers import Server
 Client = MongoClient[Any]
 
 FIND = {
-    "find": "pizzaOrders",
-    "filter": {"orderDate": {"$gt": datetime(2023, 1, 20)}},
-    "sort": {"totalNumber": 1},
+    "find": "crossings",
+    "filter": {"departure": {"$gt": datetime(2023, 1, 27)}},
+    "sort": {"vehicles": 1},
 }
-DISTINCT = {"distinct": "pizzaOrders", "key": "totalNumber", "query": {"type": "pepperoni"}}
+DISTINCT = {"distinct": "crossings", "key": "vehicles", "query": {"route": "north"}}
 AGGREGATE = {
-    "aggregate": "pizzaOrders",
+    "aggregate": "crossings",
     "pipeline": [
-        {"$match": {"size": "medium"}},
-        {"$group": {"_id": "$type", "total": {"$sum": "$totalNumber"}}},
+        {"$match": {"vessel": "ferry"}},
+        {"$group": {"_id": "$route", "total": {"$sum": "$vehicles"}}},
     ],
     "cursor": {},
 }
 
 
 def hints(*indexes: Any) -> dict[str, Any]:
-    ns = {"db": "test", "coll": "pizzaOrders"}
+    ns = {"db": "test", "coll": "crossings"}
     return {"indexHints": {"ns": ns, "allowedIndexes": list(indexes)}}
 
 
@@ -41,19 +41,19 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     """Give a cluster whose settings may be changed."""
     server = Server.up(tmp_path_factory.mktemp("query-settings") / "data")
     with server, MongoClient(server.uri) as client:
-        client.test.pizzaOrders.insert_many(
+        client.test.crossings.insert_many(
             {
                 "_id": n,
-                "type": ("pepperoni", "cheese")[n % 2],
-                "size": "medium",
-                "totalNumber": n % 7,
-                "orderDate": datetime(2023, 1 + n % 12, 13),
+                "route": ("north", "south")[n % 2],
+                "vessel": "ferry",
+                "vehicles": n % 7,
+                "departure": datetime(2023, 1 + n % 12, 13),
             }
             for n in range(60)
         )
-        client.test.pizzaOrders.create_index("orderDate")
-        client.test.pizzaOrders.create_index("totalNumber")
-        client.test.pizzaOrders.create_index([("size", 1), ("type", 1)], name="by_size")
+        client.test.crossings.create_index("departure")
+        client.test.crossings.create_index("vehicles")
+        client.test.crossings.create_index([("vessel", 1), ("route", 1)], name="by_vessel")
         yield client
 
 
@@ -112,10 +112,10 @@ def indexes_of(plan: Any) -> set[str]:
 def test_hints_choose_the_index_of_a_find(own: Client) -> None:
     before = planner(own, FIND)
     assert "querySettings" not in before
-    reply = put(own, FIND, {**hints("orderDate_1"), "queryFramework": "classic"})
+    reply = put(own, FIND, {**hints("departure_1"), "queryFramework": "classic"})
     settings = {
         "indexHints": [
-            {"ns": {"db": "test", "coll": "pizzaOrders"}, "allowedIndexes": ["orderDate_1"]}
+            {"ns": {"db": "test", "coll": "crossings"}, "allowedIndexes": ["departure_1"]}
         ],
         "queryFramework": "classic",
     }
@@ -129,45 +129,45 @@ def test_hints_choose_the_index_of_a_find(own: Client) -> None:
     after = planner(own, FIND)
     assert after["querySettings"] == settings
     assert after["indexFilterSet"] is False
-    assert indexes_of(after["winningPlan"]) == {"orderDate_1"}
-    put(own, FIND, hints({"totalNumber": 1}))
-    assert indexes_of(planner(own, FIND)["winningPlan"]) == {"totalNumber_1"}
+    assert indexes_of(after["winningPlan"]) == {"departure_1"}
+    put(own, FIND, hints({"vehicles": 1}))
+    assert indexes_of(planner(own, FIND)["winningPlan"]) == {"vehicles_1"}
     put(own, FIND, hints({"$natural": 1}))
     assert indexes_of(planner(own, FIND)) == set()
 
 
 def test_settings_apply_to_the_whole_shape_and_override_hints(own: Client) -> None:
-    put(own, FIND, hints("totalNumber_1"))
+    put(own, FIND, hints("vehicles_1"))
     other = {
         **FIND,
-        "filter": {"orderDate": {"$gt": datetime(2020, 5, 5)}},
+        "filter": {"departure": {"$gt": datetime(2020, 5, 5)}},
         "limit": 3,
-        "hint": "orderDate_1",
+        "hint": "departure_1",
         "comment": "x",
     }
-    assert indexes_of(planner(own, other)["winningPlan"]) == {"totalNumber_1"}
+    assert indexes_of(planner(own, other)["winningPlan"]) == {"vehicles_1"}
     assert len(own.test.command(other)["cursor"]["firstBatch"]) == 3
     for change in (
-        {"filter": {"orderDate": {"$gte": datetime(2020, 5, 5)}}},
-        {"filter": {"orderDate": {"$gt": 5}}},
-        {"sort": {"totalNumber": -1}},
+        {"filter": {"departure": {"$gte": datetime(2020, 5, 5)}}},
+        {"filter": {"departure": {"$gt": 5}}},
+        {"sort": {"vehicles": -1}},
         {"collation": {"locale": "de"}},
-        {"projection": {"type": 1}},
+        {"projection": {"route": 1}},
     ):
         assert "querySettings" not in planner(own, {**FIND, **change}), change
 
 
 def test_distinct_and_aggregate_have_shapes_too(own: Client) -> None:
-    put(own, DISTINCT, hints("orderDate_1"))
-    put(own, AGGREGATE, hints("orderDate_1"))
+    put(own, DISTINCT, hints("departure_1"))
+    put(own, AGGREGATE, hints("departure_1"))
     assert len(shown(own)) == 2
     assert "querySettings" in planner(own, DISTINCT)
     assert indexes_of(planner(own, DISTINCT)["winningPlan"]) == set()
     assert "querySettings" in planner(own, AGGREGATE)
     assert indexes_of(planner(own, AGGREGATE)["winningPlan"]) == set()
-    assert len(own.test.pizzaOrders.distinct("totalNumber", {"type": "pepperoni"})) == 7
-    pipeline = [{"$match": {"size": "medium"}}, AGGREGATE["pipeline"][1]]
-    assert len(list(own.test.pizzaOrders.aggregate(pipeline))) == 2
+    assert len(own.test.crossings.distinct("vehicles", {"route": "north"})) == 7
+    pipeline = [{"$match": {"vessel": "ferry"}}, AGGREGATE["pipeline"][1]]
+    assert len(list(own.test.crossings.aggregate(pipeline))) == 2
 
 
 def test_a_rejected_shape_fails_until_it_is_allowed_again(own: Client) -> None:
@@ -180,7 +180,7 @@ def test_a_rejected_shape_fails_until_it_is_allowed_again(own: Client) -> None:
         assert caught.value.details["codeName"] == "QueryRejectedBySettings"
         assert caught.value.details["errmsg"] == "Query rejected by admin query settings"
     assert planner(own, FIND)["querySettings"] == {"reject": True}
-    own.test.command({**FIND, "sort": {"type": 1}})
+    own.test.command({**FIND, "sort": {"route": 1}})
     put(own, AGGREGATE, {"reject": True})
     with pytest.raises(OperationFailure) as caught:
         own.test.command(AGGREGATE)
@@ -194,34 +194,34 @@ def test_a_rejected_shape_fails_until_it_is_allowed_again(own: Client) -> None:
 
 def test_a_view_is_refused_and_hinted(own: Client) -> None:
     own.test.create_collection(
-        "mediums", viewOn="pizzaOrders", pipeline=[{"$match": {"size": "medium"}}]
+        "ferries", viewOn="crossings", pipeline=[{"$match": {"vessel": "ferry"}}]
     )
-    query = {"find": "mediums", "filter": {"type": "cheese"}}
+    query = {"find": "ferries", "filter": {"route": "south"}}
     put(own, query, {"reject": True})
     with pytest.raises(OperationFailure) as caught:
         own.test.command(query)
     assert caught.value.code == 411
-    put(own, query, {"reject": False, **hints("orderDate_1")})
+    put(own, query, {"reject": False, **hints("departure_1")})
     assert len(own.test.command(query)["cursor"]["firstBatch"]) == 30
-    own.test.drop_collection("mediums")
+    own.test.drop_collection("ferries")
 
 
 def test_by_hash_and_removal(own: Client) -> None:
-    reply = put(own, FIND, hints("orderDate_1"))
+    reply = put(own, FIND, hints("departure_1"))
     name = reply["queryShapeHash"]
     assert len(name) == 64
     explained = own.test.command("explain", FIND, verbosity="queryPlanner")
     plan = explained["queryPlanner"]["winningPlan"]["shards"][0]
     assert name in (explained.get("queryShapeHash"), plan.get("queryShapeHash"))
-    put(own, name, hints("totalNumber_1"))
+    put(own, name, hints("vehicles_1"))
     (row,) = shown(own)
-    assert row["settings"]["indexHints"][0]["allowedIndexes"] == ["totalNumber_1"]
+    assert row["settings"]["indexHints"][0]["allowedIndexes"] == ["vehicles_1"]
     (debug,) = shown(own, showDebugQueryShape=True)
-    assert debug["debugQueryShape"]["filter"] == {"orderDate": {"$gt": "?date"}}
+    assert debug["debugQueryShape"]["filter"] == {"departure": {"$gt": "?date"}}
     own.admin.command("removeQuerySettings", {**FIND, "$db": "test"})
     assert shown(own) == []
     own.admin.command("removeQuerySettings", name)  # removing a missing setting succeeds
-    fails(own, name, hints("orderDate_1"), 7746401)
+    fails(own, name, hints("departure_1"), 7746401)
 
 
 def test_refused(own: Client) -> None:
@@ -232,7 +232,7 @@ def test_refused(own: Client) -> None:
     fails(own, good, {"queryFramework": "x"}, 2)
     fails(own, good, {"reject": 1}, 14)
     fails(own, good, {"indexHints": {"allowedIndexes": ["a"]}}, 40414)
-    ns = {"db": "test", "coll": "pizzaOrders"}
+    ns = {"db": "test", "coll": "crossings"}
     fails(own, good, {"indexHints": {"ns": ns}}, 40414)
     fails(own, good, {"indexHints": {"ns": ns, "allowedIndexes": [{}]}}, 9)
     twice = [{"ns": ns, "allowedIndexes": ["a"]}] * 2

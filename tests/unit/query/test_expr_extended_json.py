@@ -153,9 +153,9 @@ CASES: list[Case] = [
     ),
     (
         "serializeEJSON",
-        {"$serializeEJSON": {"input": ObjectId("5ab9c3da31c2ab715d421285")}},
+        {"$serializeEJSON": {"input": ObjectId("61c7e0f4d09b3e5a7c18f2b6")}},
         {},
-        {"$oid": "5ab9c3da31c2ab715d421285"},
+        {"$oid": "61c7e0f4d09b3e5a7c18f2b6"},
     ),
     (
         "serializeEJSON",
@@ -199,9 +199,9 @@ CASES: list[Case] = [
     ("serializeEJSON", {"$serializeEJSON": {"input": Symbol("s")}}, {}, {"$symbol": "s"}),
     (
         "serializeEJSON",
-        {"$serializeEJSON": {"input": DBPointer("d.c", ObjectId("5ab9c3da31c2ab715d421285"))}},
+        {"$serializeEJSON": {"input": DBPointer("d.c", ObjectId("61c7e0f4d09b3e5a7c18f2b6"))}},
         {},
-        {"$dbPointer": {"$ref": "d.c", "$id": "5ab9c3da31c2ab715d421285"}},
+        {"$dbPointer": {"$ref": "d.c", "$id": "61c7e0f4d09b3e5a7c18f2b6"}},
     ),
     ("serializeEJSON", {"$serializeEJSON": {"input": {"$literal": []}}}, {}, []),
     ("serializeEJSON", {"$serializeEJSON": {"input": {"$literal": []}, "relaxed": False}}, {}, []),
@@ -405,15 +405,15 @@ CASES: list[Case] = [
     ),
     (
         "deserializeEJSON",
-        {"$deserializeEJSON": {"input": {"$literal": {"$oid": "5ab9c3da31c2ab715d421285"}}}},
+        {"$deserializeEJSON": {"input": {"$literal": {"$oid": "61c7e0f4d09b3e5a7c18f2b6"}}}},
         {},
-        ObjectId("5ab9c3da31c2ab715d421285"),
+        ObjectId("61c7e0f4d09b3e5a7c18f2b6"),
     ),
     (
         "deserializeEJSON",
-        {"$deserializeEJSON": {"input": {"$literal": {"$oid": "5AB9C3DA31C2AB715D421285"}}}},
+        {"$deserializeEJSON": {"input": {"$literal": {"$oid": "61C7E0F4D09B3E5A7C18F2B6"}}}},
         {},
-        ObjectId("5ab9c3da31c2ab715d421285"),
+        ObjectId("61c7e0f4d09b3e5a7c18f2b6"),
     ),
     (
         "deserializeEJSON",
@@ -812,12 +812,12 @@ CASES: list[Case] = [
         {
             "$deserializeEJSON": {
                 "input": {
-                    "$literal": {"$dbPointer": {"$ref": "d.c", "$id": "5ab9c3da31c2ab715d421285"}}
+                    "$literal": {"$dbPointer": {"$ref": "d.c", "$id": "61c7e0f4d09b3e5a7c18f2b6"}}
                 }
             }
         },
         {},
-        DBPointer("d.c", ObjectId("5ab9c3da31c2ab715d421285")),
+        DBPointer("d.c", ObjectId("61c7e0f4d09b3e5a7c18f2b6")),
     ),
     (
         "deserializeEJSON",
@@ -825,7 +825,7 @@ CASES: list[Case] = [
             "$deserializeEJSON": {
                 "input": {
                     "$literal": {
-                        "$dbPointer": {"$ref": "d.c", "$id": {"$oid": "5ab9c3da31c2ab715d421285"}}
+                        "$dbPointer": {"$ref": "d.c", "$id": {"$oid": "61c7e0f4d09b3e5a7c18f2b6"}}
                     }
                 }
             }
@@ -838,7 +838,7 @@ CASES: list[Case] = [
         {
             "$deserializeEJSON": {
                 "input": {
-                    "$literal": {"$dbPointer": {"$ref": 1, "$id": "5ab9c3da31c2ab715d421285"}}
+                    "$literal": {"$dbPointer": {"$ref": 1, "$id": "61c7e0f4d09b3e5a7c18f2b6"}}
                 }
             }
         },
@@ -922,7 +922,7 @@ CASES: list[Case] = [
         "deserializeEJSON",
         {
             "$deserializeEJSON": {
-                "input": {"$literal": {"$ref": "c", "$id": {"$oid": "5ab9c3da31c2ab715d421285"}}}
+                "input": {"$literal": {"$ref": "c", "$id": {"$oid": "61c7e0f4d09b3e5a7c18f2b6"}}}
             }
         },
         {},

@@ -37,7 +37,7 @@ def each(name: str, *rows: tuple[Any, ...], op: str | None = None) -> list[Case]
 CONCAT = [
     *each(
         "$concat",
-        ("ABC 1", " - ", "product 1", "ABC 1 - product 1"),
+        ("Pier 4", ": ", "closed", "Pier 4: closed"),
         ("a", "a"),
         ("", "", ""),
         ("é", "日", "é日"),
@@ -57,7 +57,7 @@ CONCAT = [
 CASE = [
     *each(
         "$toLower",
-        ("ABC1", "abc1"),
+        ("GATE7", "gate7"),
         ("47Kb", "47kb"),
         ("ÀÉ Ab", "ÀÉ ab"),
         ("", ""),
@@ -103,7 +103,7 @@ CASE = [
     ),
     *each(
         "$toUpper",
-        ("abc1", "ABC1"),
+        ("gate7", "GATE7"),
         ("àé ab", "àé AB"),
         (D("NaN"), "NAN"),
         (DatetimeMS(0), "1970-01-01T00:00:00.000Z"),

@@ -200,8 +200,8 @@ def test_hashed() -> None:
 
 
 def test_the_hash_is_mongodbs() -> None:
-    """The value is that of the manual's page on $toHashedIndexKey."""
-    assert hash64("string to hash") == 763543691661428748
+    """The value is the result of $toHashedIndexKey on MongoDB 8.3."""
+    assert hash64("harbor light") == -4392657021134238639
     assert hash64(1) == hash64(1.0) == hash64(Int64(1)) == hash64(1.9)
 
 
