@@ -25,7 +25,7 @@ from bisect import bisect_left
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Final
 
 from msgspec import msgpack
@@ -48,6 +48,13 @@ _FORMAT: Final = 1
 _SPAN_BITS: Final = 13
 """A lookup decompresses a whole block, whereas a scan has a fixed cost for each."""
 _READ_SPANS: Final = 16
+_AHEAD_SPANS: Final = 8
+_MISSED_SHARE: Final = 32
+"""Once lookups have needed this fraction of a file's blocks, they likely need many more.
+
+They then read ahead if the whole file fits in spare memory, because a single block costs three
+times as much as one of a run.
+"""
 _READ_BYTES_MAX: Final = 64 * 1024 * 1024
 """More than consecutive blocks can take. A damaged offset must not exhaust the memory."""
 _WRITE_BYTES: Final = 1024 * 1024
@@ -84,7 +91,7 @@ class BlockFile:
         self._cache, self.paths = cache, block_paths(data_path)
         self.saved_bytes = saved_bytes
         self._spans_at_startup = saved_bytes >> _SPAN_BITS
-        self._spans = self._size = self.losses = 0
+        self._spans = self._size = self._misses = self.losses = 0
         self._is_open = not self._spans_at_startup
 
     @property
@@ -147,12 +154,18 @@ class BlockFile:
                 found |= _decode(decompress(block))
         return found
 
-    def _cached(self, span: int, wanted: int) -> dict[int, bytes]:
-        """Return a block, and cache it if it has more than the `wanted` number of documents."""
-        key = self, span
-        if (found := self._cache.blocks.get(key)) is None:
-            if len(found := self._blocks(span, span + 1)) > wanted:
-                self._cache.keep_block(key, found)
+    def _look_up(self, span: int, wanted: list[int]) -> dict[int, bytes]:
+        """Return at least a block. Cache what is read, if that exceeds the `wanted` entries."""
+        cache = self._cache
+        if wanted[0] in (found := cache.blocks.get(self, {})):
+            return found
+        first, end = span, span + 1
+        self._misses += 1
+        if self._misses * _MISSED_SHARE > self._spans and cache.can_keep(self.saved_bytes):
+            first -= span % _AHEAD_SPANS
+            end = min(first + _AHEAD_SPANS, self._spans)
+        if len(found := self._blocks(first, end)) > len(wanted):
+            cache.keep_blocks(self, found)
         return found
 
     def read(self, entries: list[int], start: int, *, caches: bool = True) -> list[bytes]:
@@ -168,9 +181,9 @@ class BlockFile:
                 while stop < count and entries[stop] >> shift == end < spans and left:
                     end, left = end + 1, left - 1
                     stop = bisect_left(entries, end << shift, stop + 1)
-                is_lookup = caches and end == first + 1
-                found = self._cached(first, stop - start) if is_lookup else self._blocks(first, end)
-                raws += map(found.__getitem__, entries[start:stop])
+                wanted, is_lookup = entries[start:stop], caches and end == first + 1
+                found = self._look_up(first, wanted) if is_lookup else self._blocks(first, end)
+                raws += map(found.__getitem__, wanted)
                 start, left = stop, left - (len(raws[-1]) >> _SPAN_BITS)
         except KeyError:
             self.lose("the blocks were made from other lines")
@@ -232,11 +245,11 @@ class BlockWriter:
 
     async def add(self, entries: list[int], raws: list[bytes]) -> None:
         """Add the next lines, given by their entries."""
-        start, shift = 0, OFFSET_SHIFT + _SPAN_BITS
+        start, shift, pairs = 0, OFFSET_SHIFT + _SPAN_BITS, zip(entries, raws, strict=True)
         while start < len(entries) and self.is_active:
             self._advance(entries[start] >> shift)
             stop = bisect_left(entries, self._span + 1 << shift, start + 1)
-            self._content.update(zip(entries[start:stop], raws[start:stop], strict=True))
+            self._content.update(islice(pairs, stop - start))
             start = stop
             if len(self._buffer) >= _WRITE_BYTES:
                 await self._write(0, self._buffer, syncs=False)

@@ -168,10 +168,14 @@ class PagedRecords(MutableMapping[int, Record]):
         return Excerpts(texts, records)
 
     def _create(self, entries: dict[int, int]) -> list[Record]:
-        rids = list(entries)
-        records = evicted_records(rids, self.timestamps.of(rids), self._cached_file)
-        self._add(rids, records, entries.values())
-        self._note_evicted(rids)
+        """Create records without reading a file, so most are evicted ones."""
+        rids, cached_file = list(entries), self._cached_file
+        stamps = self.timestamps.of(rids)
+        if raws := cached_file.cached_raws(entries.values()):
+            self._add(rids, records := cached_file.load(rids, stamps, raws), entries.values())
+        else:
+            self._add(rids, records := evicted_records(rids, stamps, cached_file), entries.values())
+            self._note_evicted(rids)
         return records
 
     def _note_evicted(self, rids: list[int]) -> None:

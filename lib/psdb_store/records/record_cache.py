@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import errno
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import groupby, islice, repeat
 from operator import contains
@@ -38,6 +38,8 @@ from psdb_world.ports import Disk, DiskFile
 
 RECORD_BYTES: Final = 250
 """Measured CPython overhead per record, in addition to its BSON and its `_id` entry."""
+_ENTRY_BYTES: Final = 150
+"""The same for a document in a cached block."""
 _BATCH_BYTES: Final = 4 * 1024 * 1024
 _UNCACHED_BYTES_MAX: Final = 8 * 1024 * 1024
 _OPEN_FILES: Final = 32
@@ -54,7 +56,7 @@ class RecordCache:
         damage: The files that are known to be damaged.
         pages: The pages of indexes and record directories.
         on_superseded: Receives the memory of each checkpointed record that is changed.
-        blocks: The blocks that lookups have decompressed. They only take memory that is spare.
+        blocks: The BSON that lookups have decompressed, by entry. It only takes spare memory.
         on_blocks_lost: Receives the path of blocks that have a fault, and the reason.
         uses_blocks: Returns whether reads may use blocks.
         conversions: Number of records read back from JSON.
@@ -74,8 +76,8 @@ class RecordCache:
         self.resident_bytes = self.resident_count = 0
         self.on_blocks_lost: Callable[[str, str], None] = lambda _path, _reason: None
         self.uses_blocks: Callable[[], bool] = lambda: True
-        self.blocks: dict[object, dict[int, bytes]] = {}
-        self._block_bytes = 0
+        self.blocks: dict[BlockFile, dict[int, bytes]] = {}
+        self._block_bytes = self._unreported_bytes = 0
         self.reads = self.conversions = 0
         self.evictions = 0
         self._cached_files: dict[int, CachedFile] = {}
@@ -108,14 +110,23 @@ class RecordCache:
 
     def make_room(self, wanted: int = 0) -> None:
         """Evict records until `wanted` more bytes fit or nothing more can be evicted."""
-        self.budget.update()
+        self._unreported_bytes += wanted
+        # Measuring all caches costs as much as reading a record.
+        if not wanted or 4 * self._unreported_bytes > self.budget.step_bytes:
+            self._unreported_bytes = 0
+            self.budget.update()
         self._evict(wanted)
 
-    def keep_block(self, key: object, block: dict[int, bytes]) -> None:
-        """Cache a block while the records use less than half of their memory."""
-        if 2 * self.used_bytes < self._bytes_max:
-            self.blocks[key] = block
-            self._block_bytes += sum(map(len, block.values())) + len(block) * RECORD_BYTES
+    def can_keep(self, size_bytes: int) -> bool:
+        """Return whether more blocks would leave the records half of their memory."""
+        return 2 * (self.used_bytes + size_bytes) < self._bytes_max
+
+    def keep_blocks(self, file: BlockFile, raws: dict[int, bytes]) -> None:
+        """Cache the content of whole blocks, if there is spare memory."""
+        if self.can_keep(size := sum(map(len, raws.values())) + len(raws) * _ENTRY_BYTES):
+            self.blocks.setdefault(file, {}).update(raws)
+            self._block_bytes += size
+            self._unreported_bytes += size
 
     def forget_blocks(self) -> None:
         self.blocks, self._block_bytes = {}, 0
@@ -322,6 +333,15 @@ class CachedFile:
         records = list(map(Record, rids, raws, stamps, none, none, repeat(self)))
         self._note_resident(records, size)
         return records
+
+    def cached_raws(self, entries: Iterable[int]) -> list[bytes] | None:
+        """Return the BSON for directory entries if cached blocks have all of it."""
+        if (cached := self._cache.blocks.get(self.blocks)) is None or not self.uses_blocks:
+            return None
+        if not all(raws := list(map(cached.get, entries, repeat(b"")))):
+            return None
+        self._cache.reads += len(raws)
+        return raws
 
     def is_one_batch(self, entries: list[int]) -> bool:
         """Return whether the lines of entries are so close together that all fit in memory."""
