@@ -126,8 +126,8 @@ class _Cutter:
         # The ranges are disjoint, so their starts and their ends sort in the same order.
         starts = np.sort(np.concatenate([buffer.starts, *self._ends]), kind="stable")
         ends = np.sort(np.concatenate([*self._starts, buffer.starts[1:], [size]]), kind="stable")
-        if size < len(starts) * _SLICED_BYTES_MIN:
-            output = buffer.copied(starts, ends - starts).tobytes()
+        if (lengths := ends - starts).sum() < len(starts) * _SLICED_BYTES_MIN:
+            output = buffer.copied(starts, lengths).tobytes()
             edges = offsets_of(buffer.int32[buffer.starts]).tolist()
             return [output[start:end] for start, end in pairwise(edges)]
         view, spans = buffer.bytes.data, zip(starts.tolist(), ends.tolist(), strict=True)
