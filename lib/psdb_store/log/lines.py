@@ -34,6 +34,11 @@ def seal(rest: bytes) -> bytes:
     return _LINE % (crc32(rest), rest)
 
 
+def seal_bare(rest: bytes) -> bytes:
+    """Like `seal`, but without the newline."""
+    return _PREFIX % crc32(rest) + rest
+
+
 def seal_all(rests: list[bytes]) -> list[bytes]:
     """Return the result of `seal` for each item, without a Python call for each."""
     return list(map(_LINE.__mod__, zip(map(crc32, rests), rests, strict=True)))
