@@ -23,6 +23,9 @@ _PREFIXED_SIZES: Final = {0x02: 4, 0x03: 0, 0x04: 0}
 """For strings, objects and arrays: the bytes that a value has in addition to its length prefix."""
 _DECODED_BYTES_PER_FIELD: Final = 128
 """Decoding this many bytes takes about as long as locating one field."""
+_SEARCHED_BYTES_PER_STEP: Final = 4096
+"""Searching this many bytes takes about as long as stepping over one element."""
+_BLIND_STEPS_MAX: Final = 16
 _INT32: Final = struct.Struct("<i")
 _length_at: Final = _INT32.unpack_from
 
@@ -32,7 +35,10 @@ def locate(raw: bytes, name: bytes, at: int, end: int) -> tuple[int, int] | None
 
     The search begins with the element at offset `at`, and the container ends at `end`.
     """
-    found = raw.find(name, at + 1, end) - 1
+    # A search would read all of a long string or binary value, which one step skips.
+    if steps := (end - at) // _SEARCHED_BYTES_PER_STEP:
+        steps = min(steps, _BLIND_STEPS_MAX)
+    found = at if steps and at < end - 1 else raw.find(name, at + 1, end) - 1
     while found > 0:
         if at < found:
             at = short_elements().match(raw, at, found).end()  # type: ignore[union-attr]
@@ -43,10 +49,11 @@ def locate(raw: bytes, name: bytes, at: int, end: int) -> tuple[int, int] | None
             at = value + _length_at(raw, value)[0] + _PREFIXED_SIZES[kind]
         else:
             at = skip_value(raw, kind, value, end)
-        if start == found:
+        if start == found and (not steps or raw.startswith(name, start + 1)):
             return start, at
         if found < at:
-            found = raw.find(name, at + 1, end) - 1
+            steps = steps and steps - 1
+            found = at if steps and at < end - 1 else raw.find(name, at + 1, end) - 1
         pace(1)
     return None
 
@@ -73,7 +80,7 @@ class FieldSelector:
         spans = []
         at, end = 4, len(raw)
         for name in self._names:
-            span = locate(raw, name, at if raw.find(name, 5, at) < 0 else 4, end)
+            span = locate(raw, name, at, end) or locate(raw, name, 4, at + 1)
             if span is not None:
                 spans.append(span)
                 at = span[1]

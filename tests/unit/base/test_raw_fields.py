@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from bson import Binary, Code, DatetimeMS, Decimal128, Int64, MinKey, ObjectId, Regex
 
 from psdb_base.encoding import bson_codec, raw_fields
@@ -17,6 +18,11 @@ SCALARS = [
     ObjectId(b"\x10a\0" * 4), DatetimeMS(0x6110), Decimal128("1"), Binary(b"\x10a\0", 5),
     Regex("a", "i"), Code("a", {"a": 1}), MinKey(),
 ]  # fmt: skip
+
+
+@pytest.fixture(autouse=True, params=[4096, 100, 1])
+def _steps_before_searching(request, monkeypatch):
+    monkeypatch.setattr(raw_fields, "_SEARCHED_BYTES_PER_STEP", request.param)
 
 
 def document(rng, depth=2):
