@@ -48,10 +48,11 @@ async def read_lines(space: FileSpace, data: DataFile, start: int, end: int) -> 
     except (OSError, StorageDamagedError):
         texts = []
     whole = texts[1:] if start else texts
-    if not texts or (whole and valid_checksums(whole) is None):
+    checksums = valid_checksums(whole) if whole else []
+    if not texts or checksums is None:
         await verify_file(space, data)  # raises with the line
         raise unreadable(path, OSError(errno.EAGAIN, "two reads gave different results"))
-    entries = entries_of(texts[1:], offset + len(texts[0]))
+    entries = entries_of(texts[1:], offset + len(texts[0]), checksums if start else checksums[1:])
     end = offset + sum(map(len, texts))
     return Lines(list(compress(texts[1:], entries)), list(filter(None, entries)), end)
 

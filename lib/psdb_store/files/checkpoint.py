@@ -20,9 +20,10 @@ from __future__ import annotations
 
 import asyncio
 import posixpath
+from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from itertools import compress, islice
+from itertools import accumulate, compress, islice
 from operator import not_
 from typing import Any, TypeAlias
 
@@ -496,9 +497,12 @@ async def _append_slice(
 ) -> None:
     """Write the lines of some dirty records, in pieces of bounded size."""
     texts = [text for _, text in rows if type(text) is bytes]
-    if len(texts) == len(rows) and sum(map(len, texts)) <= PIECE_BYTES:
-        rids = [rid for rid, _ in rows]
-        await _append_lines(writer, rids, record_lines(rids, texts))
+    if len(texts) == len(rows):
+        ends, start = list(accumulate(map(len, texts))), 0
+        while start < len(rows):
+            piece = slice(start, start := bisect_right(ends, ends[start] + PIECE_BYTES))
+            rids = [rid for rid, _ in rows[piece]]
+            await _append_text(writer, rids, *record_lines(rids, texts[piece], writer.position))
         return
     rids, lines, size = [], [], 0
     for rid, unsaved in rows:
@@ -513,14 +517,19 @@ async def _append_slice(
 
 
 async def _append_lines(writer: FileWriter, rids: list[int], lines: list[bytes]) -> None:
+    if 0 in (entries := entries_of(lines, writer.position)):  # deletions
+        writer.data.garbage_bytes += sum(map(len, compress(lines, map(not_, entries))))
+    await _append_text(writer, rids, b"".join(lines), entries)
+
+
+async def _append_text(
+    writer: FileWriter, rids: list[int], text: bytes, entries: list[int]
+) -> None:
     # Overwriting old entries is safe: the versions they point to were superseded, so they are in
     # memory.
-    data, entries = writer.data, entries_of(lines, writer.position)
-    data.unwritten.append((rids, entries))
-    data.cached_file.note_lines(rids, entries)
-    if 0 in entries:  # deletions
-        data.garbage_bytes += sum(map(len, compress(lines, map(not_, entries))))
-    await writer.add(b"".join(lines), len(lines))
+    writer.data.unwritten.append((rids, entries))
+    writer.data.cached_file.note_lines(rids, entries)
+    await writer.add(text, len(rids))
 
 
 @pausable

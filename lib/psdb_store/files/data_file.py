@@ -20,15 +20,18 @@ from contextlib import closing
 from functools import partial
 from hashlib import blake2b
 from io import BytesIO
+from itertools import accumulate, islice, repeat
 from typing import TYPE_CHECKING, Any, Final
+from zlib import crc32
 
 import msgspec
 import orjson
 from msgspec import Struct, field
 
+from psdb_base.encoding.extjson import EXACT_PREFIX
 from psdb_store.errors import StorageDamagedError, newer_format
-from psdb_store.files.line_reader import entries_of
-from psdb_store.log.lines import has_valid_checksum, seal, seal_all
+from psdb_store.files.line_reader import entries_from, entries_of
+from psdb_store.log.lines import has_valid_checksum, prefixes, seal
 from psdb_world.ports import Disk, DiskFile
 
 if TYPE_CHECKING:
@@ -39,7 +42,8 @@ NAME: Final = re.compile(r"\d{8}\.jsonl")
 THREAD: Final = "checkpoint"
 BLOCK_BYTES: Final = 1024 * 1024
 
-_RECORD: Final = b'"rid":%d,"o":%b}'
+_HEAD: Final = b'"rid":%d,"o":'
+_RECORD: Final = _HEAD + b"%b}"
 
 
 def new_digest() -> blake2b:
@@ -97,8 +101,18 @@ def record_line(rid: int, json: bytes) -> bytes:
     return seal(_RECORD % (rid, json))
 
 
-def record_lines(rids: list[int], texts: list[bytes]) -> list[bytes]:
-    return seal_all(list(map(_RECORD.__mod__, zip(rids, texts, strict=True))))
+def record_lines(rids: list[int], texts: list[bytes], offset: int) -> tuple[bytes, list[int]]:
+    """Return the joined results of `record_line`, and their entries if they begin at `offset`.
+
+    The documents are copied only once.
+    """
+    heads = ((_HEAD + b" ") * len(rids) % tuple(rids)).split()
+    checksums = list(map(crc32, repeat(b"}"), map(crc32, texts, map(crc32, heads))))
+    parts = [b"}\n"] * (4 * len(rids))
+    parts[0::4], parts[1::4], parts[2::4] = prefixes(checksums, b" ").split(), heads, texts
+    offsets = islice(accumulate(map(len, parts), initial=offset), 0, None, 4)
+    are_exact = map(bytes.startswith, texts, repeat(EXACT_PREFIX))
+    return b"".join(parts), entries_from(offsets, are_exact, checksums)
 
 
 def deletion_line(rid: int) -> bytes:

@@ -7,10 +7,11 @@ of the line's checksum. Those show whether the file is still the one that the en
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterable
 from functools import reduce
 from io import BytesIO
-from itertools import accumulate
-from operator import or_, xor
+from itertools import accumulate, repeat
+from operator import itemgetter, mul, ne, or_, xor
 from typing import Final
 
 from psdb_base.encoding.extjson import EXACT
@@ -22,6 +23,7 @@ IS_EXACT: Final = 1 << 23
 OFFSET_SHIFT: Final = 24
 _TAG_MASK: Final = IS_EXACT - 1
 _TAG: Final = slice(8, 14)
+_INITIAL: Final = itemgetter(PREFIX_BYTES + 1)
 _DELETION_INITIAL: Final = ord("g")
 """After its checksum, a line has the field `gone` or `rid`."""
 _EXACT_MARK: Final = b',"o":{"%b"' % EXACT.encode()
@@ -32,17 +34,25 @@ _PIECE_BYTES: Final = 120 * 1024
 """A read stays in the processor's cache, and below the size for which `malloc` maps new memory."""
 
 
-def entries_of(lines: list[bytes], offset: int) -> list[int]:
-    """Return the entries of consecutive lines. The entry of a deletion is 0."""
-    offsets = accumulate(map(len, lines), initial=offset)
+def entries_from(
+    offsets: Iterable[int], are_exact: Iterable[bool], checksums: Iterable[int]
+) -> list[int]:
     return [
-        0
-        if line[PREFIX_BYTES + 1] == _DELETION_INITIAL
-        else at << OFFSET_SHIFT
-        | IS_EXACT * (line.find(_EXACT_MARK, PREFIX_BYTES, _HEAD_BYTES) > 0)
-        | int(line[_TAG], 16) & _TAG_MASK
-        for at, line in zip(offsets, lines, strict=False)
+        at << OFFSET_SHIFT | (checksum & _TAG_MASK | IS_EXACT if is_exact else checksum & _TAG_MASK)
+        for at, is_exact, checksum in zip(offsets, are_exact, checksums, strict=False)
     ]
+
+
+def entries_of(lines: list[bytes], offset: int, checksums: list[int] | None = None) -> list[int]:
+    """Return the entries of consecutive lines. The entry of a deletion is 0."""
+    entries = entries_from(
+        accumulate(map(len, lines), initial=offset),
+        [line.find(_EXACT_MARK, PREFIX_BYTES, _HEAD_BYTES) > 0 for line in lines],
+        checksums or [int(line[_TAG], 16) for line in lines],
+    )
+    if _DELETION_INITIAL in (initials := bytes(map(_INITIAL, lines))):
+        return list(map(mul, entries, map(ne, initials, repeat(_DELETION_INITIAL))))
+    return entries
 
 
 def moved_entries(entries: list[int], lines: list[bytes], offset: int) -> list[int]:

@@ -39,9 +39,10 @@ def seal_bare(rest: bytes) -> bytes:
     return _PREFIX % crc32(rest) + rest
 
 
-def seal_all(rests: list[bytes]) -> list[bytes]:
-    """Return the result of `seal` for each item, without a Python call for each."""
-    return list(map(_LINE.__mod__, zip(map(crc32, rests), rests, strict=True)))
+def prefixes(checksums: list[int], separator: bytes = b"") -> bytes:
+    """Return the joined checksum fields of one or more lines, without a Python call for each."""
+    digits = hexlify(struct.pack(f">{len(checksums)}I", *checksums), b" ", 4)
+    return b'{"c":"%b",' % digits.replace(b" ", b'",%b{"c":"' % separator)
 
 
 def seal_parts(parts: list[bytes]) -> bytes:
@@ -60,9 +61,7 @@ def has_valid_checksum(line: bytes) -> bool:
 def valid_checksums(lines: list[bytes]) -> list[int] | None:
     """Return the checksums of a non-empty list of whole lines, or None if one is not valid."""
     sums = list(map(crc32, map(_CHECKED_PART, lines)))
-    digits = hexlify(struct.pack(f">{len(sums)}I", *sums), b" ", 4)
-    wanted = b'{"c":"%b",' % digits.replace(b" ", b'",{"c":"')
-    return sums if wanted == b"".join(map(_PREFIX_PART, lines)) else None
+    return sums if prefixes(sums) == b"".join(map(_PREFIX_PART, lines)) else None
 
 
 def line_hash(line: bytes) -> str:

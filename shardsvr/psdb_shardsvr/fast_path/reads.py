@@ -61,9 +61,9 @@ class _Read(CollectionCommand):
         if len(raws) == 1:
             return self.reply_with(raws[0])
         self.op.returned = len(raws)
-        batch = bson_codec.array_of(raws)
-        size = len(batch) + len(self._end) + 16
-        return _CURSOR.pack(b"\x03cursor", size, b"\x04firstBatch") + batch + self._end
+        size, parts = bson_codec.array_parts(raws)
+        head = _CURSOR.pack(b"\x03cursor", size + len(self._end) + 16, b"\x04firstBatch")
+        return b"".join([head, *parts, self._end])
 
     def reply_with(self, raw: bytes) -> bytes:
         self.op.returned, end = 1, self._end

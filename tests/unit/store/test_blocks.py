@@ -13,6 +13,7 @@ from psdb_store.columns.reader import ColumnReader
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import checkpoint
 from psdb_store.maintenance import compact, verify_files
+from psdb_store.records.record import Record
 from support.simdisk import SimDisk
 from support.slices import sample
 from support.store_kit import DBPATH, check_consistent, open_engine, put, run, state_of
@@ -89,6 +90,26 @@ def test_no_cold_reader_converts_json():
         await engine.drop_collection(c)
         await engine.checkpoint()
         assert not block_files(world.disk)
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("cache_bytes", [0, 2**24])
+def test_lookups_read_ahead_only_into_spare_memory(cache_bytes):
+    async def scenario(world):
+        await stopped(world)
+        engine = await open_engine(world, **PAGED | {"cache_bytes": cache_bytes})
+        c, cache = engine.collection("db", "c"), engine.record_cache
+        for n in (20, 30, 0):
+            assert c.by_id(key(n)).peek()["m"] == f"mark{n}"
+        assert (type(c.by_id(key(4))) is Record) == bool(cache_bytes) == bool(cache.blocks)
+        with engine.unit() as unit:
+            unit.update(c, c.by_id(key(3)), encode({"_id": 3, "m": "new"}))
+            unit.commit()
+        await engine.checkpoint()
+        marks = [c.by_id(key(n)).peek()["m"] for n in range(COUNT)]
+        assert marks == ["new" if n == 3 else f"mark{n}" for n in range(COUNT)]
+        check_consistent(engine)
 
     run(scenario, SimDisk())
 
@@ -184,8 +205,8 @@ def test_the_verification_keeps_its_rate_and_continues_after_restarts():
 
 
 def test_a_block_does_not_hide_a_wrong_line_from_validation(monkeypatch):
-    def wrong(rids, texts, right=checkpoint.record_lines):
-        return right(rids, [text.replace(b"mark", b"mork") for text in texts])
+    def wrong(rids, texts, offset, right=checkpoint.record_lines):
+        return right(rids, [text.replace(b"mark", b"mork") for text in texts], offset)
 
     async def scenario(world):
         await stopped(world)
