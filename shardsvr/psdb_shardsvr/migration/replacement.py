@@ -63,8 +63,13 @@ def _note(
             sharding.records.put(unit, names.DELETIONS, {**task, "nss": target})
         else:
             sharding.records.remove(unit, names.DELETIONS, task["_id"])
+    # The mark is already under the new name if this step is repeated. A needless one is harmless.
+    rows = [sharding.records.find(names.DELETED, ns) for ns in (source, target)]
     for ns in (source, target):
         sharding.records.remove(unit, names.DELETED, ns)
+    if any(row and row.get(names.HAS_STRANDED) for row in rows):
+        mark = {"_id": target, "ranges": [], names.HAS_STRANDED: True}
+        sharding.records.put(unit, names.DELETED, mark)
     sharding.records.remove(unit, names.KEYS, source)
     if ownership is not None:
         sharding.store_ownership(unit, target, ownership)

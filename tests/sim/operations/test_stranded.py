@@ -141,6 +141,16 @@ async def test_a_complete_earlier_migration_causes_no_duplicates(cluster, has_ea
 
 
 @scripted
+async def test_spared_documents_stay_hidden_after_a_rename(cluster):
+    documents = [*DOCUMENTS, {"_id": 6, "k": 6, "x": {"t": "several words"}}]
+    await strand(cluster, SPARSE[1], documents)
+    await cluster.admin(moveRange=NS, min={"k": 100}, toShard=A)
+    await cluster.admin(renameCollection=NS, to=f"{DB}.renamed")
+    assert await contents(cluster, "renamed") == documents
+    assert (await cluster.admin(psdbRecoverStranded=f"{DB}.renamed"))["identical"] == 4
+
+
+@scripted
 async def test_a_ttl_index_spares_stranded_documents(cluster):
     await strand(cluster, documents=[{"k": 1, "at": DatetimeMS(0)}], _waitForDelete=True)
     ttl = {"key": {"at": 1}, "name": "ttl", "expireAfterSeconds": 0}
