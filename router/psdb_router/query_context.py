@@ -11,7 +11,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.mongodb_versions import LATEST, Version
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.collation.spec import Collation
 from psdb_query.context import CompileContext, Env, make_env
 from psdb_query.dependencies import Dependencies
@@ -52,7 +52,11 @@ class QueryContexts:
     def for_command(
         self, body: Document, op: Operation | None = None
     ) -> tuple[CompileContext, Env]:
-        """Return the compile context and the variables for a command's collation and `let`."""
+        """Return the compile context and the variables for a command's collation and `let`.
+
+        Without `op`, only the variables that a shard is certain to evaluate alike have values.
+        Targeting must not rely on the time, the user's roles or a random number.
+        """
         collation, let = body.get("collation"), body.get("let")
         context = CompileContext(
             collation=Collation.parse(collation) if collation else None,
@@ -68,6 +72,8 @@ class QueryContexts:
             note_use=self.optimizations.count,
         )
         env = make_env(*self._moment(op), user_roles=user_roles(op))
+        if op is None:
+            return context, evaluate_let(self._constants(let), context, env) if let else {}
         if let:
             env.update(evaluate_let(let, context, env))
         return context, env
@@ -81,14 +87,31 @@ class QueryContexts:
 
     @pausable
     def _is_volatile(self, let: Document) -> bool:
+        return any(reads.is_volatile for reads in self._dependencies(let).values())
+
+    @pausable
+    def _constants(self, let: Document) -> Document:
+        """Return a `let` without the variables that can differ between evaluations."""
+        constants = dict(let)
+        for name, reads in paced(self._dependencies(let).items()):
+            is_derived = any(other in let and other not in constants for other in reads.names)
+            if reads.is_volatile or reads.needs_operation or is_derived:
+                del constants[name]
+        return constants
+
+    @pausable
+    def _dependencies(self, let: Document) -> dict[str, Dependencies]:
+        """Return what each variable reads, or nothing if one is invalid."""
         context = self.for_command({})[0].binding(*let)
-        names = (compile_expression(value, context).variables for value in let.values())
         try:
-            return Dependencies.of(names).is_volatile
+            return {
+                name: Dependencies(compile_expression(value, context).variables)
+                for name, value in paced(let.items(), 5)
+            }
         except MongoError as error:
             if is_interruption(error):
                 raise
-            return False  # the command reports it, in its own form
+            return {}  # the command reports it, in its own form
 
 
 def as_literals(names: Iterable[str], env: Env) -> Document:

@@ -143,7 +143,6 @@ def key_ranges(
     """Return the shard key ranges that can match a filter. Raises the filter's parse errors."""
     if not spec:
         return EVERYTHING
-    env = {name: env[name] for name in env.keys() - {"USER_ROLES"}}  # callers pass no user
     node = with_implied_filters(compile_filter(spec, context).tree, env)
     return _ranges_of(pattern, node, context, env)
 

@@ -56,7 +56,7 @@ def split_find(
     sort, spec = body.get("sort"), body.get("projection")
     if not sort and not has_operator(body.get("filter"), *NEAR_OPERATORS):
         return None, None, command
-    context, env = contexts.for_command(body)
+    context, env = contexts.for_command(body, passthrough.op)
     compiler = Compiler(contexts.optimizations, chunk_map.statements, context)
     sorter = compiler.sort(sort) if sort and "$natural" not in sort else None
     if sorter and contexts.optimizations.allows("plainMerges") and _is_plain_merge(sorter, body):

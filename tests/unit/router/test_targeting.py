@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from itertools import pairwise
+from random import Random
 from typing import Any
 
 import pytest
-from bson import Int64, MaxKey, MinKey, ObjectId, Timestamp
+from bson import DatetimeMS, Int64, MaxKey, MinKey, ObjectId, Timestamp
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,6 +19,8 @@ from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.query_context import QueryContexts
+from psdb_server.optimizations import Optimizations
 from support.slices import examples
 
 PATTERNS: list[dict[str, Any]] = [
@@ -198,3 +202,24 @@ def test_a_batch_of_inserts_goes_where_each_document_would(spec, cuts, others):
     chunk_map, batch = map_of(spec, cuts), [*cuts, *others]
     expected = [chunk_map.shard_of(chunk_map.insert_key(document)) for document in batch]
     assert chunk_map.shards_for_inserts(batch) == expected
+
+
+@pytest.mark.parametrize(
+    ("value", "shards"),
+    [
+        (5, 1),
+        ("$$NOW", 3),
+        ("$$CLUSTER_TIME", 3),
+        ({"$size": "$$USER_ROLES"}, 3),
+        ({"$rand": {}}, 3),
+    ],
+)
+def test_targeting_uses_only_values_that_every_server_shares(value: Any, shards: int) -> None:
+    found, moment = map_of({"a": 1}, [{"a": 0}, {"a": 4}]), (DatetimeMS(0), Timestamp(1, 1))
+    contexts = QueryContexts(
+        Random(1), lambda: None, lambda _: moment, Optimizations(defaultdict(list))
+    )
+    body = {"let": {"given": value, "derived": "$$given", "other": 5}}
+    for operand, count in (value, shards), ("$$derived", shards), ("$$other", 1):
+        query = {"$expr": {"$eq": ["$a", operand]}}
+        assert len(targeting.shards_for(contexts, found, query, body)) == count

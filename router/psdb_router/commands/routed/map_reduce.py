@@ -42,7 +42,7 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
         raise MongoError(
             31264, "Cannot run server-side javascript without the javascript engine enabled"
         )
-    context, env = router.contexts.for_command(source)
+    context, env = router.contexts.for_command(source, request.op)
     job = Job(scripts, request.op, args, context.collation)
     await job.take_all(run_pipeline(ports, source))
     if output.kind == "inline":
