@@ -22,6 +22,7 @@ from psdb_configsvr.ddl.alter_collection import send
 from psdb_configsvr.member import ConfigMember
 from psdb_configsvr.shards.participants import command_on, shard_row
 from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.auth.grants import exempt_from_write_block
 from psdb_server.dispatch.command import Reply, Request, bind
 
 
@@ -104,7 +105,7 @@ class _Recovery:
 
     async def _run(self, shard: str, command: Document) -> Document:
         peer = self._cluster.peers.peer(shard_row(self._cluster.store, shard)["host"])
-        return await peer.command(self._db, command)
+        return await peer.command(self._db, exempt_from_write_block(command))
 
 
 def _id_key(document: Document) -> bytes:

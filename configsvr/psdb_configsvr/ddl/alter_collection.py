@@ -22,6 +22,7 @@ from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.shards.participants import shard_row
 from psdb_configsvr.shards.source import Source
 from psdb_query.filters.operands import is_true
+from psdb_server.auth.grants import exempt_from_write_block
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Coordinator, Kind, Phase, own_lock
 from psdb_world.futures import shield
@@ -172,7 +173,9 @@ async def send(
     version = ShardVersion(row["lastmodEpoch"], row["timestamp"], placed.time, placed.inc)
     peer = cluster.peers.peer(shard_row(cluster.store, shard)["host"])
     db = chunk_map.ns.partition(".")[0]
-    return await peer.command(db, {**command, "shardVersion": version.document})
+    return await peer.command(
+        db, exempt_from_write_block({**command, "shardVersion": version.document})
+    )
 
 
 ALTER = Kind(

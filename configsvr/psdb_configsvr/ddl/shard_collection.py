@@ -29,6 +29,7 @@ from psdb_configsvr.shards.participants import (
 )
 from psdb_query.describe import text_of
 from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.auth.grants import exempt_from_write_block
 from psdb_shardsvr.coordination.coordinator import (
     AttemptAbortedError,
     Coordinator,
@@ -79,7 +80,9 @@ async def prepare(
     part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
     peer = cluster.peers.peer(shard_row(cluster.store, primary)["host"])
     if not part["exists"]:
-        await peer.command(db, {"create": name, "timeseries": args.get("timeseries")})
+        await peer.command(
+            db, exempt_from_write_block({"create": name, "timeseries": args.get("timeseries")})
+        )
         part = await command_on(cluster, primary, {"_shardsvrDescribePart": 1, "ns": ns})
         if not part["exists"]:
             raise AttemptAbortedError  # dropped concurrently
@@ -116,7 +119,7 @@ async def prepare(
             "collection",
         )
     spec = index_for(pattern, part, unique=unique)
-    await peer.command(db, {"createIndexes": name, "indexes": [spec]})
+    await peer.command(db, exempt_from_write_block({"createIndexes": name, "indexes": [spec]}))
 
 
 async def _commit(change: Coordinator[ClusterContext]) -> None:

@@ -41,6 +41,7 @@ class Access(Enum):
     WRITE = "write"
 
 
+_ALL_ACCESS: Final = tuple((ANY_RESOURCE, access.value) for access in Access)
 _SUFFICIENT: Final = {
     # An update or a delete reads the documents that it selects.
     Access.READ: frozenset({"find", "remove", "update", Access.READ.value}),
@@ -113,6 +114,12 @@ def _audit_element(user: Name, roles: tuple[Name, ...], privileges: tuple[Privil
     return bson_codec.encode({AUDIT_FIELD: audit})[4:-1]
 
 
+def exempt_from_write_block(command: Document) -> Document:
+    """Mark a server's own command as a step of a change that a router has already admitted."""
+    grants = Grants(Name("", ""), [], [*_ALL_ACCESS, BYPASS_WRITE_BLOCK])
+    return command | grants.audit_field()
+
+
 def read_audit_field(audit: Any) -> Grants:
     """Return the grants that a router sent. Raises BadValue (2) for a malformed field."""
     try:
@@ -121,7 +128,7 @@ def read_audit_field(audit: Any) -> Grants:
         if "$grants" in audit:
             required = [((db, name), action) for db, name, action in audit["$grants"]]
         else:  # A router of version 0.1 sends only the roles.
-            required = [(ANY_RESOURCE, access.value) for access in Access]
+            required = list(_ALL_ACCESS)
         return Grants(Name(user["db"], user["user"]), roles, required)
     except (AttributeError, KeyError, TypeError, ValueError):
         raise MongoError(Code.BAD_VALUE, f"Malformed {AUDIT_FIELD} field") from None

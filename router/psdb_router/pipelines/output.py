@@ -19,12 +19,13 @@ from psdb_query.stages.ports import Batch
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import IndexCache, list_indexes, rename_tracked
 from psdb_router.catalog.routing_table import RoutingTable, Target
+from psdb_router.catalog.write_block import check_writable
 from psdb_router.passthrough import Passthrough
 from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_server.arguments.out_target import check_unchanged, replacement_options
-from psdb_server.auth.grants import Access
+from psdb_server.auth.grants import Access, exempt_from_write_block
 from psdb_server.peers.shards import Shard
 from psdb_world.ports import Random
 
@@ -63,7 +64,8 @@ class PipelineOutput:
         if grants is not None:
             grants.imply(db, name, Access.WRITE)
         existing, before = await _definition_of(primary.channel, target)
-        await primary.channel.command(db, {"create": name, **replacement_options(target, existing)})
+        await self._check_writable(primary, db)
+        await _run_step(primary, db, {"create": name, **replacement_options(target, existing)})
         try:
             if before["indexes"]:
                 made = [spec["name"] for spec in await list_indexes(primary.channel, db, name)]
@@ -73,21 +75,26 @@ class PipelineOutput:
                     if spec["name"] not in made
                 ]  # an index listed without a collation must not inherit the collection's
                 if specs:
-                    await primary.channel.command(db, {"createIndexes": name, "indexes": specs})
+                    await _run_step(primary, db, {"createIndexes": name, "indexes": specs})
             async for batch in batches:
                 for at in range(0, len(batch), _BATCH_DOCUMENTS):
                     part = batch[at : at + _BATCH_DOCUMENTS]
                     await self._insert(db, name, part)
                     await self._passthrough.op.yield_point(len(part))
             self._passthrough.op.check()
+            await self._check_writable(primary, db)
             await self._replace(primary, placement, f"{db}.{name}", target, before)
         except BaseException:
-            await primary.channel.command(db, {"drop": name})
+            await _run_step(primary, db, {"drop": name})
             self._routing.forget(db)  # the inserts follow a database that has moved
             current = await self._routing.primary_target(db, create=False)
             if current.channel is not primary.channel:
-                await current.channel.command(db, {"drop": name})
+                await _run_step(current, db, {"drop": name})
             raise
+
+    async def _check_writable(self, primary: Target, db: str) -> None:
+        if not primary.is_foreign:
+            await check_writable(primary.channel, self._passthrough.op.grants, [db])
 
     async def _replace(
         self, primary: Target, placement: Target, source: str, target: OutTarget, before: Document
@@ -208,6 +215,12 @@ class PipelineOutput:
             updates = [Write(n, "update", _update(statements[n], collation)) for n in matched]
             errors += (await self._run(db, name, updates, ordered=False)).errors
         return merge_update_error(min(errors, key=itemgetter(0))[1]) if errors else None
+
+
+async def _run_step(shard: Target, db: str, command: Document) -> None:
+    """Run a command on a temporary collection, which a write block must not leave behind."""
+    marked = command if shard.is_foreign else exempt_from_write_block(command)
+    await shard.channel.command(db, marked)
 
 
 async def _options_of(shard: Shard, db: str, name: str) -> Document | None:

@@ -49,6 +49,18 @@ def test_a_view_sees_the_roles_of_its_user(guarded, company, name, salaries):
         assert {len(row["p"]) for row in through_lookup} == {8 * len(salaries)}
 
 
+@pytest.mark.workload
+def test_a_router_evaluates_expressions_with_the_roles_of_its_user(root, company):
+    pay, roles = root.hr.pay, "$$USER_ROLES.role"
+    assert [row["r"] for row in pay.find({}, {"r": roles}).sort("team")] == [["root"]] * 8
+    let = {"count": {"$size": roles}, "ids": {"$range": [0, {"$multiply": ["$$count", 8]}]}}
+    assert pay.count_documents({"$expr": {"$in": ["$_id", "$$ids"]}}, let=let) == 8
+    spread(root, "hr.events")
+    with root.hr.events.watch([{"$set": {"r": roles}}]) as stream:
+        root.hr.events.insert_one({})
+        assert next(stream)["r"] == ["root"]
+
+
 def test_a_view_reads_sources_that_its_user_cannot(guarded, company):
     with logged_in(guarded, "intern") as intern:
         rows = intern.hr.joined.find(batch_size=1).sort("_id").to_list()
@@ -162,3 +174,22 @@ def test_the_status_of_a_drain_needs_its_own_action(guarded, root):
         create_user(root, f"may_{action}", {"cluster": action})
         with logged_in(guarded, f"may_{action}") as user:
             assert code_of(user.admin.command, command) == code
+
+
+@pytest.mark.workload
+def test_the_bypass_of_a_write_block_covers_every_step_of_a_command(root, company):
+    db = root.blocked
+    root.admin.command({"setUserWriteBlockMode": 1, "global": True})
+    try:
+        if is_router(root):
+            root.admin.command("shardCollection", "blocked.c", key={"_id": "hashed"})
+        db.c.insert_many({"_id": n} for n in range(8))
+        for collection in (db.c, db.copy):
+            collection.create_index("a")
+        db.command("collMod", "c", index={"name": "a_1", "hidden": True})
+        db.c.drop_index("a_1")
+        db.c.aggregate([{"$out": "copy"}])
+    finally:
+        root.admin.command({"setUserWriteBlockMode": 1, "global": False})
+    assert "a_1" not in db.c.index_information()
+    assert db.copy.count_documents({}, hint="a_1") == 8

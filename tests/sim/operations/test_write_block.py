@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 from bson import Binary, DatetimeMS, Int64
 
+from psdb_router.pipelines.output import PipelineOutput
 from sim.operations.scripted import DB, NS, A, B, scripted
 
 pytestmark = pytest.mark.slow
@@ -142,3 +144,24 @@ async def test_documents_expire_only_after_the_block(cluster):
     assert cluster.part(A).count == 1
     await cluster.admin(**BLOCK | {"global": False})
     await cluster.until(lambda: not cluster.part(A).count)
+
+
+@pytest.mark.parametrize("is_filled", [False, True])
+@scripted
+async def test_a_running_out_keeps_its_target_and_leaves_nothing_behind(cluster, is_filled):
+    await cluster.shard([{"k": 1}, {"k": 21}], [20])
+    await cluster.move(20, B)
+    await cluster.data(insert="target", documents=[{}])
+    insert, operator = PipelineOutput._insert, cluster.router_client().inner
+
+    async def insert_and_block(self, db, name, batch):
+        if not is_filled:
+            await operator.command("admin", BLOCK)
+        await insert(self, db, name, batch)
+        await operator.command("admin", BLOCK)
+
+    stages = [{"$group": {"_id": "$k"}}, {"$out": "target"}]
+    with patch.object(PipelineOutput, "_insert", insert_and_block):
+        assert (await cluster.reply(DB, **pipeline("c", *stages))).get("code") == 371
+    left = cluster.primary(A).member.engine.collections(DB)
+    assert (len(left), (await cluster.data(count="target"))["n"]) == (2, 1)

@@ -8,8 +8,8 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_router.catalog.chunk_map import ChunkMap
+from psdb_router.catalog.write_block import check_writable, check_write_block
 from psdb_router.commands.admin.settings import copy_settings_to
-from psdb_router.commands.write_block import check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.arguments.namespaces import BUCKETS, split_namespace
@@ -135,7 +135,13 @@ async def data_distribution(router: Router) -> list[Document]:
 
 async def _unless_blocked(request: Request[Router]) -> Document:
     """Run a command of the config server that a user write block refuses."""
-    await check_write_block(request)
+    await check_write_block(request.node.routing.config, request)
+    return await on_config(request)
+
+
+async def _recover_stranded(request: Request[Router]) -> Document:
+    db = str(request.target).partition(".")[0]
+    await check_writable(request.node.routing.config, request.op.grants, [db])
     return await on_config(request)
 
 
@@ -176,7 +182,7 @@ COMMANDS = (
     bind("moveCollection", _unless_blocked),
     bind("movePrimary", on_config),
     bind("moveRange", on_config),
-    bind("psdbRecoverStranded", on_config),
+    bind("psdbRecoverStranded", _recover_stranded),
     bind("refineCollectionShardKey", _unless_blocked),
     bind("removeShard", on_config),
     bind("removeShardFromZone", on_config),

@@ -17,9 +17,9 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
 from psdb_router.catalog.targeting import shards_for
+from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands import routed
 from psdb_router.commands.routed.aggregate import needs_router
-from psdb_router.commands.write_block import check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.explain import for_shards, merged, single_shard_explain
 from psdb_router.server import Router
@@ -105,7 +105,7 @@ async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> 
 async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Drop a sharded collection on all shards."""
     router = request.node
-    await check_write_block(request)
+    await check_write_block(request.node.routing.config, request)
     try:
         await router.run_ddl({"_configsvrDropCollection": 1, "ns": chunk_map.ns})
     finally:
@@ -130,7 +130,7 @@ async def drop(request: Request[Router]) -> Any:
     if isinstance(placement, ChunkMap):
         return NotImplemented
     ns = f"{db}.{name}"
-    await check_write_block(request)
+    await check_write_block(request.node.routing.config, request)
     reply = await router.run_ddl({"_configsvrDropCollection": 1, "ns": ns})
     if not reply["dropped"]:
         return NotImplemented
@@ -143,7 +143,7 @@ async def drop_database(request: Request[Router]) -> Any:
     router, db = request.node, request.db
     if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
         return NotImplemented
-    await check_write_block(request)
+    await check_write_block(request.node.routing.config, request)
     try:
         await router.run_ddl({"_configsvrDropDatabase": 1, "database": db})
     finally:
@@ -166,7 +166,7 @@ async def rename_collection(request: Request[Router]) -> Any:
     if not on_primary_shard(placement) or not on_primary_shard(
         await router.routing.find(target_db, target_name)
     ):
-        await check_write_block(request)
+        await check_write_block(request.node.routing.config, request)
         fields = Passthrough.of(request).command_fields(request.command.name)
         await rename_tracked(router.routing, router.world.random, source, fields)
         return {}

@@ -16,8 +16,8 @@ from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import describe_parts
 from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands.routed.catalog import combined, on_all
-from psdb_router.commands.write_block import check_write_block
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
@@ -50,7 +50,7 @@ async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
                 reason = "cannot set 'prepareUnique' for index"
                 _check_unique(chunk_map, spec, Code.INVALID_OPTIONS, reason)
     command = Passthrough.of(request).command_fields()
-    await check_write_block(request)
+    await check_write_block(request.node.routing.config, request)
     return await _on_config(router, "_configsvrAlterCollection", chunk_map, command=command)
 
 
@@ -79,7 +79,7 @@ async def create_indexes(request: Request[Router], chunk_map: ChunkMap) -> Any:
     command = Passthrough.of(request).command_fields()
     command |= {name: request.body[name] for name in _PASSED_ON if name in request.body}
     key = chunk_map.row["key"]
-    await check_write_block(request)
+    await check_write_block(request.node.routing.config, request)
     return await _on_config(router, "_configsvrCreateIndexes", chunk_map, command=command, key=key)
 
 
