@@ -43,6 +43,8 @@ costs more than scanning a document.
 """
 _QUIET_BATCHES: Final = 3
 """After this many batches without any write, an ordinary index is built in larger steps."""
+_QUIET_SLICES: Final = 3
+"""A batch of a paged collection then has this many slices, to spread the cost of NumPy calls."""
 _SCAN_SHARE: Final = 0.7
 _VECTORIZED_MIN: Final = 64
 _EXCERPT_DIVISOR: Final = 24
@@ -78,10 +80,13 @@ async def build(
     quiet, last_write = 0, log_end()
     has_excerpts = indexed_fields(indexes) is not None
     step = max(1, slice_documents // _YIELDS_PER_BATCH)
-    for rids in c.rid_slices(None, slice_documents):
+    after, size = None, slice_documents
+    while rids := next(c.rid_slices(after, size), None):
         quiet, last_write = quiet + 1 if log_end() == last_write else 0, log_end()
+        is_quiet = quiet > _QUIET_BATCHES and has_excerpts
+        after, size = rids[-1], slice_documents * (_QUIET_SLICES if is_quiet and c.pages else 1)
         steps = (rids[start : start + step] for start in range(0, len(rids), step))
-        for batch in _pieces(c, rids) if quiet > _QUIET_BATCHES and has_excerpts else steps:
+        for batch in _pieces(c, rids) if is_quiet else steps:
             done += await hosted_for_all(_collect(runs, indexes, c, batch))
             await end_step()
     for index, collected in zip(indexes, runs, strict=True):
