@@ -42,10 +42,19 @@ T = TypeVar("T")
 
 
 class RawReply(Struct):
-    """A reply given as encoded BSON elements. `ok` is appended unless `has_ok` is set."""
+    """A reply given as encoded BSON elements. `ok` is appended unless `has_ok` is set.
 
-    elements: bytes
+    A batch may take 16 MiB, so it comes in pieces, which are copied only into the message.
+    """
+
+    content: bytes | list[bytes]
     has_ok: bool = False
+
+    @property
+    def elements(self) -> bytes:
+        if isinstance(self.content, list):
+            self.content = b"".join(self.content)
+        return self.content
 
 
 class StreamReply(Struct):

@@ -166,7 +166,7 @@ class CommandNode(NodeBase):
             if message.flags & MORE_TO_COME:
                 return None
             ok = b"" if reply.has_ok else replies.OK_ELEMENT
-            raw = replies.message_of(message.request_id, reply.elements, ok + self.reply_times(op))
+            raw = replies.message_of(message.request_id, reply.content, ok + self.reply_times(op))
         except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
             failure = error
             return self.error_message(labeled(error, body), message)

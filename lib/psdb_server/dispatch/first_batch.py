@@ -51,4 +51,4 @@ async def listing(request: Request, ns: str, rows: list[bytes], size: int) -> by
     """Return the `cursor` element of a reply whose documents are all known."""
     cursor, batch = await open_cursor(request, ns, ListSource(rows), size)
     pace(len(batch))
-    return cursor_elements(cursor.id, ns, batch, b"firstBatch")
+    return b"".join(cursor_elements(cursor.id, ns, batch, b"firstBatch"))

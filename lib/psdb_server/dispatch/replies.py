@@ -46,8 +46,8 @@ def cursor_elements(
     at: Timestamp | None = None,
     resume_token: str | None = None,
     invalidated: bool = False,
-) -> bytes:
-    """Return the `cursor` element of a `find`, `aggregate` or `getMore` reply.
+) -> list[bytes]:
+    """Return, in pieces, the `cursor` element of a `find`, `aggregate` or `getMore` reply.
 
     Args:
         cursor_id: 0 if the cursor is exhausted.
@@ -77,7 +77,7 @@ def cursor_elements(
     size = _INT32.pack(len(batch_name) + array_bytes + len(rest) + 7)
     parts[0] = b"".join((b"\x03cursor\x00", size, b"\x04", batch_name, b"\x00", parts[0]))
     parts += rest, b"\x00"
-    return b"".join(parts)
+    return parts
 
 
 def _token_element(token: str) -> bytes:
@@ -154,11 +154,12 @@ def success(
     return b"".join((head, elements, end))
 
 
-def message_of(request_id: int, elements: bytes, more: bytes) -> bytes:
+def message_of(request_id: int, elements: bytes | list[bytes], more: bytes) -> bytes:
     """Wrap encoded elements in an OP_MSG reply. They may take 16 MiB, and are copied once."""
-    size = len(elements) + len(more) + 5
+    pieces = elements if isinstance(elements, list) else [elements]
+    size = sum(map(len, pieces)) + len(more) + 5
     head = _HEAD.pack(size + BODY_AT, request_id, request_id, OP_MSG, size)
-    return b"".join((head, elements, more, b"\x00"))
+    return b"".join([head, *pieces, more, b"\x00"])
 
 
 def close_body(elements: bytes, more: bytes = b"") -> bytes:

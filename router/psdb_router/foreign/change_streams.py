@@ -34,4 +34,6 @@ def truncate_batch(reply_body: bytes, cursor_id: int, db: str, end: str) -> byte
         raise moved_error(db)
     # The cursor is reported as open even if the drop has closed it, so the next `getMore` fails.
     batch = [bson_codec.encode(event) for event in events]
-    return cursor_elements(cursor_id, cursor["ns"], batch, b"nextBatch", resume_token=token)
+    return b"".join(
+        cursor_elements(cursor_id, cursor["ns"], batch, b"nextBatch", resume_token=token)
+    )

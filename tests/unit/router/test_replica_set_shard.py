@@ -82,7 +82,7 @@ class Member:
         if name in ("insert", "_configsvrX") and self.group.primary is not self:
             return self.fail(message, 10107)
         if name == "find":
-            elements = replies.cursor_elements(77, "d.c", [], b"firstBatch")
+            elements = b"".join(replies.cursor_elements(77, "d.c", [], b"firstBatch"))
             return build_op_msg(
                 1, message.request_id, replies.close_body(elements + replies.OK_ELEMENT)
             )
