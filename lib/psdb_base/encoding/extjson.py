@@ -64,6 +64,8 @@ _ISO_END_MS: Final = 253_402_300_800_000
 """The first millisecond of the year 10000."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TWO_DIGITS: Final = [f"{number:02}" for number in range(100)]
+_THREE_DIGITS: Final = [first + rest for first in "0123456789" for rest in _TWO_DIGITS]
+_MINUTES: Final = [f"{hour}:{minute}" for hour in _TWO_DIGITS[:24] for minute in _TWO_DIGITS[:60]]
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _OPTIONS: Final = (
     orjson.OPT_PASSTHROUGH_SUBCLASS
@@ -78,7 +80,7 @@ _INT64_END: Final = 1 << 63
 _INTEGER: Final = re.compile(r"[-+]?[0-9]+")
 _PACK_DOUBLE: Final = struct.Struct("<d").pack
 _WITH_DOUBLES: Final = frozenset((Code, dict, float, list))
-_HEX: Final = [b"%02x" % number for number in range(256)]
+_BINARY_ENDS: Final = [b',"subType":"%02x"}}' % subtype for subtype in range(256)]
 _UUID: Final = re.compile("[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 
@@ -90,9 +92,9 @@ def _base64(data: bytes) -> str:
 
 
 def _encode_binary(value: bytes) -> Any:
-    subtype = _HEX[value.subtype if type(value) is Binary else 0]
+    end = _BINARY_ENDS[value.subtype if type(value) is Binary else 0]
     text = msgspec.json.encode(memoryview(value))  # a third of the time of `b2a_base64`
-    return _Fragment(b'{"$binary":{"base64":%b,"subType":"%b"}}' % (text, subtype))
+    return _Fragment(b"".join((b'{"$binary":{"base64":', text, end)))
 
 
 def _encode_code(value: Code) -> Any:
@@ -111,11 +113,8 @@ def _encode_date(value: DatetimeMS) -> Any:
     if 0 <= ms < _ISO_END_MS:
         # Table lookups take a third of the time of `datetime.isoformat`.
         days, ms = divmod(ms, 86_400_000)  # the rest is a small integer, which is cheaper
-        hour, minute, second = ms // 3_600_000, ms // 60_000 % 60, ms // 1000 % 60
-        return _Fragment(
-            f"{_date_prefix(days)}{_TWO_DIGITS[hour]}:{_TWO_DIGITS[minute]}:"
-            f'{_TWO_DIGITS[second]}.{_TWO_DIGITS[ms // 10 % 100]}{"0123456789"[ms % 10]}Z"}}'
-        )
+        minute, second = _MINUTES[ms // 60_000], _TWO_DIGITS[ms // 1000 % 60]
+        return _Fragment(f'{_date_prefix(days)}{minute}:{second}.{_THREE_DIGITS[ms % 1000]}Z"}}')
     return {"$date": {"$numberLong": str(ms)}}
 
 
@@ -146,7 +145,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], Any]]] = {
 
 def _hook(value: Any) -> Any:
     if type(value) is ObjectId:  # most documents have one, so it is worth saving a call
-        return _Fragment(f'{{"$oid":"{value.binary.hex()}"}}')
+        return {"$oid": value.binary.hex()}
     return _ENCODERS[type(value)](value)
 
 
