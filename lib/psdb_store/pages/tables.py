@@ -80,19 +80,19 @@ class PagedRecords(MutableMapping[int, Record]):
     def read_all(self, rids: Sequence[int]) -> list[Record]:
         """Like `get_all`, for a caller that needs their BSON.
 
-        A run of records that are all on disk is read at once, without first being evicted records.
+        The records that are only on disk are read at once, without first being evicted records.
         """
-        cached_file = self._cached_file
-        if rids and self.loaded.keys().isdisjoint(rids) and self.gone.isdisjoint(rids):
-            entries = cached_file.directory.get_all(rids := list(rids))
-            if (
-                all(entries)
-                and cached_file.is_one_batch(entries)
-                and (raws := cached_file.raws(entries))
-            ):
-                records = cached_file.load(rids, self.timestamps.of(rids), raws)
-                self._add(rids, records, entries)
-                return records
+        cached_file, absent = self._cached_file, list(filterfalse(self.loaded.__contains__, rids))
+        if absent and cached_file.is_one_batch(len(absent)):
+            if self.gone:
+                absent = list(filterfalse(self.gone.__contains__, absent))
+            if not all(entries := cached_file.directory.get_all(absent)):
+                absent, entries = list(compress(absent, entries)), list(filter(None, entries))
+            if raws := cached_file.raws(entries):
+                records = cached_file.load(absent, self.timestamps.of(absent), raws)
+                self._add(absent, records, entries)
+                if len(records) == len(rids):
+                    return records
         return self.get_all(rids)
 
     def keep(self, rids: Sequence[int]) -> bool:

@@ -30,7 +30,7 @@ from psdb_store.errors import StorageDamagedError
 from psdb_store.files.damage import Damage
 from psdb_store.files.data_file import parse_lines
 from psdb_store.files.document_json import raws_of_plain, read_document
-from psdb_store.files.line_reader import OFFSET_SHIFT, LineReader
+from psdb_store.files.line_reader import LineReader
 from psdb_store.pages.directory import PAGE_RECORDS, Directory
 from psdb_store.pages.store import PageCache
 from psdb_store.records.record import EvictedRecord, Record
@@ -343,9 +343,9 @@ class CachedFile:
         self._cache.reads += len(raws)
         return raws
 
-    def is_one_batch(self, entries: list[int]) -> bool:
-        """Return whether the lines of entries are so close together that all fit in memory."""
-        return max(entries) - min(entries) >> OFFSET_SHIFT < _BATCH_BYTES
+    def is_one_batch(self, count: int) -> bool:
+        """Return whether this many evicted records of the average size fit in memory together."""
+        return count * self.evicted_bytes < _BATCH_BYTES * self.evicted_count
 
     def read_back_all(self, records: list[Record]) -> None:
         """Make the evicted ones among these records resident."""

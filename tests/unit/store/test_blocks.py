@@ -114,6 +114,39 @@ def test_lookups_read_ahead_only_into_spare_memory(cache_bytes):
     run(scenario, SimDisk())
 
 
+def test_a_cold_scan_reads_each_record_once_among_changed_and_deleted_ones():
+    async def change(engine, deleted, updated):
+        c = engine.collection("db", "c")
+        with engine.unit() as unit:
+            unit.delete(c, c.by_id(key(deleted)))
+            unit.update(c, c.by_id(key(updated)), encode({"_id": updated, "m": "new"}))
+            unit.commit()
+        return c
+
+    async def scenario(world):
+        await stopped(world)
+        await change(engine := await open_engine(world, eager_documents=20), 1, 2)
+        await engine.close()
+        c = await change(engine := await open_engine(world, eager_documents=20), 5, 6)
+        reads, records = engine.record_cache.reads, c.read_all(range(1, 9))
+        assert (set(map(type, records)), engine.record_cache.reads - reads) == ({Record}, 5)
+        marks = [record.peek()["m"] for record in records]
+        assert marks == ["mark0", "new", "mark3", "mark4", "new", "mark7"]
+
+    run(scenario, SimDisk())
+
+
+def test_blocks_of_incompressible_documents_take_about_the_size_of_their_bson():
+    async def scenario(world):
+        engine, rng = await open_engine(world, eager_documents=20), random.Random(1)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "a": rng.randbytes(2000)} for n in range(COUNT)))
+        await engine.close()
+        assert 0.9 < sum(map(len, block_files(world.disk).values())) / c.data_size_bytes < 1.1
+
+    run(scenario, SimDisk())
+
+
 def test_a_small_collection_has_no_derived_files():
     async def scenario(world):
         engine = await open_engine(world, background=True)
