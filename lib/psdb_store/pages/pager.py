@@ -212,7 +212,7 @@ class Pager:
         limit = self._options.cache_bytes // _PENDING_SHARE
         if is_closing:  # startup reads them all
             limit = min(limit, _PENDING_BYTES_AT_CLOSE)
-        for bytes_min in (1024, 256, 1):
+        for bytes_min in (2048, 1024, 256, 1):
             if sum(tree.pending_bytes for tree in trees) > limit:
                 for tree in trees:
                     for _ in tree.absorb(bytes_min):

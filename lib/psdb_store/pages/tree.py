@@ -31,7 +31,7 @@ from psdb_store.pages.store import Page, PageStore
 PAGE_LEAVES: Final = 16
 """The target size of a page. A page splits when it has twice as many leaves."""
 _PAGE_BYTES_MAX: Final = 128 * 1024
-_PENDING_BYTES_MAX: Final = 2048
+_PENDING_BYTES_MAX: Final = 4096
 _PAGE_OVERHEAD_BYTES: Final = 6 * 1024
 _OUTLINE_BYTES_PER_PAGE: Final = 250
 _CHANGES_AHEAD_MAX: Final = 2
