@@ -227,11 +227,12 @@ class RangeDeleter:
             batch_size = self._parameters["rangeDeleterBatchSize"] or _BATCH_DOCUMENTS_DEFAULT
             count = max(1, min(_DELETE_DOCUMENTS, batch_size - self._deleted))
             records, found = found[:count], found[count:]
+            before = engine.log_end
             async with self._migrations.storage.fsync_lock.background_write():
                 await delete_orphans(
                     self._migrations.sharding, engine, collection, records, "rangeDeletion"
                 )
-            await engine.committed(engine.log_end)
+            await engine.committed(before)  # one batch is flushed while the next is computed
             self._deleted += len(records)
             if self._deleted >= batch_size:
                 self._deleted = 0
