@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable
 from functools import partial
+from itertools import repeat
 from operator import itemgetter
 from typing import Any, TypeAlias
 
@@ -28,10 +29,13 @@ async def records_in(
     low: bytes,
     high: bytes,
     pause: Callable[[int], Any],
+    *,
+    peeks: bool = False,
 ) -> AsyncIterator[list[Record]]:
     """Yield the current records of a range in batches, in key order if an index supports it.
 
     The scan is not a snapshot: it sees inserts ahead of its position, but not those behind it.
+    With `peeks`, the records may be copies that bypass the cache and have only their id and BSON.
     """
     index = shard_index(collection, pattern)
     if index is None:
@@ -43,14 +47,21 @@ async def records_in(
         if not rids:
             return
         while True:
-            records = collection.read_all(rids)
-            collection.warm(records)
-            records, rest, weight = _first_slice(records)
+            records, rest, weight = _first_slice(_read(collection, rids, peeks=peeks))
             yield records
             await pause(weight or len(rids))
             if not rest:
                 break
             rids = [record.rid for record in rest]
+
+
+def _read(c: Collection, rids: list[int], *, peeks: bool) -> list[Record]:
+    # The rest of a batch that is too large for one slice would be read from disk again.
+    is_one_slice = len(rids) * c.data_size_bytes < units.BYTES_MAX * c.count
+    if peeks and c.pages is not None and is_one_slice and (found := c.peek_plain(rids)):
+        return list(map(Record, *found, repeat(0)))
+    c.warm(records := c.read_all(rids))
+    return records
 
 
 def _first_slice(records: list[Record]) -> tuple[list[Record], list[Record], int]:
@@ -156,7 +167,7 @@ async def _keys_in(
     """Yield the sizes of a range's documents in key order, and a function that finds their keys."""
     unordered: list[tuple[bytes, Document, int]] = []
     is_ordered = shard_index(collection, pattern) is not None
-    async for records in records_in(collection, pattern, low, high, pause):
+    async for records in records_in(collection, pattern, low, high, pause, peeks=True):
         sizes, key_at = [len(record.raw) for record in records], partial(_key_at, pattern, records)
         if is_ordered and records:
             yield sizes, key_at
@@ -182,7 +193,7 @@ async def size_of(
 ) -> tuple[int, int]:
     """Return a range's size in bytes and its document count, stopping after `enough` bytes."""
     size = count = 0
-    async for records in records_in(collection, pattern, low, high, pause):
+    async for records in records_in(collection, pattern, low, high, pause, peeks=True):
         size += sum([len(record.raw) for record in records])
         count += len(records)
         if enough is not None and size > enough:

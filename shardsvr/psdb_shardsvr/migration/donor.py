@@ -295,7 +295,7 @@ class MigrationSource(SectionHolder):
         copies: list[Record] = []
         size = 0
         async for records in records_in(
-            part.collection, part.own.pattern, part.low, part.high, self.op.yield_point
+            part.collection, part.own.pattern, part.low, part.high, self.op.yield_point, peeks=True
         ):
             copies += records
             size += sum([len(record.raw) for record in records])

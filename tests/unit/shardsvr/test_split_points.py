@@ -6,15 +6,15 @@ import random
 import pytest
 
 from psdb_base.sharding.shard_keys import KeyPattern
-from psdb_shardsvr.migration.cloning import split_points
+from psdb_shardsvr.migration.cloning import size_of, split_points
 from support.simdisk import SimDisk
 from support.store_kit import open_engine, put, run
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_the_size_of_batches_changes_no_split_point(seed, monkeypatch):
+def test_neither_batches_nor_a_restart_change_a_split_point(seed, monkeypatch):
     async def scenario(world):
-        rng, engine = random.Random(seed), await open_engine(world)
+        rng, engine = random.Random(seed), await open_engine(world, eager_documents=20)
         c = await engine.create_collection("db", "c", {})
         await engine.create_index(c, {"key": {"k": 1}, "name": "k"})
         keys = rng.choices(range(rng.choice([8, 30, 500])), k=90)
@@ -26,5 +26,12 @@ def test_the_size_of_batches_changes_no_split_point(seed, monkeypatch):
             found.append(await split_points(*scan, **limits, pause=asyncio.sleep))
         assert len(found[0]) > 2
         assert found == found[:1] * 4
+        await engine.close()
+
+        engine = await open_engine(world, eager_documents=20)
+        scan = (c := engine.collection("db", "c")), *scan[1:]
+        assert await split_points(*scan, **limits, pause=asyncio.sleep) == found[0]
+        assert await size_of(*scan, asyncio.sleep) == (c.data_size_bytes, len(keys))
+        assert engine.record_cache.resident_count == 0
 
     run(scenario, SimDisk())

@@ -13,7 +13,7 @@ from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.pausing import chunks, pausable
 from psdb_store import columns
 
-_VECTORIZED_MIN: Final = 64
+_VECTORIZED_MIN: Final = 200
 _WORD: Final = 2**64 - 1
 _GROUPS: Final = 65536
 """The number of checksums. Records share one if the last two bytes of their ids are congruent."""
