@@ -88,8 +88,8 @@ async def _run_on_one(
     request: Request[Router], chunk_map: ChunkMap, shards: list[str], *, upsert: bool
 ) -> Document:
     """Choose one matching document among the shards, and run the command on it."""
-    router, body = request.node, request.body
-    passthrough = Passthrough.of(request)
+    router, passthrough = request.node, Passthrough.of(request)
+    body = passthrough.body  # both phases need the same random values in `let`
     spec = body.get("query", {})
     query = {
         "filter": spec,
