@@ -212,7 +212,7 @@ REFUSED: Final = [
         "--auditPath= auditLog.path",
     ),
     *_options(
-        "getLog returns the filters of slow queries",
+        "the getLog command returns the filters of slow queries",
         "--redactClientLogData security.redactClientLogData",
     ),
     *_options("PSDB has no AWS authentication", "--awsIamSessionToken="),

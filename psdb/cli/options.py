@@ -6,7 +6,7 @@ import argparse
 import os
 import re
 from functools import cache
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from psdb.cli import mongodb_options, mongodb_parameters, tls_options
 from psdb.cli.config_file import expanded, flag_value
@@ -18,6 +18,7 @@ from psdb.cli.server_options import DEFAULT_PORTS, add_servers, add_up
 from psdb.cli.tool_options import add_tools
 from psdb.launch import first_user
 from psdb.launch.shape import Shape
+from psdb.paths import with_home_expanded
 from psdb_base import libraries, mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
@@ -25,6 +26,17 @@ from psdb_base.version import PSDB_VERSION
 
 
 class Parser(argparse.ArgumentParser):
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
+        options, rest = super().parse_known_args(args, namespace)
+        for action in self._actions:
+            if action.metavar in ("BACKUP", "DIR", "FILE"):
+                match getattr(options, action.dest, None):
+                    case str(path):
+                        setattr(options, action.dest, with_home_expanded(path))
+                    case list(paths):
+                        setattr(options, action.dest, list(map(with_home_expanded, paths)))
+        return options, rest
+
     def error(self, message: str) -> NoReturn:
         """Exit as mongod does: with one line and no usage text."""
         self.exit(EXIT_BAD_OPTIONS, f"Error parsing command line: {message}\n")

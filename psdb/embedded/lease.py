@@ -30,6 +30,7 @@ from psdb.embedded.directory import (
 )
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.environment import server_environment
+from psdb.paths import with_home_expanded
 from psdb_base import mongodb_versions
 from psdb_world.files.file_lock import is_locked
 from psdb_world.supervision.detached import start_detached
@@ -139,7 +140,9 @@ def _meaning_of(path: str) -> str | None:
         raise OpenError("the path is empty; omit it to open a temporary database")
     if os.path.lexists(path):
         return path
-    return None if path == ":memory:" else os.path.expanduser(path)  # noqa: PTH111 -- never raises
+    if path.startswith(("mongodb://", "mongodb+srv://")):
+        raise OpenError("the path is a connection string; pass it to pymongo.MongoClient instead")
+    return None if path == ":memory:" else with_home_expanded(path)
 
 
 def _acquire(directory: Path, meanwhile: Callable[[], object], words: list[str]) -> Lease:

@@ -42,7 +42,7 @@ def serving(options: argparse.Namespace) -> Iterator[None]:
         raise DirectoryError("--dbpath replaces the address, the login and TLS; omit those options")
     with ExitStack() as stack:
         try:
-            held = _acquire(Path(options.served_directory).expanduser(), options, stack)
+            held = _acquire(Path(options.served_directory), options, stack)
         except MongoError as error:
             if error.code != Code.DB_PATH_IN_USE:
                 raise

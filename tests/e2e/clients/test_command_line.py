@@ -253,5 +253,16 @@ def test_a_misspelled_flag_gets_a_suggestion(arguments, ending, capsys) -> None:
     assert capsys.readouterr().err.strip().endswith(ending)
 
 
+def test_a_tilde_in_a_path_is_the_home_unless_the_path_exists(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", "/home/ann")
+    (tmp_path / "~/old").mkdir(parents=True)
+    assert parse(["up", "--dbpath=~/new"]).dbpath == "/home/ann/new"
+    assert parse(["up", "--dbpath=~/old"]).dbpath == "~/old"
+    assert parse(["journal", "--dbpath=~/a"]).dbpath == ["/home/ann/a"]
+    options = parse(["export", "-c", "~", "--out=~/a", "--dbpath=~/b"])
+    assert (options.out, options.served_directory) == ("/home/ann/a", "/home/ann/b")
+
+
 def test_a_mongodb_version_can_have_a_patch_number() -> None:
     assert parse(["up", "--mongodb-version", "7.0.14"]).parameters == {"mongodbVersion": "7.0"}

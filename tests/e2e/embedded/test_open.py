@@ -298,3 +298,10 @@ def test_the_server_outlives_exit_handlers_but_not_the_process(tmp_path: Path) -
     assert Endpoint.read(tmp_path) is None
     with psdb.open(tmp_path) as client:
         assert client.app.events.distinct("_id") == ["logged", "saved"]
+
+
+def test_a_connection_string_is_not_a_path(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(psdb.OpenError, match="connection string"):
+        psdb.open("mongodb://127.0.0.1/shop")
+    assert not list(tmp_path.iterdir())

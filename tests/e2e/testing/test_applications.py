@@ -326,3 +326,4 @@ def test_a_blank_cell_of_a_typed_seed_omits_its_field(tmp_path, standalone):
     )
     seed(database := standalone.client().blanks, tmp_path)
     assert list(database.lamps.find()) == [{"_id": 1, "s": ""}]
+    standalone.reset()
