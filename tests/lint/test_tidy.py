@@ -55,6 +55,7 @@ PROCESS = {
     "psdb/launch/system_log.py",
     "psdb/tools/ping.py",
     "psdb/tools/directories.py",
+    "psdb/paths.py",
     "psdb/launch/orphans.py",
     "psdb/launch/serve.py",
     "psdb/launch/spawner.py",
