@@ -434,6 +434,14 @@ class RequestTemplate:
             raise _other_fields()
         return fields
 
+    def command(self) -> Document:
+        """Return the latest request for diagnostics. An invalid varying part is omitted."""
+        with suppress(MongoError):
+            if self._sequence:
+                return self.body | {self._sequence[:-1].decode(): self.statements()}
+            return self.body | self.varying_fields()
+        return self.body
+
     def statements(self) -> list[bytes]:
         """Return the latest request's statements as unvalidated BSON. Raises InvalidBSON (22)."""
         if self._sequence:

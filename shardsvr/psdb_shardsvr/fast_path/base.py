@@ -231,9 +231,9 @@ class FastPathCommand:
                 last_use[lsid] = now
         self.count_documents(counters := node.operations.counters)
         if node.slow_log.is_slow(micros):
-            op.connection = connection
+            op.connection, op.command = connection, template.command()
             node.slow_log.log_if_slow(op, micros, memoryview(reply)[BODY_AT:], None)
-            op.connection = None
+            op.connection, op.command = None, {}
         account(counters, context.storage.engine.collection(op.db, template.target), op, micros)
         op.reset()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import random
 import socket
 import uuid
@@ -76,6 +77,31 @@ def test_small_batches_of_inserts_match_the_general_path(client):
     on_general_path, before = insertions({"$queryOptions": {}}), express_count(client)
     assert insertions({}) == on_general_path
     assert express_count(client) > before + 25
+
+
+@pytest.mark.parametrize(
+    "send",
+    [
+        lambda c, n: c.find_one({"_id": n}),
+        lambda c, n: list(c.aggregate([{"$match": {"_id": n}}])),
+        lambda c, n: c.update_one({"_id": n}, {"$inc": {"a": 1}}),
+        lambda c, n: c.find_one_and_update({"_id": n}, {"$inc": {"a": 1}}),
+        lambda c, n: c.delete_one({"_id": n}),
+    ],
+)
+def test_a_slow_request_is_listed_with_its_own_filter(client, send):
+    client.slow.c.insert_one({})
+    slow_ms = client.slow.command("profile", 0, slowms=0)["slowms"]
+    try:
+        before = express_count(client)
+        for n in range(30):
+            send(client.slow.c, n)
+        assert express_count(client) > before
+        lines = map(json.loads, client.admin.command("getLog", "slowQueries")["log"])
+        queries = [line["attr"]["query"] for line in lines if line["attr"]["ns"] == "slow.c"]
+        assert "{'_id': 29}" in str(queries[-1])
+    finally:
+        client.slow.command("profile", 0, slowms=slow_ms)
 
 
 def test_the_layouts_of_the_node_driver_take_the_fast_path(client):
