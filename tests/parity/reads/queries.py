@@ -436,3 +436,24 @@ class HeavyQuery(Query):
             {"$project": {UNORDERED: "$e._id"}},
         ]
         self.command = {"aggregate": name, "pipeline": source.expand(stages), "cursor": {}}
+
+
+class ViewQuery(Query):
+    """A read that includes a view with its own collation, in any of the ways to include one."""
+
+    def __init__(self, source, name, view, collation):
+        self.name, self.paths, self.ordered = name, [], False
+        inner = [Repeat({"$match": {"s": {("$eq", RANGES): STRINGS}}}, 0, 1)]
+        by = ({"pipeline": inner}, {"localField": "s", "foreignField": "s", "pipeline?": inner})
+        edges = {"startWith": "$s", "connectFromField": "s", "connectToField": "s"}
+        stages = [
+            {"$match": {"_id": {"$lt": 3}}},
+            Weighted(
+                (2, {"$lookup": {"from": view, "...": by, "as": UNORDERED}}),
+                (2, {"$unionWith": {"coll": view, "pipeline?": inner}}),
+                (1, {"$graphLookup": {"from": view, **edges, "as": UNORDERED}}),
+            ),
+            {"$project": {UNORDERED: f"${UNORDERED}._id"}},
+        ]
+        self.command = {"aggregate": name, "pipeline": source.expand(stages), "cursor": {}}
+        self.command["collation"] = collation

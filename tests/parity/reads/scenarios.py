@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 from bson import Int64, MaxKey
 
 from parity.generators.grammar import Source, Weighted
@@ -10,12 +12,14 @@ from parity.reads.queries import (
     OTHER_DATABASE,
     SCALAR_PATHS,
     STAGES,
+    STRINGS,
     TYPED_VALUES,
     VALUES,
     HeavyQuery,
     Pipeline,
     Query,
     SelectiveQuery,
+    ViewQuery,
 )
 from parity.reads.scripts import DATABASE
 from parity.reads.spellings import Speller
@@ -30,6 +34,8 @@ LEADING = (Pipeline.match, Pipeline.group, Pipeline.group_ends)
 """The first stages whose plans depend most on the indexes."""
 LARGE = 1100
 """Beyond a shard's first batch, and the sizes from which plans use columns."""
+LARGE_EVERY = 13
+"""Only a large collection shows what a read costs, so no run of seeds may lack one by chance."""
 HEAVY_BYTES = 1_200_000
 
 
@@ -49,10 +55,11 @@ class Scenario:
         self._source = source = Source({}, f"reads {seed}")
         self._variation = Source({}, f"variations {seed}")
         self.sharded, self.is_large = source.chance(0.7), source.chance(0.08)
+        self.is_large |= (seed + 1) % LARGE_EVERY == 0
         self.plain, self.placed, self.queries, self.descriptions = [], [], [], []
         self._sizes = source.expand({"c": (6, 12, 24), "f": LARGE if self.is_large else (4, 8, 16)})
         self._stored, self._collations, self._placements = {}, {}, {}
-        self.moves = []
+        self.moves, self._on_both_shards = [], set()
         if self.sharded:
             self._admin(enableSharding=DATABASE, primaryShard="shard0")
             self._admin(enableSharding=OTHER_DATABASE, primaryShard="shard1")
@@ -66,12 +73,15 @@ class Scenario:
         variation = self._variation
         for _ in range(30 if self.is_large else 3):
             self._add_query(SelectiveQuery(variation, self._sizes), {})
-        if variation.chance(0.1):
+        # Intermediate documents meet a size limit only when they pass between servers.
+        is_sent = self._stored["c"] in self._on_both_shards and self._sizes["c"] >= 12
+        if variation.chance(0.7 if is_sent else 0.05):
             self._add_heavy_round()
         self.restart_at = variation.random.randrange(QUERIES) if variation.chance(0.3) else None
+        self._add_view_round()
 
     def is_caseless(self, query):
-        return query.command.get("collation", self._collations[query.name]) == CASELESS
+        return (query.command.get("collation") or self._collations[query.name]) == CASELESS
 
     def _both(self, **command):
         self.plain.append((DATABASE, command))
@@ -113,6 +123,7 @@ class Scenario:
             self._admin(moveCollection=ns, toShard="shard1")
         if kind in ("primary", "moved"):
             return kind
+        self._on_both_shards.add(name)
         field, has_orphans = source.expand(("k", "_id")), source.chance(0.5)
         key = {field: kind} if field == "k" or kind == "hashed" else {"k": 1, "_id": 1}
         index = {"key": key, "name": "shard key", "collation": SIMPLE}
@@ -171,6 +182,15 @@ class Scenario:
         self._both(createIndexes="heavy", indexes=[{"key": {"t": 1}, "name": "t"}])
         for _ in range(3):
             self._add_query(HeavyQuery(self._variation, "c", "heavy"), {})
+
+    def _add_view_round(self):
+        """Read views that compare strings, under each collation, whichever their source has."""
+        variation, stored = self._variation, tuple(self._stored.values())
+        for name, collation in product(stored, (SIMPLE, CASELESS)):
+            view = f"{name}_{collation['locale']}"
+            stages = variation.expand([{"$match": {"s": {("$eq", "$ne", "$gte"): STRINGS}}}])
+            self._both(create=view, viewOn=name, pipeline=stages, collation=collation)
+            self._add_query(ViewQuery(variation, variation.expand(stored), view, collation), {})
 
     def _indexes(self, name, queries):
         source, found = self._source, {}
