@@ -8,18 +8,14 @@ the median of several executions, after two that warm the caches.
 
 from __future__ import annotations
 
-import argparse
 import datetime
 import random
 import statistics
-import tempfile
-import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import deployments
-from pymongo import MongoClient
+import pairs
 from pymongo.database import Database
 
 CATEGORIES, POSTS, GRANTS, RESOURCES, ACTIVITIES, BOARDS = 50, 20_000, 30_000, 4000, 80_000, 48
@@ -116,41 +112,16 @@ REQUESTS: dict[str, Request] = {
 }
 
 
-def cpu_ms(server: deployments.Deployment, db: Database, request: Request) -> float:
-    rng, samples = random.Random(2), []
-    for _ in range(WARM_RUNS + RUNS):
-        before = server.cpu_seconds()
-        request(db, rng)
-        time.sleep(0.001)  # the clock of another process omits its current run
-        samples.append(server.cpu_seconds() - before)
-    return 1e3 * statistics.median(samples[WARM_RUNS:])
+def cpu_ms(side: pairs.Side, request: Request) -> float:
+    rng = random.Random(2)
+    samples = [side.run(request, rng)[0] for _ in range(WARM_RUNS + RUNS)]
+    return statistics.median(samples[WARM_RUNS:])
 
 
-def compare(topology: str, mongod: Path, directory: Path) -> None:
-    with (
-        deployments.psdb(topology, directory / "psdb") as psdb,
-        deployments.mongodb(topology, directory / "mongodb", mongod) as mongodb,
-        MongoClient(psdb.uri) as ours,
-        MongoClient(mongodb.uri) as theirs,
-    ):
-        sides = [(psdb, ours.applications), (mongodb, theirs.applications)]
-        for _, db in sides:
-            load(db)
-        print(f"\n| {topology} | CPU, ms: PSDB | MongoDB | Ratio |\n|---|--:|--:|--:|")
-        for title, request in REQUESTS.items():
-            a, b = (cpu_ms(*side, request) for side in sides)
-            print(f"| {title} | {a:.1f} | {b:.1f} | {a / b:.2f} |", flush=True)
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("topologies", nargs="*", default=["default"])
-    parser.add_argument("--mongod", type=Path, help="a release build of MongoDB 7.0")
-    options = parser.parse_args()
-    for topology in options.topologies:
-        with tempfile.TemporaryDirectory() as directory:
-            compare(topology, options.mongod or deployments.find_mongod(), Path(directory))
+def measure(sides: list[pairs.Side], request: Request) -> tuple[float, float, str]:
+    return cpu_ms(sides[0], request), cpu_ms(sides[1], request), ""
 
 
 if __name__ == "__main__":
-    main()
+    workload = pairs.Workload(load, REQUESTS, measure)
+    pairs.main(__doc__, dict.fromkeys(deployments.TOPOLOGIES, workload), ["default"])

@@ -8,22 +8,18 @@ shards. Each figure is the lowest of up to five runs. The two servers' answers m
 
 from __future__ import annotations
 
-import argparse
 import datetime
-import tempfile
-import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
-import deployments
+import pairs
 from bson import ObjectId
-from pymongo import MongoClient, UpdateMany
+from pymongo import UpdateMany
 from pymongo.database import Database
 from pymongo.errors import ExecutionTimeout
 
 POSTS, USERS, EVENTS, ITEMS = 20_000, 2000, 24_000, 8000
-RUNS, CASE_SECONDS, TIMEOUT_MS = 5, 1.5, 6000
+RUNS, CASE_MS, TIMEOUT_MS = 5, 1500, 6000
 START = datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC)
 Request = Callable[[Database], Any]
 Spec = dict[str, Any]
@@ -161,6 +157,7 @@ OF_POSTS: dict[str, Request] = {
     "converted constant": aggregate("posts", where({"$eq": ["$k", {"$toInt": "5"}]})),
     "relative time": aggregate("posts", where({"$gt": ["$at", {"$subtract": ["$$NOW", 1000]}]})),
     "join into a view": aggregate("users", {"$limit": 1}, join("short", "_id", "_id")),
+    "join without an index": aggregate("posts", {"$limit": 5}, join("posts", "title", "title")),
     "schema scan": aggregate("posts", *schema_scan()),
     "group by date parts": aggregate("posts", {"$sortByCount": {"$let": MONTH}}),
     "`contains` as a pattern": aggregate(
@@ -190,56 +187,35 @@ OF_EVENTS: dict[str, Request] = {
     "400 `updateMany` by an index": update_each("u"),
     "400 `updateMany` by the shard key": update_each("k"),
 }
-GROUPS = {"default": (load_posts, OF_POSTS), "sharded": (load_events, OF_EVENTS)}
 
 
-def measure(server: deployments.Deployment, db: Database, request: Request) -> tuple[float, Any]:
-    """Return the CPU milliseconds and the answer. After a timeout, the answer is None."""
+def answer_of(db: Database, request: Request) -> list[str] | None:
+    """Return a request's results in a fixed order, or None after a timeout."""
+    try:
+        return sorted(map(repr, request(db)))
+    except ExecutionTimeout:
+        return None
+
+
+def lowest(side: pairs.Side, request: Request) -> tuple[float, list[str] | None]:
     samples: list[float] = []
-    while len(samples) < RUNS and sum(samples) < CASE_SECONDS:
-        before = server.cpu_seconds()
-        try:
-            answer = sorted(map(repr, request(db)))
-        except ExecutionTimeout:
-            answer = None
-        time.sleep(0.002)  # the clock of another process omits its current run
-        samples.append(server.cpu_seconds() - before)
-    return 1e3 * min(samples), answer
+    while len(samples) < RUNS and sum(samples) < CASE_MS:
+        cost, answer = side.run(answer_of, request)
+        samples.append(cost)
+    return min(samples), answer
 
 
-def compare(topology: str, mongod: Path, directory: Path, only: str) -> None:
-    load, requests = GROUPS[topology]
-    with (
-        deployments.psdb(topology, directory / "psdb") as psdb,
-        deployments.mongodb(topology, directory / "mongodb", mongod) as mongodb,
-        MongoClient(psdb.uri) as ours,
-        MongoClient(mongodb.uri) as theirs,
-    ):
-        sides = [(psdb, ours.spellings), (mongodb, theirs.spellings)]
-        for _, db in sides:
-            load(db)
-        print(f"\n| {topology} | CPU, ms: PSDB | MongoDB | Ratio |\n|---|--:|--:|--:|")
-        for title in (title for title in requests if only in title):
-            (a, actual), (b, expected) = (measure(*side, requests[title]) for side in sides)
-            if actual is None or expected not in (None, actual):
-                raise SystemExit(f"{title}: PSDB timed out, or its answer differs")
-            note = " (timeout)" * (expected is None)
-            print(f"| {title} | {a:.1f} | {b:.1f}{note} | {a / b:.2f} |", flush=True)
+def measure(sides: list[pairs.Side], request: Request) -> tuple[float, float, str]:
+    (ours, actual), (theirs, expected) = (lowest(side, request) for side in sides)
+    if actual is None or expected not in (None, actual):
+        raise SystemExit("PSDB timed out, or its answer differs")
+    return ours, theirs, " (timeout)" * (expected is None)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("topologies", nargs="*", default=list(GROUPS))
-    parser.add_argument("--mongod", type=Path, help="a release build of MongoDB 7.0")
-    parser.add_argument("--only", default="", help="run the cases whose title contains this text")
-    options = parser.parse_args()
-    if unknown := set(options.topologies) - GROUPS.keys():
-        parser.error(f"unknown topology: {unknown.pop()}")
-    mongod = options.mongod or deployments.find_mongod()
-    for topology in options.topologies:
-        with tempfile.TemporaryDirectory() as directory:
-            compare(topology, mongod, Path(directory), options.only)
-
+WORKLOADS = {
+    "default": pairs.Workload(load_posts, OF_POSTS, measure),
+    "sharded": pairs.Workload(load_events, OF_EVENTS, measure),
+}
 
 if __name__ == "__main__":
-    main()
+    pairs.main(__doc__, WORKLOADS, list(WORKLOADS))
