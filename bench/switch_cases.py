@@ -132,6 +132,12 @@ def _longest_ping(db: Database) -> float:
     return longest
 
 
+def _alternate_ranges(db: Database) -> None:
+    db.command("planCacheClear", "large")
+    for end in (100, 200):
+        list(db.large.find({"k": {"$lt": end}, "g": {"$gte": 0}, "text0": ""}))
+
+
 BATCH = _rows(1000)
 WIDE = {f"field{n}": n for n in range(100_000)}
 INCREMENT = {"$inc": {"v": 1}}
@@ -146,6 +152,7 @@ CASES = {
     # Requests and storage
     "bsonBlocks": pipeline("Read a collection after a restart")._replace(cold=True),
     "bulkInsert": Case("Insert 1,000 documents", lambda db: _insert(db, BATCH)),
+    "combinedBatches": pipeline("Group 2 KB documents", total(by="$k"), on="long"),
     "fastPath": Case("Find by `_id`", lambda db: db.large.find_one(7)),
     "gatheredColumns": pipeline("Group a third of an index", A_THIRD, total(by="$g")),
     "keptColumns": Case("Update one field, and group by others", _update_and_group),
@@ -176,6 +183,9 @@ CASES = {
     "mergeEqualities": pipeline(
         "`$or` of 50 equalities",
         {"$match": {"$expr": {"$or": [{"$eq": ["$v", n]} for n in range(50)]}}},
+    ),
+    "plainPatterns": pipeline(
+        "Filter by a pattern", match(text0={"$regex": r"(e|a) \d+7$"}), COUNT
     ),
     "mergeMatches": pipeline("Two filters, the second indexed", match(v={"$gt": 5}), match(k=7)),
     "matchIntoUnion": pipeline("Filter a union", {"$unionWith": "large"}, match(k=7)),
@@ -222,10 +232,14 @@ CASES = {
     ),
     "idLookup": Case("`distinct` by `_id`", lambda db: db.large.distinct("g", {"_id": 7})),
     "indexScans": pipeline("`$or` of two indexes", {"$match": {"$or": [{"k": 7}, {"_id": 8}]}}),
+    "resumedPlans": Case("Narrow and wide ranges of one shape in turn", _alternate_ranges),
     "trustedBounds": pipeline("Read a third of an index", A_THIRD),
     "orphanMask": routed("Group beside orphans", total(by="$g"), on="moved"),
     # Joins
     "hashJoin": pipeline("Join without an index", join("medium", "v", "v"), on="small"),
+    "filteredHashJoin": pipeline(
+        "Join ten documents without an index", TEN, join("large", "v", "v")
+    ),
     "indexJoin": pipeline("Join ten documents by `_id`", TEN, join("large", "v", "_id")),
     "expandViews": pipeline("Join ten documents to a view", TEN, join("view", "v", "_id")),
     "plannedSubqueries": pipeline(

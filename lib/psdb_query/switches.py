@@ -11,6 +11,7 @@ from typing import Final
 QUERY_OPTIMIZATIONS: Final = {
     # Expressions
     "mergeEqualities": "Evaluates an `$or` of many equalities of one field as an `$in`",
+    "plainPatterns": "Matches a pattern whose backtracking is bounded without a time limit",
     # Rewrites, in `optimizer`
     "mergeMatches": "Merges adjacent `$match` stages",
     "matchIntoUnion": "Applies a `$match` to both inputs of a `$unionWith`",
@@ -39,14 +40,18 @@ QUERY_OPTIMIZATIONS: Final = {
     # The planner
     "idLookup": "Finds a document by its `_id` without comparing plans",
     "indexScans": "Considers indexes that neither a hint nor an operator requires",
+    "resumedPlans": "Keeps the work of a cached plan that has to compete and wins again",
     "trustedBounds": "Does not check the conditions that index bounds enforce",
     "orphanMask": "Recognizes orphans by their record ids, without decoding them",
     # The column cache, in `psdb_store.columns`
     "gatheredColumns": "Takes the values of records that an index selects from cached columns",
     "rereadRecords": "Caches the records from which a second scan extracts columns",
+    # Vectorized execution, in `columnar`
+    "combinedBatches": "Combines small batches of columns ahead of a `$group` or `$sort`",
     # Joins, in `stages.joins`
     "hashJoin": "Joins by equality for many local documents at once",
-    "indexJoin": "Fetches the foreign documents for those through an index",
+    "filteredHashJoin": "Hashes only the foreign documents that match a few local ones",
+    "indexJoin": "Fetches the foreign documents for many local ones through an index",
     "expandViews": "Joins a view through the indexes and shards of its collection",
     "plannedSubqueries": "Plans a query for each local document that has many matches",
     "uncorrelatedCache": "Runs a sub-pipeline that uses no variable once",

@@ -211,3 +211,31 @@ def test_batched_multi_updates_apply_once_during_migrations(cluster, field, orde
     rounds = cluster.deployment.loop.run_until_complete(race())
     counts = cluster.aggregate({"$match": {"n": {"$gt": 0}}}, {"$sortByCount": "$n"})
     assert counts == [{"_id": rounds, "count": 2 * len(values)}]
+
+
+def uses_of(cluster, name):
+    return sum(node.optimizations.uses()[name] for node in cluster.deployment.primaries)
+
+
+@pytest.mark.parametrize("cluster", [False], indirect=True)
+@pytest.mark.parametrize("disabled", [[], ["resumedPlans"]])
+def test_a_cached_plan_that_wins_again_returns_each_row_once(cluster, disabled):
+    cluster.run("admin", setParameter=1, disabledOptimizations=disabled)
+    for end in (40, 400):
+        match = {"$match": {"a": {"$lt": end}, "b": {"$gte": 0}, "g": 0}}
+        assert ids(cluster.aggregate(match)) == list(range(0, end, 5))
+    assert uses_of(cluster, "resumedPlans") == (not disabled)
+
+
+@placements
+def test_a_few_documents_fetch_only_their_matches_without_an_index(cluster):
+    cluster.run(dropIndexes="c", index="b")
+    cluster.run(insert="c", documents=[{"_id": -1}, {"_id": -2, "b": [3, 900.0]}])
+    cluster.run(insert="few", documents=[*({"v": n} for n in range(6)), {"v": [2, 900]}, {}])
+    expected = [[], [0], [1], [-2, 2], [3], [4], [-2, 1, 899], [-1]]
+    found = cluster.aggregate(join("c", "v", "b"), on="few", documents=COUNT + 10, bytes=30_000)
+    assert [sorted(ids(each["j"])) for each in found] == expected
+
+    later = {"$unionWith": {"coll": "c", "pipeline": [ONE, {"$set": {"v": 50}}]}}
+    found = cluster.aggregate(later, join("c", "v", "b"), on="few")
+    assert [sorted(ids(each["j"])) for each in found] == [*expected, [49]]

@@ -218,6 +218,8 @@ def _compile_test(node: Any, ctx: CompileContext) -> ColumnTest:
             return _elem_match_object(_compile(node.child, ctx), row_test)
     operands = node.values if isinstance(node, tree.In) else (getattr(node, "value", None),)
     kernel = _KERNELS[type(node)](node) if type(node) in _KERNELS else None
+    if type(node) is tree.Regex and "plainPatterns" in ctx.disabled:
+        kernel = None
     if ctx.collation is not None and str in set(map(type, operands)):
         kernel = _compare_collated(node, ctx.collation) if type(node) is tree.Compare else None
     return _by_type(row_test, kernel, frozenset(map(type, operands)))

@@ -68,7 +68,8 @@ class ColumnPipeline:
     async def run_vectorized(self, source: Batches, run: Run) -> Batches:
         """Run only the vectorized stages."""
         streams = [source]
-        if (paths := self._aggregated_paths()) is not None:
+        paths = self._aggregated_paths()
+        if paths is not None and self._pipeline.context.expressions.uses("combinedBatches"):
             streams.append(combined(source, paths))
         for stage in self.stages:
             streams += run.streams(stage.stage, stage.run, streams[-1])

@@ -94,8 +94,8 @@ def _test_in(node: tree.In, ctx: CompileContext) -> Test:
     return test
 
 
-def _test_regex(node: tree.Regex, _ctx: CompileContext) -> Test:
-    found = regex.engine.compile_regex(node.pattern, node.options).test
+def _test_regex(node: tree.Regex, ctx: CompileContext) -> Test:
+    found = regex.engine.compile_regex(node.pattern, node.options).switched(ctx.uses).test
     literal = (node.pattern, "".join(sorted(node.options)))
 
     def test(value: Any) -> bool:

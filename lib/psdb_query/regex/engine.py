@@ -70,12 +70,14 @@ class CompiledRegex:
     Args:
         pattern: The pattern in PCRE syntax.
         options: Any of the letters `imsux`.
+        is_limited: Every match has the time limit, even if the pattern is plain.
 
     Raises Location51091 for an invalid pattern and Location51108 for an invalid option.
     """
 
     __slots__ = (
         "_find",
+        "_is_plain",
         "is_bounded",
         "literal",
         "options",
@@ -85,18 +87,18 @@ class CompiledRegex:
         "test",
     )
 
-    def __init__(self, pattern: str, options: str) -> None:
+    def __init__(self, pattern: str, options: str, *, is_limited: bool = False) -> None:
         self.pattern = pattern
         self.options = options
         self.prefix, self.prefix_is_all = prefix_text(pattern, options)
         """The prefix of every matching string, and whether that prefix guarantees a match."""
         self.literal = literal = literal_text(pattern, options)
         """The literal text of a pattern without operators, otherwise None."""
-        self.is_bounded = (
-            literal is not None or longest_safe_text(pattern, options) >= _ORDINARY_TEXT
-        )
+        longest = -1 if is_limited or literal is not None else longest_safe_text(pattern, options)
+        self._is_plain = longest >= 0
+        self.is_bounded = literal is not None or longest >= _ORDINARY_TEXT
         """Whether matching is cheap for inputs of ordinary length. If not, it may time out."""
-        make = partial(_compile_find, pattern, options, literal)
+        make = partial(_compile_find, pattern, options, literal, is_plain=self._is_plain)
         is_text = literal is not None or (self.prefix and self.prefix_is_all)
         search = _on_first_use(make) if is_text else make()
         self._find = _with_turkish_mapping(search) if "i" in options and literal is None else search
@@ -106,8 +108,16 @@ class CompiledRegex:
     @property
     def core(self) -> CompiledRegex:
         """A pattern that occurs in the same strings, but may match other parts of them."""
+        if not self._is_plain:
+            return self
         pattern = without_outer_wildcards(self.pattern, self.options)
         return self if pattern == self.pattern else compile_regex(pattern, self.options)
+
+    def switched(self, uses: Callable[[str], bool]) -> CompiledRegex:
+        """Return the form of the pattern that the switches allow; see `CompileContext.uses`."""
+        if not self._is_plain or uses("plainPatterns"):
+            return self
+        return _with_limit(self.pattern, self.options)
 
     def search(self, text: str, start: int = 0) -> Match | None:
         """Find the first match at or after the code point `start`.
@@ -153,6 +163,7 @@ def _compile(pattern: str, options: str) -> CompiledRegex:
 
 
 _compile_small: Final = lru_cache(maxsize=_CACHED_PATTERNS)(_compile)
+_with_limit: Final = lru_cache(maxsize=_CACHED_PATTERNS)(partial(CompiledRegex, is_limited=True))
 _compile_large: Final = lru_cache(maxsize=_CACHED_LARGE_PATTERNS)(_compile)
 
 
@@ -202,7 +213,7 @@ def _on_first_use(make: Callable[[], Search]) -> Search:
 
 
 def _compile_find(
-    pattern: str, options: str, literal: str | None
+    pattern: str, options: str, literal: str | None, *, is_plain: bool
 ) -> Callable[[str, int], Match | None]:
     if literal is not None:
         return _searcher(re.compile(re.escape(literal)))
@@ -211,7 +222,7 @@ def _compile_find(
     make = partial(_compile_limited, pattern, options)
     is_text = literal_text(pattern.removeprefix("^"), options.replace("i", "")) is not None
     limited = _on_first_use(make) if is_text else make()
-    found = _compile_quick(pattern, options)
+    found = _compile_quick(pattern, options) if is_plain else None
     if found is None:
         return limited
     quick, longest = _searcher(found[0]), found[1]

@@ -75,8 +75,11 @@ def plan_query(query: Query) -> Plan:
     outcome = choose(query, plans, skips)
     if len(plans) == 1:
         remember_lookup(cache, query, plans[0])
-    if cached is not None and outline_of(cached.winner) == outline_of(plans[outcome.number]):
-        # It has won again, and keeps the work that it has done.
+    if (
+        cached is not None
+        and outline_of(cached.winner) == outline_of(plans[outcome.number])
+        and query.filter.context.uses("resumedPlans")
+    ):
         plans[outcome.number], outcome.execution = cached.winner, cached.resume()
     return Plan(query, plans[outcome.number], plans, outcome)
 

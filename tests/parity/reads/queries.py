@@ -457,3 +457,13 @@ class ViewQuery(Query):
         ]
         self.command = {"aggregate": name, "pipeline": source.expand(stages), "cursor": {}}
         self.command["collation"] = collation
+
+
+class RangeQuery(Query):
+    """A read of one shape, whose plan is cached, with a range and a pattern that vary."""
+
+    def __init__(self, source, name, end):
+        self.name, self.paths, self.ordered = name, [], False
+        pattern = {"$regex": (".*a.*", "^(a|B)+$", "[ab]t?", r"\w*t"), "$options": "i"}
+        conditions = {"_id": {"$lt": end}, "t": {"$ne": 9}, "s": pattern}
+        self.command = {"distinct": name, "key": "_id", "query": source.expand(conditions)}

@@ -18,6 +18,7 @@ from parity.reads.queries import (
     HeavyQuery,
     Pipeline,
     Query,
+    RangeQuery,
     SelectiveQuery,
     ViewQuery,
 )
@@ -79,6 +80,7 @@ class Scenario:
             self._add_heavy_round()
         self.restart_at = variation.random.randrange(QUERIES) if variation.chance(0.3) else None
         self._add_view_round()
+        self._add_range_round()
 
     def is_caseless(self, query):
         return (query.command.get("collation") or self._collations[query.name]) == CASELESS
@@ -191,6 +193,14 @@ class Scenario:
             stages = variation.expand([{"$match": {"s": {("$eq", "$ne", "$gte"): STRINGS}}}])
             self._both(create=view, viewOn=name, pipeline=stages, collation=collation)
             self._add_query(ViewQuery(variation, variation.expand(stored), view, collation), {})
+
+    def _add_range_round(self):
+        """Widen a range until its cached plan exceeds its allowance, and must compete again."""
+        name = max(self._sizes, key=self._sizes.get)
+        stored, specs = self._stored[name], [{"key": {"t": 1}, "name": "t"}]
+        self.placed.append((DATABASE, {"createIndexes": stored, "indexes": specs}))
+        for end in (1, self._sizes[name] // 2):
+            self._add_query(RangeQuery(self._variation, name, end), {stored: specs})
 
     def _indexes(self, name, queries):
         source, found = self._source, {}

@@ -348,3 +348,11 @@ def test_work_of_another_thread_cannot_fail_a_quick_match() -> None:
             return text[start:]
 
     assert engine._limited(StarvedWithoutTheGil())("new york", 4) == "york"
+
+
+def test_a_switch_gives_a_plain_pattern_the_time_limit():
+    plain = compile_regex(".*(a|b)c")
+    assert plain.switched(lambda _: True).core.is_bounded
+    limited = plain.switched(lambda _: False)
+    assert not limited.core.is_bounded
+    assert (limited.test("xbc"), limited.test("xc")) == (True, False)

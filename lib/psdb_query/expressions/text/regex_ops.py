@@ -85,6 +85,7 @@ def _regex_operator(name: str, find: _Find) -> Operator:
         options = operands.get("options", constant(None))
         is_constant = pattern.is_constant and options.is_constant and ctx.fold
         precompiled = compile_pattern(name, pattern.value, options.value) if is_constant else None
+        precompiled = precompiled and precompiled.switched(ctx.uses)
         if precompiled is not None and find is _match:
             precompiled = precompiled.core
 
@@ -99,6 +100,7 @@ def _regex_operator(name: str, find: _Find) -> Operator:
                 compiled = compile_pattern(
                     name, pattern.evaluate(doc, env), options.evaluate(doc, env)
                 )
+                compiled = compiled and compiled.switched(ctx.uses)
             return find(compiled, text)
 
         expr = derive(evaluate, operands.values())

@@ -183,6 +183,7 @@ class LookupStage(Stage):
         """Split batches by the size of their results, or combine them for a join that scans."""
         pending: Batch = []
         async for batch in source:
+            join.expect(batch)
             if join.block_documents <= len(batch) or type(batch) is MetaBatch:
                 if pending:
                     yield pending

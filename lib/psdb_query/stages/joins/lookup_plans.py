@@ -2,6 +2,7 @@
 
 - An equality join uses batched index lookups. Without an index it builds one hash table. If the
   table exceeds the memory limit, it scans the foreign collection once per block of local documents.
+  If the first local batch is small, a filtered scan reads only its matches: it is often the last.
 - An equality join with a sub-pipeline then runs the sub-pipeline over each document's matches.
 - An equality join with `$documents` does the same with those documents as the foreign side.
 - An uncorrelated sub-pipeline, which uses no `let` variable and nothing random, runs once.
@@ -30,7 +31,7 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from psdb_base.documents import order, paths
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import MISSING, SCALAR_TYPES, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.former_behavior import Former
 from psdb_base.numpy_support import has_numpy
@@ -64,6 +65,8 @@ _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
 _FEW_DOCUMENTS: Final = 3
 """For this many local documents, even routed subqueries cost less than reading a collection."""
+_FILTERED_VALUES_MAX: Final = 100
+"""The most join values for a filtered scan. A full batch, which others may follow, has more."""
 _COLUMN_DOCUMENTS_MIN: Final = 1000
 """This many cached documents repay the fixed costs of vectorized execution."""
 _SUBQUERY_WORK: Final = 32
@@ -110,6 +113,9 @@ class Join:
         )
         self._results: dict[bytes, Batch] = {}
         self._results_bytes = 0
+
+    def expect(self, batch: Batch) -> None:
+        """Note a batch of local documents, which `matches` may then receive in parts."""
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
@@ -240,6 +246,13 @@ class EqualityJoin(Join):
         self._table: HashTable | None = None
         self._cache: dict[Any, Batch] = {}
         self._cache_bytes = 0
+        self._first: Batch | None = None  # empty unless the first batch is small and current
+        self._filtered: HashTable | None = None
+
+    def expect(self, batch: Batch) -> None:
+        if batch:
+            is_few = self._first is None and len(batch) <= _FILTERED_VALUES_MAX
+            self._first, self._filtered = batch if is_few else [], None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
         """Use an index if there is one, otherwise a hash table, otherwise a scan."""
@@ -263,6 +276,10 @@ class EqualityJoin(Join):
                 return [matching.find(keys) for keys in wanted]
         elif await self._fetch(chain.from_iterable(pairs)):
             return [self._cached_matches(*each) for each in zip(values, wanted, strict=True)]
+        if self._first:
+            self._first, self._filtered = [], await self._matching(self._first)
+        if self._filtered is not None:
+            return [self._filtered.find(keys) for keys in wanted]
         if self._mode == "hash":
             self._table = self._table or await self._scan(None, self._run.memory_bytes)
             if self._table is None:
@@ -318,9 +335,25 @@ class EqualityJoin(Join):
             found += self._cache[keys[at]]
         return _deduplicate(found)
 
-    async def _scan(self, keys: set[Any] | None, bytes_max: float) -> HashTable | None:
-        projection = self._projection(self._pipeline)
-        scan = compile_slice(self._stage, projection) if projection else self._full_scan
+    async def _matching(self, batch: Batch) -> HashTable | None:
+        """Hash the matches of a few documents. The scan can skip the others without decoding."""
+        values = [value for doc in batch for value in paced(local_values(doc, self._parts))]
+        if (
+            len(values) > _FILTERED_VALUES_MAX
+            or not all(value is None or type(value) in SCALAR_TYPES for value in values)
+            or "indexJoin" in self._context.disabled  # the filter would use the index
+            or self._context.report_scan is not None  # it would report the join twice
+            or not self._context.uses("filteredHashJoin")
+        ):
+            return None
+        match = {"$match": equals_any(self._path, values)}
+        return await self._scan(None, self._run.memory_bytes, match)
+
+    async def _scan(
+        self, keys: set[Any] | None, bytes_max: float, *leading: Document
+    ) -> HashTable | None:
+        stages = [*leading, *self._projection(self._pipeline)]
+        scan = compile_slice(self._stage, stages) if stages else self._full_scan
         source = self._read(scan, self._run.env)
         return await self._new_table().load(source, self._run, keys, bytes_max)
 
