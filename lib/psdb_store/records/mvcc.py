@@ -227,6 +227,10 @@ class MvccStore:
     def view_count(self) -> int:
         return len(self._views)
 
+    def oldest_viewed(self) -> int:
+        """Return the time of the oldest open view, or of the last commit if that is earlier."""
+        return min([self.committed_at, *(view.at for view in self._views.values())])
+
     def oldest_readable(self, now_ms: int = 0) -> int:
         """Return the earliest cluster time that an open view or the history window covers."""
         window_start = (max(self.committed_wall, now_ms) - self.history_ms) // 1000 << 32
@@ -252,7 +256,7 @@ class MvccStore:
         expires on an idle server.
         A large backlog is discarded in slices, between which other requests run.
         """
-        limit = min([self.committed_at, *(view.at for view in self._views.values())])
+        limit = self.oldest_viewed()
         latest_ms = max(self.committed_wall, now_ms)
         window_start_ms, held_ms = latest_ms - self.history_ms, latest_ms - self.held_ms
         superseded, end = self._superseded, self.discarded + COLLECT_VERSIONS

@@ -2,11 +2,14 @@
 
 Indexes contain exactly the entries of the latest versions. The additional entries of old versions
 are computed when a view first scans an index, so writers and readers of the latest state pay
-nothing for them (decision 0005).
+nothing for them (decision 0005). Versions that were superseded before the oldest open view are
+skipped, so a short transaction pays for the writes that it overlaps, not for the whole history.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
@@ -24,14 +27,22 @@ if TYPE_CHECKING:
     from psdb_store.records.mvcc import MvccStore, TailEntry
 
 _STEPS_PER_VERSION: Final = 20
+_TIME: Final = itemgetter(1)
 
 
 class _Kept(Struct):
-    """An index's entries with their reference counts, from the first `counted` versions."""
+    """An index's entries with their reference counts, from the first `counted` versions.
+
+    Attributes:
+        since: The time of the last skipped version. The entries serve no earlier view.
+        may_skip: False once such a view has come, so that the next ones do not start over too.
+    """
 
     index: Index
     tree: Any
     counted: int = 0
+    since: int = 0
+    may_skip: bool = True
 
 
 class PastEntries:
@@ -56,7 +67,7 @@ class PastEntries:
         has not changed since then.
         """
         versions, trees = self._versions, []
-        if versions.superseded_at.get(id(c), 0) > at and (tree := self._committed(c, index)):
+        if versions.superseded_at.get(id(c), 0) > at and (tree := self._committed(c, index, at)):
             trees.append(tree)
         if not versions.tail:
             self._tail_cache = None
@@ -71,18 +82,28 @@ class PastEntries:
             return True
         if versions.superseded_at.get(id(c), 0) <= at:
             return False
-        kept = self._kept.get(id(index))
-        counted = 0 if kept is None else max(0, kept.counted - versions.discarded)
+        counted = max(0, self._kept_for(index, at).counted - versions.discarded)
         return len(versions.superseded) - counted > YIELD_DOCUMENTS
 
+    def _kept_for(self, index: Index, at: int) -> _Kept:
+        """Return the entries to extend for an open view at time `at`."""
+        versions, kept = self._versions, self._kept.get(id(index))
+        if kept is None or at < kept.since:
+            kept = self._kept[id(index)] = _Kept(index, SortedDict(), may_skip=kept is None)
+        superseded, start = versions.superseded, max(0, kept.counted - versions.discarded)
+        if kept.may_skip and start < len(superseded):
+            end = bisect_right(superseded, versions.oldest_viewed(), start, key=_TIME)
+            if end > start:  # no open view needs the entries so far either
+                kept.tree, kept.counted = SortedDict(), versions.discarded + end
+                kept.since = _TIME(superseded[end - 1])
+        return kept
+
     @pausable
-    def _committed(self, c: Collection, index: Index) -> Any:
+    def _committed(self, c: Collection, index: Index, view_at: int) -> Any:
         versions = self._versions
         superseded = versions.superseded
         while superseded:
-            if id(index) not in self._kept:
-                self._kept[id(index)] = _Kept(index, SortedDict())
-            kept, first = self._kept[id(index)], versions.discarded
+            kept, first = self._kept_for(index, view_at), versions.discarded
             tree, start = kept.tree, max(0, kept.counted - first)
             end = min(start + YIELD_DOCUMENTS, len(superseded))
             for at in range(start, end):

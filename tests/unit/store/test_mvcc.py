@@ -13,6 +13,7 @@ from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_store.engine import Engine
 from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
@@ -115,6 +116,30 @@ def test_views_see_one_snapshot_despite_writes(seed: int) -> None:
         assert not engine.versions.past._kept
         assert all(record.prev is None for record in c.records.values())
         check_consistent(engine)
+
+    run(main, SimDisk())
+
+
+@pytest.mark.slow
+def test_a_recent_view_skips_the_history_and_an_earlier_one_still_reads_it() -> None:
+    async def main(world: World) -> None:
+        rng = random.Random(1)
+        engine = await open_engine(world)
+        engine.versions.history_ms = engine.versions.history_bytes = 10**9
+        c = await engine.create_collection("d", "c", {})
+        for spec in INDEXES:
+            await engine.create_index(c, spec)
+        states = []
+        while len(engine.versions.superseded) < 2 * YIELD_DOCUMENTS:
+            change(engine, c, rng)
+            await engine.committed(engine.log_end)
+            states.append((engine.state.last_time, {r: v.raw for r, v in c.records.items()}))
+        with engine.view(states[-30][0]) as view:
+            assert not view.is_behind(c, c.secondary[0])
+        for position in (-30, -10, -20, 20, -5, 10):
+            time, state = states[position]
+            with engine.view(time) as view:
+                check_indexes(view, c, state, 1000)
 
     run(main, SimDisk())
 
