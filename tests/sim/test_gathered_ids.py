@@ -14,7 +14,12 @@ COUNT = 3000
 RANGE = {"$match": {"k": {"$gte": 10}}}
 GROUP = {"$group": {"_id": "$v", "sum": {"$sum": "$k"}, "last": {"$last": "$_id"}}}
 PIPELINES = [
+    [{"$match": {"k": {"$gte": 10}, "v": 3}}],
     [RANGE, GROUP],
+    [{"$match": {"k": {"$nin": [1500, 2200]}}}, GROUP],
+    [{"$match": {"k": {"$gte": 10, "$not": {"$mod": [9, 1]}}}}, GROUP],
+    [RANGE, {"$sort": {"v": -1}}, {"$limit": 200}],
+    [RANGE, {"$sort": {"v": 1, "_id": -1}}],
     [RANGE, {"$set": {"w": {"$add": ["$v", 1]}}}, {"$sort": {"w": 1, "_id": 1}}, {"$limit": 50}],
     [{"$match": {"tags": {"$gte": 0}}}, GROUP],
     [{"$match": {"$or": [{"k": {"$lt": 2000}}, {"_id": {"$lt": 900}}]}}, GROUP],
@@ -65,6 +70,8 @@ def test_ids_give_the_answers_and_counts_of_records(monkeypatch):
             assert not batches
             assert await answer(pipeline, []) == expected
             assert gathering.PagedRows in batches, pipeline
+        for pipeline in PIPELINES:  # last, because row code leaves the documents decoded
+            assert (await answer(pipeline, []))[0] == (await answer(pipeline, ["vectorized"]))[0]
 
     scenario()
 

@@ -342,8 +342,8 @@ class Sort(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         assert query.sort is not None
-        is_plain = not query.sort.needs_meta
-        return (ColumnSort if is_plain and may_vectorize(query) else combining.Sort)(
+        is_columnar = not query.sort.needs_meta and may_vectorize(query)
+        return (partial(ColumnSort, query) if is_columnar else combining.Sort)(
             self.child.open(query),
             query.state,
             query.sort,

@@ -176,11 +176,13 @@ class ColumnScan(CollectionScan):
         return super().counters() | extra
 
 
-def gathering_reader(query: Query, source: Stage | None) -> GatheringReader:
-    """Return a reader for the records that a stage selects."""
+def gathering_reader(
+    query: Query, source: Stage | None, *, reads_all: bool = False
+) -> GatheringReader:
+    """Return a reader for the records that a stage selects. With `reads_all`, no limit stops it."""
 
     def progress() -> float:
-        may_stop = query.limit is not None or query.is_on_trial
+        may_stop = (query.limit is not None and not reads_all) or query.is_on_trial
         return 1.0 if may_stop or source is None else source.progress()
 
     return columns.gathering.GatheringReader(query.state, query.filter.context.uses, progress)
@@ -208,6 +210,20 @@ class _ColumnSelector(Selector):
         self._reader: GatheringReader | None = None
         self._source: Stage | None = None
         self._costly = 0
+
+    @pausable
+    def select_ids(self, rids: list[int]) -> list[Record] | None:
+        reader = self._reader
+        if reader is None or len(rids) < _FETCHED_MIN or not reader.takes_ids:
+            return None
+        if self._guard is not None and not self._guard.passes_all():
+            return None
+        batch = reader.gather_ids(rids)
+        matches = columnar.fallback.attempt(self._select_columns, batch)
+        if matches is None:
+            self._state.warm(records := columns.reader.records_of(batch).tolist())
+            return super()._select(records)
+        return matches
 
     @pausable
     def select_fetched(self, records: list[Record], source: Stage) -> list[Record]:

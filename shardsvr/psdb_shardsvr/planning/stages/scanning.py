@@ -25,6 +25,7 @@ from psdb_query.bounds.ranges import PREFIX_END, KeyRanges, Range, is_point
 from psdb_query.filters import Filter
 from psdb_shardsvr.planning.query import Query
 from psdb_store.indexes.index import IdIndex, Index
+from psdb_store.records.read_view import entry_of
 from psdb_store.records.record import Record, documents_of
 from psdb_store.records.record_mask import UNKNOWN, VISIBLE
 from psdb_store.records.states import State, sees_latest
@@ -32,6 +33,7 @@ from psdb_store.records.states import State, sees_latest
 rid_of_entry: Final = itemgetter(1)
 _key_of_entry: Final = itemgetter(0)
 _AFTER_ALL_KEYS: Final = b"\xff" * 8
+_RID_BYTES: Final = 8
 _CHUNK_MIN: Final = 8
 """The entries that an index scan reads at least, unless it has just met nothing but a gap."""
 _SHORT_GAP_KEYS: Final = 3
@@ -68,6 +70,11 @@ class Stage:
     def pull_ids(self, want: int) -> list[int] | None:  # noqa: ARG002
         """Like `pull`, but return record ids. Return None if the stage must read its records."""
         return None
+
+    @pausable
+    def entry_ids(self, want: int) -> list[int]:
+        """Like `pull` for a stage of index entries, but return only their record ids."""
+        return list(map(rid_of_entry, self.pull(want)))
 
     def counters(self) -> Document:
         """Return the `explain` counters specific to this type of stage."""
@@ -242,6 +249,11 @@ class Selector:
         return records if self._filter.is_trivial else self._select(records)
 
     @pausable
+    def select_ids(self, rids: list[int]) -> list[Record] | None:  # noqa: ARG002
+        """Return the matches among some records without reading the others, or else None."""
+        return None
+
+    @pausable
     def select_fetched(self, records: list[Record], source: Stage) -> list[Record]:  # noqa: ARG002
         """Like `select`, for the records of a stage's index entries, which may be evicted."""
         self._state.warm(records)
@@ -365,6 +377,31 @@ class IndexScan(Stage):
             found = self._deduplicate(found)
         self.advanced += len(found)
         return found
+
+    @pausable
+    def entry_ids(self, want: int) -> list[int]:
+        """Read on in the current range without splitting the keys off, and `pull` the rest."""
+        rids = self._ids_in_range(want) if type(self) is IndexScan else []  # others need the keys
+        self.keys_examined += len(rids)
+        self.works += len(rids)
+        self.advanced += len(rids)
+        return rids + super().entry_ids(want - len(rids)) if len(rids) < want else rids
+
+    def _ids_in_range(self, want: int) -> list[int]:
+        index, state = self._index, self._collection
+        if self.done or self._after is None or self._reverse or not sees_latest(state):
+            return []
+        key = self._after[0]
+        if index.multikey or index.kind != "btree" or not self._low <= key < self._high:
+            return []
+        check_index(state, index)
+        is_inside, edge = self._ranges.ahead(key)
+        if not is_inside:
+            return []
+        rids, low = index.rids_between(entry_of(self._after) + b"\0", min(edge, self._high), want)
+        if rids:  # `low` is the last entry and a zero byte
+            self._after = low[: -_RID_BYTES - 1], rids[-1]
+        return rids
 
     def progress(self) -> float:
         if self.done or self._after is None:
@@ -527,7 +564,7 @@ class IndexScan(Stage):
 def _passed_on(stage: Stage, want: int) -> list[int]:
     """Return the record ids of the next index entries of a stage's child. This never pauses."""
     (child,) = stage.children
-    rids = list(map(rid_of_entry, child.pull(want)))
+    rids = child.entry_ids(want)
     stage.done = child.done
     stage.works += len(rids)
     stage.advanced += len(rids)
@@ -573,9 +610,9 @@ class Fetch(Stage):
 
     @pausable
     def pull(self, want: int) -> list[Record]:
-        found = self._child.pull(want)
+        rids = self._child.entry_ids(want)
         self.done = self._child.done
-        return self._fetch(found)
+        return self._fetch(rids)
 
     @pausable
     def pull_ids(self, want: int) -> list[int] | None:
@@ -586,15 +623,19 @@ class Fetch(Stage):
         return rids
 
     @pausable
-    def _fetch(self, found: list[tuple[bytes, int]]) -> list[Any]:
-        state, rids = self._state, list(map(rid_of_entry, found))
-        if self._filter is not None:
-            rids = self._filter.candidates(rids)
-        records = state.get_all(rids)
+    def _fetch(self, found: list[int]) -> list[Any]:
+        state = self._state
+        rids = found if self._filter is None else self._filter.candidates(found)
         self.works += len(found)
-        self.docs_examined += len(records) + len(found) - len(rids)  # MongoDB fetches orphans
-        if records and (selector := self._selector()) is not None:
-            records = selector.select_fetched(records, self._child)
+        # Compiling the residual may pause, which must not separate the entries from their records.
+        selector = None if callable(self._residual) and self._trusted else self._selector()
+        if selector is not None and (records := selector.select_ids(rids)) is not None:
+            self.docs_examined += len(found)
+        else:
+            records = state.get_all(rids)
+            self.docs_examined += len(records) + len(found) - len(rids)  # MongoDB fetches orphans
+            if records and (selector := self._selector()) is not None:
+                records = selector.select_fetched(records, self._child)
         if self.warms:
             state.warm(records)
         self.advanced += len(records)
@@ -626,11 +667,10 @@ class CountOwned(Fetch):
     __slots__ = ()
 
     @pausable
-    def _fetch(self, found: list[tuple[bytes, int]]) -> list[Any]:
+    def _fetch(self, found: list[int]) -> list[Any]:
         owned: list[int] = []
         if (selector := self._selector()) is not None and selector is self._residual:
-            rids = list(map(rid_of_entry, found))
-            flags = selector.flags_of(rids)
+            flags = selector.flags_of(rids := found)
             owned = list(compress(rids, map(VISIBLE.__eq__, flags)))
             found = list(compress(found, map(UNKNOWN.__eq__, flags))) if UNKNOWN in flags else []
             self.works += len(rids) - len(found)
