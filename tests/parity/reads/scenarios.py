@@ -81,6 +81,8 @@ class Scenario:
         self.restart_at = variation.random.randrange(QUERIES) if variation.chance(0.3) else None
         self._add_view_round()
         self._add_range_round()
+        for _ in range(40 * self.is_large):
+            self._add_query(SelectiveQuery(variation, {"f": LARGE}), {}, is_single=True)
 
     def is_caseless(self, query):
         return (query.command.get("collation") or self._collations[query.name]) == CASELESS
@@ -161,11 +163,12 @@ class Scenario:
             names = [spec["name"] for spec in specs]
             self.placed.append((DATABASE, {"dropIndexes": name, "index": names}))
 
-    def _add_query(self, query, indexes):
+    def _add_query(self, query, indexes, *, is_single=False):
         collation = CASELESS if self.is_caseless(query) else SIMPLE
         views = {name: f"{name}_view" for name, own in self._collations.items() if own == collation}
         self.plain.append((DATABASE, query.command))
-        for each in filter(None, (query, Speller(self._variation, query, views).respelled())):
+        respelled = Speller(self._variation, query, views).respelled(is_single=is_single)
+        for each in filter(None, (query, respelled)):
             self.placed.append((DATABASE, each.command))
             self.queries.append(each)
             self.descriptions.append(f"{self._placements} {indexes}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from copy import copy, deepcopy
+from itertools import islice
 
 from parity.reads.queries import RANGES, SCALAR_PATHS
 
@@ -27,7 +28,7 @@ class Speller:
         places += [(stage, "$match") for stage in self._stages[:1]]
         self._filter = next((parent[name] for parent, name in places if name in parent), {})
 
-    def respelled(self):
+    def respelled(self, *, is_single=False):
         """Return the query in one to three other ways at once, or None if none applies."""
         ways = (
             self.renamed,
@@ -36,6 +37,10 @@ class Speller:
             self.behind_join,
             self.on_view,
         )
+        if is_single:  # a higher cost then has one cause
+            applied = (way for way in self._source.random.sample(ways, len(ways)) if way())
+            self.query.spellings = [way.__name__ for way in islice(applied, 1)]
+            return self.query if self.query.spellings else None
         chosen = self._source.random.sample(ways, self._source.expand((1, 2, 3)))
         self.query.spellings = [way.__name__ for way in ways if way in chosen and way()]
         return self.query if self.query.spellings else None
