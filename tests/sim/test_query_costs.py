@@ -237,5 +237,12 @@ def test_a_few_documents_fetch_only_their_matches_without_an_index(cluster):
     assert [sorted(ids(each["j"])) for each in found] == expected
 
     later = {"$unionWith": {"coll": "c", "pipeline": [ONE, {"$set": {"v": 50}}]}}
-    found = cluster.aggregate(later, join("c", "v", "b"), on="few")
+    found = cluster.aggregate(later, join("c", "v", "b"), on="few", documents=COUNT + 11)
     assert [sorted(ids(each["j"])) for each in found] == [*expected, [49]]
+
+    failing = {"$set": {"e": {"$divide": [1, {"$subtract": ["$v", 3]}]}}}
+    stages = [{"$limit": 6}, failing, join("c", "v", "b"), {"$match": {"j.b": 1}}]
+    assert (
+        cluster.aggregate(*stages, on="few")["code"]
+        == cluster.aggregate(*stages[:2], on="few")["code"]
+    )

@@ -19,6 +19,7 @@ from psdb_query.older_versions import source_collection
 from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.foreign import lookup_source, parse_error
+from psdb_query.stages.joins.lookahead import Lookahead
 from psdb_query.stages.joins.lookup_plans import Join, plan_join
 from psdb_query.stages.meta import MetaBatch, cut, envs
 from psdb_query.stages.model import (
@@ -182,8 +183,8 @@ class LookupStage(Stage):
     ) -> AsyncIterator[Batch]:
         """Split batches by the size of their results, or combine them for a join that scans."""
         pending: Batch = []
-        async for batch in source:
-            join.expect(batch)
+        join.local = Lookahead(source)
+        async for batch in join.local:
             if join.block_documents <= len(batch) or type(batch) is MetaBatch:
                 if pending:
                     yield pending

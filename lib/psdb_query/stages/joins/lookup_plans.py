@@ -2,7 +2,7 @@
 
 - An equality join uses batched index lookups. Without an index it builds one hash table. If the
   table exceeds the memory limit, it scans the foreign collection once per block of local documents.
-  If the first local batch is small, a filtered scan reads only its matches: it is often the last.
+  If the local documents are few, a filtered scan reads only their matches.
 - An equality join with a sub-pipeline then runs the sub-pipeline over each document's matches.
 - An equality join with `$documents` does the same with those documents as the foreign side.
 - An uncorrelated sub-pipeline, which uses no `let` variable and nothing random, runs once.
@@ -51,6 +51,7 @@ from psdb_query.stages.joins.hash_join import (
     local_values,
     single_values,
 )
+from psdb_query.stages.joins.lookahead import Lookahead
 from psdb_query.stages.joins.subqueries import equals_any, has_many_matches, restricted
 from psdb_query.stages.joins.views import ExpandedView, open_foreign
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
@@ -66,7 +67,7 @@ _SCAN_BLOCK: Final = 8192
 _FEW_DOCUMENTS: Final = 3
 """For this many local documents, even routed subqueries cost less than reading a collection."""
 _FILTERED_VALUES_MAX: Final = 100
-"""The most join values for a filtered scan. A full batch, which others may follow, has more."""
+"""The most join values for a filtered scan."""
 _COLUMN_DOCUMENTS_MIN: Final = 1000
 """This many cached documents repay the fixed costs of vectorized execution."""
 _SUBQUERY_WORK: Final = 32
@@ -92,12 +93,14 @@ class Join:
     Attributes:
         block_documents: The preferred minimum number of documents per call of `matches`.
         foreign: The joined collection or view, if there is one. `plan_join` opens it.
+        local: The stream of the documents that `matches` receives, if the caller has one.
         builds_results: Whether each call reads or computes its results, and so should be small.
     """
 
     block_documents = 1
     builds_results = True
     foreign: ForeignSource
+    local: Lookahead | None = None
 
     def __init__(self, stage: JoinStage, run: Run) -> None:
         local, self._path = stage.equality or ("", "")
@@ -113,9 +116,6 @@ class Join:
         )
         self._results: dict[bytes, Batch] = {}
         self._results_bytes = 0
-
-    def expect(self, batch: Batch) -> None:
-        """Note a batch of local documents, which `matches` may then receive in parts."""
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
@@ -246,13 +246,6 @@ class EqualityJoin(Join):
         self._table: HashTable | None = None
         self._cache: dict[Any, Batch] = {}
         self._cache_bytes = 0
-        self._first: Batch | None = None  # empty unless the first batch is small and current
-        self._filtered: HashTable | None = None
-
-    def expect(self, batch: Batch) -> None:
-        if batch:
-            is_few = self._first is None and len(batch) <= _FILTERED_VALUES_MAX
-            self._first, self._filtered = batch if is_few else [], None
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
         """Use an index if there is one, otherwise a hash table, otherwise a scan."""
@@ -276,12 +269,10 @@ class EqualityJoin(Join):
                 return [matching.find(keys) for keys in wanted]
         elif await self._fetch(chain.from_iterable(pairs)):
             return [self._cached_matches(*each) for each in zip(values, wanted, strict=True)]
-        if self._first:
-            self._first, self._filtered = [], await self._matching(self._first)
-        if self._filtered is not None:
-            return [self._filtered.find(keys) for keys in wanted]
         if self._mode == "hash":
-            self._table = self._table or await self._scan(None, self._run.memory_bytes)
+            self._table = self._table or await self._scan(
+                None, self._run.memory_bytes, *await self._filter()
+            )
             if self._table is None:
                 self._mode, self.block_documents = "scan", _SCAN_BLOCK
         table = self._table or await self._scan({key for keys in wanted for key in keys}, inf)
@@ -335,19 +326,23 @@ class EqualityJoin(Join):
             found += self._cache[keys[at]]
         return _deduplicate(found)
 
-    async def _matching(self, batch: Batch) -> HashTable | None:
-        """Hash the matches of a few documents. The scan can skip the others without decoding."""
-        values = [value for doc in batch for value in paced(local_values(doc, self._parts))]
+    async def _filter(self) -> list[Document]:
+        """Return a stage that selects the matches of all remaining documents, if those are few."""
+        context = self._context
+        # The filter would use an index that a switch excludes, or report the scan a second time.
+        if self.local is None or "indexJoin" in context.disabled or context.report_scan is not None:
+            return []
+        if "filteredHashJoin" in context.disabled:
+            return []
+        documents = await self.local.remaining(_FILTERED_VALUES_MAX) or []
+        values = [value for doc in documents for value in paced(local_values(doc, self._parts))]
         if (
-            len(values) > _FILTERED_VALUES_MAX
-            or not all(value is None or type(value) in SCALAR_TYPES for value in values)
-            or "indexJoin" in self._context.disabled  # the filter would use the index
-            or self._context.report_scan is not None  # it would report the join twice
-            or not self._context.uses("filteredHashJoin")
+            0 < len(values) <= _FILTERED_VALUES_MAX
+            and all(value is None or type(value) in SCALAR_TYPES for value in values)
+            and context.uses("filteredHashJoin")
         ):
-            return None
-        match = {"$match": equals_any(self._path, values)}
-        return await self._scan(None, self._run.memory_bytes, match)
+            return [{"$match": equals_any(self._path, values)}]
+        return []
 
     async def _scan(
         self, keys: set[Any] | None, bytes_max: float, *leading: Document
