@@ -447,7 +447,6 @@ class ViewQuery(Query):
         by = ({"pipeline": inner}, {"localField": "s", "foreignField": "s", "pipeline?": inner})
         edges = {"startWith": "$s", "connectFromField": "s", "connectToField": "s"}
         stages = [
-            {"$match": {"_id": {"$lt": 3}}},
             Weighted(
                 (2, {"$lookup": {"from": view, "...": by, "as": UNORDERED}}),
                 (2, {"$unionWith": {"coll": view, "pipeline?": inner}}),
@@ -456,7 +455,8 @@ class ViewQuery(Query):
             {"$project": {UNORDERED: f"${UNORDERED}._id"}},
         ]
         self.command = {"aggregate": name, "pipeline": source.expand(stages), "cursor": {}}
-        self.command["collation"] = collation
+        if source.chance(0.2):
+            self.command["collation"] = collation
 
 
 class RangeQuery(Query):

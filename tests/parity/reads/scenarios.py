@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import product
-
 from bson import Int64, MaxKey
 
 from parity.generators.grammar import Source, Weighted
@@ -85,7 +83,7 @@ class Scenario:
             self._add_query(SelectiveQuery(variation, {"f": LARGE}), {}, is_single=True)
 
     def is_caseless(self, query):
-        return (query.command.get("collation") or self._collations[query.name]) == CASELESS
+        return query.command.get("collation", self._collations[query.name]) == CASELESS
 
     def _both(self, **command):
         self.plain.append((DATABASE, command))
@@ -165,7 +163,9 @@ class Scenario:
 
     def _add_query(self, query, indexes, *, is_single=False):
         collation = CASELESS if self.is_caseless(query) else SIMPLE
-        views = {name: f"{name}_view" for name, own in self._collations.items() if own == collation}
+        views = {
+            name: f"{name}_view" for name in self._sizes if self._collations[name] == collation
+        }
         self.plain.append((DATABASE, query.command))
         respelled = Speller(self._variation, query, views).respelled(is_single=is_single)
         for each in filter(None, (query, respelled)):
@@ -190,12 +190,17 @@ class Scenario:
 
     def _add_view_round(self):
         """Read views that compare strings, under each collation, whichever their source has."""
-        variation, stored = self._variation, tuple(self._stored.values())
-        for name, collation in product(stored, (SIMPLE, CASELESS)):
-            view = f"{name}_{collation['locale']}"
-            stages = variation.expand([{"$match": {"s": {("$eq", "$ne", "$gte"): STRINGS}}}])
-            self._both(create=view, viewOn=name, pipeline=stages, collation=collation)
-            self._add_query(ViewQuery(variation, variation.expand(stored), view, collation), {})
+        variation = self._variation
+        for collation in (SIMPLE, CASELESS):
+            outer = collation["locale"]  # its reads have the collation without stating it
+            self._collations[outer] = collation
+            self._both(create=outer, collation=collation)
+            self._both(insert=outer, documents=[{"_id": n, "s": s} for n, s in enumerate("aAB")])
+            for name in self._stored.values():
+                view = f"{name}_{outer}"
+                stages = variation.expand([{"$match": {"s": {("$eq", "$ne", "$gte"): STRINGS}}}])
+                self._both(create=view, viewOn=name, pipeline=stages, collation=collation)
+                self._add_query(ViewQuery(variation, outer, view, collation), {})
 
     def _add_range_round(self):
         """Widen a range until its cached plan exceeds its allowance, and must compete again."""
