@@ -126,7 +126,7 @@ class RangeDeleter:
         return tasks
 
     async def _process(self, tasks: list[Document]) -> bool:
-        """Delete the ranges that are due, and return whether any of them must wait for readers."""
+        """Delete the ranges that are due, and return whether any of them is unfinished."""
         is_waiting = False
         for task in tasks:
             if not task.get("pending"):
@@ -178,7 +178,7 @@ class RangeDeleter:
             await recipient.resolve(self._migrations, task)
 
     async def delete_range(self, task: Document) -> bool:
-        """Delete a range. Return False if it still has readers."""
+        """Delete a range. Return False if it still has readers, or must be scanned again."""
         pattern = KeyPattern(task["keyPattern"])
         low, high = pattern.range_of(task["range"])
         collection = self._collection_of(task)
@@ -188,6 +188,8 @@ class RangeDeleter:
             self._migrations.orphan_sizes.pop(bytes(task["_id"]), None)
             suspects = stranded.suspect_indexes(collection, task)
             await self._announce(task)
+            state = self._migrations.storage.engine.state
+            undone = state.undone
             op = self._operations.begin(None, "rangeDeleter", collection.db)
             try:
                 async for found in records_in(collection, pattern, low, high, op.yield_point):
@@ -201,6 +203,8 @@ class RangeDeleter:
                     await self._delete(collection, copies)
             finally:
                 self._operations.end(op)
+            if state.undone != undone:  # a rollback may have restored documents behind the scan
+                return False
         await self._migrations.sharding.records.write(remove=[(names.DELETIONS, task["_id"])])
         return True
 

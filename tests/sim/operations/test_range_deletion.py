@@ -129,3 +129,27 @@ async def test_a_cursor_from_before_a_refinement_notices_a_deleted_range(cluster
     await cluster.admin(moveChunk=NS, find={"k": 15, "j": 0}, to=B, _waitForDelete=True)
     await asyncio.sleep(1)
     assert (await cluster.reply(DB, getMore=cursor["id"], collection="c"))["code"] == 175
+
+
+@pytest.mark.workload
+@scripted(members=3)
+async def test_a_reelected_primary_repeats_a_batch_that_was_rolled_back(cluster):
+    await cluster.shard(DOCUMENTS, [10])
+    await set_parameters(
+        cluster, orphanCleanupDelaySecs=0, rangeDeleterBatchSize=4, rangeDeleterBatchDelayMS=10_000
+    )
+    await cluster.move(15, B)
+    node, part = cluster.primary(A), cluster.part(A)
+    others = [other for other in cluster.groups[A] if other is not node]
+    await cluster.until(lambda: part.count == 16)
+    await asyncio.sleep(9.8)
+    for other in others:
+        cluster.fabric.cut(node.name, other.name)
+    await cluster.until(lambda: part.count == 12)
+    await cluster.until(lambda: any(other.member.is_primary for other in others))
+    cluster.fabric.heal()
+    await asyncio.sleep(3)
+    assert part.count == 16
+    await cluster.direct(node).command("admin", {"replSetStepUp": 1})
+    await cluster.until(lambda: not node.member.engine.collection("config", "rangeDeletions").count)
+    assert part.count == 10
