@@ -46,8 +46,10 @@ async def records_in(
         rids, low = index.rids_between(low, high, YIELD_DOCUMENTS)
         if not rids:
             return
+        rest: list[Record] = []
         while True:
-            records, rest, weight = _first_slice(_read(collection, rids, peeks=peeks))
+            # The rest of a batch is cached, or each of its slices would read all of it again.
+            records, rest, weight = _first_slice(_read(collection, rids, peeks=peeks and not rest))
             yield records
             await pause(weight or len(rids))
             if not rest:

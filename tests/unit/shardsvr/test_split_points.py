@@ -35,3 +35,20 @@ def test_neither_batches_nor_a_restart_change_a_split_point(seed, monkeypatch):
         assert engine.record_cache.resident_count == 0
 
     run(scenario, SimDisk())
+
+
+@pytest.mark.slow
+def test_a_run_of_large_documents_is_not_read_again_for_each_slice(monkeypatch):
+    async def scenario(world):
+        engine = await open_engine(world, eager_documents=20)
+        c = await engine.create_collection("db", "c", {})
+        await put(engine, c, *({"_id": n, "p": "x" * 300_000 * (n < 20)} for n in range(400)))
+        await engine.close()
+
+        engine = await open_engine(world, eager_documents=20)
+        monkeypatch.setattr("psdb_shardsvr.migration.cloning.YIELD_DOCUMENTS", 20)
+        scan = (c := engine.collection("db", "c")), KeyPattern({"_id": 1}), b"", b"\xff"
+        assert await size_of(*scan, asyncio.sleep) == (c.data_size_bytes, 400)
+        assert engine.record_cache.reads <= 400 + 20
+
+    run(scenario, SimDisk())
