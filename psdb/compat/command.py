@@ -32,7 +32,11 @@ def run(options: argparse.Namespace) -> int:
         print_error(f"unknown area {unknown[0]!r}; choose from {', '.join(known)}", _PROGRAM)
         return EXIT_BAD_OPTIONS
     client: MongoClient[Document] = MongoClient(
-        options.uri, serverSelectionTimeoutMS=_SELECT_MS, **arguments()
+        options.uri,
+        serverSelectionTimeoutMS=_SELECT_MS,
+        # A transaction must stay on one router, and the driver does not pin those of the cases.
+        server_selector=lambda servers: sorted(servers, key=lambda one: one.address)[:1],
+        **arguments(),
     )
     try:
         with client:
