@@ -68,7 +68,18 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
         else:
             result[at : at + 2] = replaced
             at = max(0, at - 1)
-    return _prune_fields(_drop_tie_breaker(result, context), context)
+    return _mark_limited_joins(_prune_fields(_drop_tie_breaker(result, context), context))
+
+
+def _mark_limited_joins(stages: list[Stage]) -> list[Stage]:
+    """Mark each `$lookup` that a later `$limit` may stop before the end of its input."""
+    result, is_limited = list(stages), False
+    for at, stage in reversed(list(enumerate(stages))):
+        if isinstance(stage, (LimitStage, GroupStage, SortStage)):
+            is_limited = isinstance(stage, LimitStage)
+        elif is_limited and isinstance(stage, LookupStage):
+            result[at] = stage.limited()
+    return result
 
 
 def _prune_fields(stages: list[Stage], context: StageContext) -> list[Stage]:

@@ -246,3 +246,15 @@ def test_a_few_documents_fetch_only_their_matches_without_an_index(cluster):
         cluster.aggregate(*stages, on="few")["code"]
         == cluster.aggregate(*stages[:2], on="few")["code"]
     )
+
+
+@pytest.mark.parametrize("cluster", [False], indirect=True)
+def test_a_join_does_not_read_ahead_of_a_limit(cluster):
+    cluster.run(insert="few", documents=[{"_id": n, "v": n} for n in range(9)])
+    costly = {"$unionWith": {"coll": "c", "pipeline": [{"$group": {"_id": "$g"}}]}}
+    for between in ({"$unwind": "$j"}, {"$match": {"j.v": 7}}):
+        stages = [ONE, costly, join("few", "a", "v"), between, {"$limit": 1}]
+        assert ids(cluster.aggregate(*stages, documents=10)) == [7]
+    assert not uses_of(cluster, "filteredHashJoin")
+    counted = cluster.aggregate(*stages[:-1], {"$count": "n"}, {"$limit": 1})
+    assert (counted, uses_of(cluster, "filteredHashJoin")) == ([{"n": 1}], 1)

@@ -66,6 +66,7 @@ class LookupStage(Stage):
 
     name = "$lookup"
     slot_based = False
+    reads_ahead = True
 
     def __init__(
         self,
@@ -105,6 +106,12 @@ class LookupStage(Stage):
         """Return a copy that may omit all other top-level fields."""
         stage = copy(self)
         stage.needed = needed
+        return stage
+
+    def limited(self) -> LookupStage:
+        """Return a copy that does not read ahead: its later input may be costly, and not needed."""
+        stage = copy(self)
+        stage.reads_ahead = False
         return stage
 
     @property
@@ -183,8 +190,9 @@ class LookupStage(Stage):
     ) -> AsyncIterator[Batch]:
         """Split batches by the size of their results, or combine them for a join that scans."""
         pending: Batch = []
-        join.local = Lookahead(source)
-        async for batch in join.local:
+        if self.reads_ahead:
+            source = join.local = Lookahead(source)
+        async for batch in source:
             if join.block_documents <= len(batch) or type(batch) is MetaBatch:
                 if pending:
                     yield pending
