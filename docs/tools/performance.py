@@ -37,7 +37,8 @@ def page() -> str:
     machine = (
         f"The machine is a shared virtual machine ({results['machine']}), idle unless noted. Its "
         "speed can vary by a factor of two within minutes, so compare figures only within a table. "
-        "The interpreter was built without profile-guided optimization; an optimized build is "
+        "The interpreter is CPython 3.11.7, built by GCC 12 as a shared library without "
+        "profile-guided or link-time optimization. An optimized build, such as conda-forge's, is "
         "about 1.2 times as fast."
     )
     blocks = [
@@ -216,6 +217,7 @@ def headline() -> str:
     others = {
         "A million documents, more than the cache holds": _large_times(),
         "Reads after a restart, of 30 MB (CPU time)": _cold_reads(),
+        "Load 30 MB of documents, with the checkpoint (CPU time)": read("documents")["Load"],
     }
     return join([*comparison.summary(read("versus"), others), _GENERATED, compatibility])
 
