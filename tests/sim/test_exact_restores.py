@@ -29,6 +29,7 @@ def test_horizons_stay_only_with_the_addresses(hosts):
 
 
 @pytest.mark.workload
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("jump_ms", [60_000, -60_000])
 def test_a_date_near_a_clock_jump_is_exact_or_refused(jump_ms):
     async def script(trial):
