@@ -19,6 +19,11 @@ _GENERATED: Final = (
     "PSDB is tuned for the listed workloads. Generated queries cost a median of 1.5 times "
     "MongoDB's CPU time, and up to 7 times."
 )
+_SUMMARY: Final = (
+    "**PSDB is faster** for small requests, test setup and repeated reports. **It is slower** for "
+    "bulk loads, index builds, concurrent transactions, very large documents, and the first reads "
+    "after a restart."
+)
 Results = Mapping[str, Any]
 
 
@@ -219,7 +224,7 @@ def headline() -> str:
         "Reads after a restart, of 30 MB (CPU time)": _cold_reads(),
         "Load 30 MB of documents, with the checkpoint (CPU time)": read("documents")["Load"],
     }
-    return join([*comparison.summary(read("versus"), others), _GENERATED, compatibility])
+    return join([_SUMMARY, *comparison.summary(read("versus"), others), _GENERATED, compatibility])
 
 
 def chart() -> str:
