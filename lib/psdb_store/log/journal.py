@@ -26,7 +26,7 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import disk_failure, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.log.hard_state import HardState
-from psdb_store.log.lines import has_valid_checksum, line_hash, seal_bare
+from psdb_store.log.lines import has_valid_checksum, line_hash, seal_parts
 from psdb_store.log.sealing import HASH_THREAD, LINK, SealingQueue, Unsealed
 from psdb_store.log.segment_reader import SegmentReader
 from psdb_store.log.segments import (
@@ -134,7 +134,7 @@ class Journal:
         """
         if self.failure is not None:
             raise self.failure.copy()
-        bare = seal_bare(b"".join([*fields, LINK % self.end.hash.encode()]))
+        bare = seal_parts([*fields, LINK % self.end.hash.encode()])
         self.end = end = Position(self.end.index + 1, term, line_hash(bare))
         self._enqueue(end, bare)
         return bare

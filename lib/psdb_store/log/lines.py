@@ -34,11 +34,6 @@ def seal(rest: bytes) -> bytes:
     return _LINE % (crc32(rest), rest)
 
 
-def seal_bare(rest: bytes) -> bytes:
-    """Like `seal`, but without the newline."""
-    return _PREFIX % crc32(rest) + rest
-
-
 def prefixes(checksums: list[int], separator: bytes = b"") -> bytes:
     """Return the joined checksum fields of one or more lines, without a Python call for each."""
     digits = hexlify(struct.pack(f">{len(checksums)}I", *checksums), b" ", 4)

@@ -17,7 +17,7 @@ from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.log.commands import CURRENT_COMMAND
 from psdb_store.log.entry import LogEntry, SessionPart, entry_fields
 from psdb_store.log.journal import Journal
-from psdb_store.log.lines import LONG_LINE_BYTES, line_hash, seal_bare, seal_parts
+from psdb_store.log.lines import LONG_LINE_BYTES, line_hash, seal_parts
 from psdb_store.log.sealing import LINK
 from psdb_store.log.segments import WITH_COMMANDS, entry_commit, entry_format
 from psdb_store.records.collection import Collection
@@ -182,7 +182,7 @@ class LogWriter:
         )  # fmt: skip
         if before.undecided:
             fields.append(_undecided_field(before.undecided))
-        return seal_bare(b"".join([*fields, LINK % line_hash(last).encode()]))
+        return seal_parts([*fields, LINK % line_hash(last).encode()])
 
     def _check_disk(self) -> None:
         if self.failure is not None:
