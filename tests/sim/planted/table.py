@@ -369,6 +369,8 @@ FAULTS: tuple[Fault, ...] = (
                 "        commit = min(progress.match, state.commit)\n",
                 "        commit = state.commit\n",
             ),
+            # The follower applies the same limit, which would hide the fault.
+            (FOLLOWER, "commit_to(min(message.commit, known))", "commit_to(message.commit)"),
         ),
         script="flow_control",
     ),
