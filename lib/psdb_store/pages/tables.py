@@ -88,7 +88,10 @@ class PagedRecords(MutableMapping[int, Record]):
                 absent = list(filterfalse(self.gone.__contains__, absent))
             if not all(entries := cached_file.directory.get_all(absent)):
                 absent, entries = list(compress(absent, entries)), list(filter(None, entries))
-            if raws := cached_file.raws(entries):
+            if not all(raws := cached_file.bounded_raws(entries)):  # far above the average size
+                absent, entries = list(compress(absent, raws)), list(compress(entries, raws))
+                raws = list(filter(None, raws))
+            if raws:
                 records = cached_file.load(absent, self.timestamps.of(absent), raws)
                 self._add(absent, records, entries)
                 if len(records) == len(rids):
@@ -99,9 +102,8 @@ class PagedRecords(MutableMapping[int, Record]):
         """Read records into the cache, unless the whole collection could not stay there."""
         if not self._cached_file.fits:
             return False
-        absent = list(filterfalse(self.loaded.__contains__, rids))
-        for start in range(0, len(absent), _KEPT_RECORDS):
-            self.read_all(absent[start : start + _KEPT_RECORDS])
+        for start in range(0, len(rids), _KEPT_RECORDS):
+            self.read_all(rids[start : start + _KEPT_RECORDS])
         return True
 
     def _add(self, rids: list[int], records: list[Record], entries: Iterable[int]) -> None:

@@ -382,11 +382,17 @@ class CachedFile:
 
     def raws(self, entries: list[int]) -> list[bytes] | None:
         """Return the BSON for directory entries without caching it, or None if it is too large."""
+        raws = self.bounded_raws(entries)
+        return raws if sum(map(len, raws)) <= _UNCACHED_BYTES_MAX else None
+
+    def bounded_raws(self, entries: list[int]) -> list[bytes]:
+        """Like `raws`, with an empty string for each entry that is left unread at the limit."""
         raws, size = list[bytes](), 0
         for piece in self._read(by_offset := sorted(entries)):
             raws += piece
             if (size := size + sum(map(len, piece))) > _UNCACHED_BYTES_MAX:
-                return None
+                raws += repeat(b"", len(entries) - len(raws))
+                break
         if by_offset == entries:
             return raws
         return list(map(dict(zip(by_offset, raws, strict=True)).__getitem__, entries))
@@ -394,11 +400,11 @@ class CachedFile:
     def _read(self, entries: list[int]) -> Iterator[list[bytes]]:
         """Yield the BSON for sorted entries, in pieces of bounded size."""
         done, uses_blocks = 0, self.uses_blocks
-        self._cache.reads += len(entries)
         while done < len(entries):
             raws = self.blocks.read(entries, done) if uses_blocks else []
             if not raws or not all(raws):
                 raws = raws_of_lines(self._lines(entries, done))
+            self._cache.reads += len(raws)
             yield raws
             done += len(raws)
 

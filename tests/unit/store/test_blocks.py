@@ -136,6 +136,38 @@ def test_a_cold_scan_reads_each_record_once_among_changed_and_deleted_ones():
     run(scenario, SimDisk())
 
 
+async def with_a_run_of_large_documents(world, seed, **options):
+    """Return a restarted engine, its collection, and the BSON of its documents in natural order."""
+    engine, rng = await open_engine(world, eager_documents=20), random.Random(seed)
+    c = await engine.create_collection("db", "c", {})
+    docs = [{"_id": n, "k": n, **typed_fields(n)} for n in range(600)]
+    await put(engine, c, *docs)
+    for first in rng.sample(range(340, 500, 20), 8):  # so the lines are not in natural order
+        await engine.checkpoint()
+        with engine.unit() as unit:
+            for doc in docs[first : first + 20]:
+                doc["long"] = "x" * rng.randrange(4000, 8000)
+                unit.update(c, c.by_id(key(doc["_id"])), encode(doc))
+            unit.commit()
+    await engine.close()
+    engine = await open_engine(world, eager_documents=20, **options)
+    return engine, engine.collection("db", "c"), list(map(encode, docs))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sample(range(4), 1))
+def test_a_cold_scan_reads_a_run_of_large_documents_once(seed, monkeypatch):
+    async def scenario(world):
+        engine, c, raws = await with_a_run_of_large_documents(world, seed)
+        reads = engine.record_cache.reads
+        assert [record.raw for batch in c.batches(50 + seed) for record in batch] == raws
+        assert engine.record_cache.reads - reads == len(raws)
+        check_consistent(engine)
+
+    monkeypatch.setattr("psdb_store.records.record_cache._UNCACHED_BYTES_MAX", 50_000)
+    run(scenario, SimDisk())
+
+
 def test_blocks_of_incompressible_documents_take_about_the_size_of_their_bson():
     async def scenario(world):
         engine, rng = await open_engine(world, eager_documents=20), random.Random(1)
