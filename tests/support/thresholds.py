@@ -312,7 +312,11 @@ _BY_MODULE = {
         "_RUNS_BYTES_MAX": SIZES,
         "_SPILLED_LEAVES": FEW,
     },
-    "psdb_store.indexes.builds": {"_QUIET_BATCHES": (0, 1), "_VECTORIZED_MIN": FEW},
+    "psdb_store.indexes.builds": {
+        "_LONG_RECORDS": FEW,
+        "_QUIET_BATCHES": (0, 1),
+        "_VECTORIZED_MIN": FEW,
+    },
     "psdb_store.indexes.index": {"_RECENT_ENTRIES_MAX": FEW},
     "psdb_store.indexes.merging_tree": {"MERGE_ENTRIES": FEW, "_READ_ENTRIES": FEW},
     "psdb_store.indexes.wildcard": {"_CACHED_CHARACTERS_MAX": SIZES},

@@ -18,10 +18,12 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.batching import cache_sized
 from psdb_base.scheduling.pausing import (
+    BYTES_PER_STEP,
     LONG_SCAN_BYTES,
     LargeDocuments,
     chunks,
     hosted_for_all,
+    pace,
     paced,
     pausable,
     yield_point,
@@ -45,6 +47,8 @@ _QUIET_BATCHES: Final = 3
 """After this many batches without any write, an ordinary index is built in larger steps."""
 _QUIET_SLICES: Final = 3
 """A batch of a paged collection then has this many slices, to spread the cost of NumPy calls."""
+_LONG_RECORDS: Final = 16
+"""If a paged batch has long documents, this many are read at once. All might exceed the cache."""
 _SCAN_SHARE: Final = 0.7
 _VECTORIZED_MIN: Final = 64
 _EXCERPT_DIVISOR: Final = 24
@@ -160,13 +164,16 @@ def _documents(
         elif (excerpts := c.records.excerpts(c.records.existing(rids))) is not None:
             yield *excerpts.documents(fields), False
             return
-    records = c.get_all(rids)
-    c.warm(records)
-    if LargeDocuments.seen and any(len(record.raw) >= LONG_SCAN_BYTES for record in records):
-        for record in records:
-            yield [record.rid], [record.peek()], True
-    else:
-        yield [record.rid for record in records], peek_all(records, fields), False
+    step = max(1, len(rids)) if c.pages is None else _LONG_RECORDS
+    for start in range(0, len(rids), step):
+        c.warm(records := c.get_all(rids[start : start + step]))
+        size = 0 if c.pages is None else sum([len(record.raw) for record in records])
+        if LargeDocuments.seen and any(len(record.raw) >= LONG_SCAN_BYTES for record in records):
+            for record in records:
+                yield [record.rid], [record.peek()], True
+        else:
+            yield [record.rid for record in records], peek_all(records, fields), False
+        pace(size // BYTES_PER_STEP)
 
 
 def _short_documents(

@@ -13,6 +13,7 @@ from psdb_store.columns.reader import ColumnReader
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import checkpoint
 from psdb_store.maintenance import compact, verify_files
+from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 from support.simdisk import SimDisk
 from support.slices import sample
@@ -164,6 +165,26 @@ def test_a_cold_scan_reads_a_run_of_large_documents_once(seed, monkeypatch):
         assert engine.record_cache.reads - reads == len(raws)
         check_consistent(engine)
 
+    monkeypatch.setattr("psdb_store.records.record_cache._UNCACHED_BYTES_MAX", 50_000)
+    run(scenario, SimDisk())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sample(range(4), 1))
+def test_an_index_build_holds_few_of_a_run_of_large_documents(seed, monkeypatch):
+    def warm(c, records, original=Collection.warm):
+        original(c, records)
+        held.append(c.data.cached_file.resident_bytes)
+
+    async def scenario(world):
+        options = {"cache_bytes": 0, "slice_documents": 64 + seed}
+        engine, c, _ = await with_a_run_of_large_documents(world, seed, **options)
+        monkeypatch.setattr(Collection, "warm", warm)
+        await engine.create_index(c, {"key": {"k": 1}, "name": "k"})
+        assert 0 < max(held) < 200_000
+        check_consistent(engine)
+
+    held = []
     monkeypatch.setattr("psdb_store.records.record_cache._UNCACHED_BYTES_MAX", 50_000)
     run(scenario, SimDisk())
 
