@@ -124,14 +124,18 @@ def list_(session: Session, _text: str) -> Iterator[str]:
 
 
 def show(session: Session, text: str) -> Iterator[str]:
-    """List the databases (show dbs), or the current one's collections (show collections)."""
+    """List the databases (show dbs), or the current one's collections, users or roles."""
     if text in ("databases", "dbs"):
         rows = [(row["name"], int(row["sizeOnDisk"])) for row in session.client.list_databases()]
         yield from columns(("database", "bytes"), rows)
     elif text in ("collections", "tables"):
         yield from map(_printable, session.collection_names())
+    elif text in ("roles", "users"):
+        options = {"showBuiltinRoles": True} if text == "roles" else {}
+        reply = session.client[session.db].command({f"{text}Info": 1, **options})
+        yield from map(format_value, reply[text])
     else:
-        raise UsageError("expected show dbs, or show collections")
+        raise UsageError("expected show dbs, show collections, show users or show roles")
 
 
 def it(session: Session, _text: str) -> Iterator[str]:

@@ -69,7 +69,8 @@ def _find(name: str, query: Any = None, projection: Any = None, options: Any = N
         "filter": optional_document(query, "the filter"),
         **optional_document(options),
     }
-    return Call(command if projection is None else command | {"projection": projection})
+    call = Call(command if projection is None else command | {"projection": projection})
+    return _option("limit", call, command["limit"]) if "limit" in command else call
 
 
 def _find_one(name: str, query: Any = None, projection: Any = None, options: Any = None) -> Call:
@@ -267,7 +268,15 @@ METHODS: Final[dict[str, Callable[..., Call]]] = {
     "updateOne": partial(_update, False, False),
 }
 """Each function takes the name of the collection, and then the method's arguments."""
-METHOD_NAMES: Final = sorted([*METHODS, "bulkWrite", "explain"])
+METHOD_NAMES: Final = sorted([*METHODS, "bulkWrite", "explain", "renameCollection"])
+
+
+def rename_collection(db: str, name: str, target: Any, drop_target: Any = False) -> Call:
+    """Unlike the commands of `METHODS`, this one runs on `admin` and has full namespaces."""
+    if type(target) is not str or type(drop_target) is not bool:
+        raise UsageError("renameCollection needs a name, and optionally true to drop the target")
+    command = {"renameCollection": f"{db}.{name}", "to": f"{db}.{target}"}
+    return Call({**command, "dropTarget": drop_target}, dict)
 
 
 def _run_command(command: Any) -> Call:
@@ -303,6 +312,9 @@ def _option(field: str, call: Call, value: Any) -> Call:
         return Call(command | {"pipeline": [*command["pipeline"], {_STAGES[field]: value}]})
     if "aggregate" in command and field == "batchSize":
         return Call(command | {"cursor": {field: value}})
+    if field == "limit" and isinstance(value, int | float) and value < 0:
+        # The server rejects a negative limit, which drivers translate to a single batch.
+        return Call(command | {"limit": -value, "singleBatch": True})
     return Call(command | {field: value})
 
 

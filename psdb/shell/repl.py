@@ -182,7 +182,7 @@ def completions(session: Session, before: str, word: str) -> list[str]:
         is_cursor = any(f".{name}(" in before + receiver for name in ("aggregate", "find"))
         names = [f"{receiver}.{name}(" for name in (CURSOR_METHODS if is_cursor else METHOD_NAMES)]
     elif before.strip() == "show":
-        names = ["collections", "dbs"]
+        names = ["collections", "dbs", "roles", "users"]
     elif before.strip() == "use":
         names = [f"{name} " for name in collections]
     else:

@@ -20,11 +20,13 @@ from psdb.shell.methods import (
     Call,
     UsageError,
     explained,
+    rename_collection,
 )
 from psdb_base.documents.values import Document
 
 T = TypeVar("T")
 NAMING_METHODS = ("getCollection", "getCollectionNames", "getName", "getSiblingDB")
+_ADMIN_METHODS = ("adminCommand", "renameCollection")
 
 
 def execute(session: Session, chain: list[Step]) -> Iterator[str]:
@@ -46,12 +48,12 @@ def execute(session: Session, chain: list[Step]) -> Iterator[str]:
             f"{meant}, type `use {meant}.` with the dot; to stay, type `use {db}.`"
         )
     used = [step.name for step in steps]
-    database = session.client["admin" if used[0] == "adminCommand" else db]
+    database = session.client["admin" if used[0] in _ADMIN_METHODS else db]
     if name and used == ["bulkWrite"]:
         run = partial(_result, database)
         yield format_value(_invoke({"bulkWrite": bulk_write}, steps[0], run, name))
         return
-    if (call := _call(name, steps)).result is not None:
+    if (call := _call(db, name, steps)).result is not None:
         yield format_value(_result(database, call), indent=2 if "explain" in used else None)
         return
     indent = 2 if "pretty" in used else None
@@ -82,11 +84,12 @@ def _target(db: str, chain: list[Step]) -> tuple[str, str, list[Step]]:
     return db, ".".join(parts), []
 
 
-def _call(name: str, steps: list[Step]) -> Call:
+def _call(db: str, name: str, steps: list[Step]) -> Call:
     first, *rest = steps
     if first.name == "explain" and rest:
-        return _invoke({"explain": explained}, first, _call(name, rest))
-    call = _invoke(METHODS, first, name) if name else _invoke(DATABASE_METHODS, first)
+        return _invoke({"explain": explained}, first, _call(db, name, rest))
+    methods = METHODS | {"renameCollection": partial(rename_collection, db)}
+    call = _invoke(methods, first, name) if name else _invoke(DATABASE_METHODS, first)
     for step in rest:
         if step.arguments is None and step.name not in CURSOR_METHODS:
             raise UsageError(f"cannot read the property {step.name}: {NO_JAVASCRIPT}")

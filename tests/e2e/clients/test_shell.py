@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import select
@@ -205,6 +206,12 @@ STATEMENTS = {
     "db.cars.findOne(ObjectId()); db.cars.find().skip(1).size()": "null\n2",
     "db.cars.createIndex({n: -1.0}, {sparse: true})": '"n_-1"',
     "db.runCommand({ping: 1})": '{"ok": 1.0}',
+    "db.cars.find({}, {_id: 1}).sort({_id: -1}).limit(-1)": '{"_id": 4}',
+    "db.cars.find({}, {_id: 1}, {limit: -1, sort: {_id: -1}})": '{"_id": 4}',
+    "db.cars.renameCollection('vans'); db.vans.count()": '{"ok": 1.0}\n3',
+    "db.cars.insertOne({_id: 0}); db.vans.renameCollection('cars', true)": (
+        '{"insertedId": 0}\n{"ok": 1.0}'
+    ),
     "show collections": "cars",
 }
 MISTAKES = {
@@ -215,6 +222,9 @@ MISTAKES = {
     "db.c.dropIndex('*')": "use dropIndexes",
     "db.c.bulkWrite([{deleteMany: {filter: {}}}, {deleteOne: {}}])": "needs filter",
     "db.c.bulkWrite([{insertOne: {document: {_id: 1}}}, {deleteOne: {filter: {}}}])": "E11000",
+    "db.c.renameCollection('d', {dropTarget: false})": "optionally true",
+    "db.c.renameCollection('d').limit(1)": "nothing was run",
+    "show profile": "expected show dbs",
     "db.c.fnd()": "try find",
     "db.c.deleteMany()": "missing a required argument",
     "db.c.deleteMany({}).limit(1)": "nothing was run",
@@ -243,6 +253,17 @@ def test_mistaken_statements_change_nothing(server: Server) -> None:
     lines = typed(server, "db.c.find()", "it", "db.c.find().toArray()", path="paged").stdout
     rows = [f'{{"_id": {n}}}' for n in range(25)]
     assert [line for line in lines.splitlines() if "`it`" not in line] == 2 * rows
+
+
+@pytest.mark.workload
+def test_show_users_and_roles(server: Server) -> None:
+    with MongoClient(server.uri) as client:
+        client.staff.command("createUser", "ann", pwd="secret", roles=["read"])
+        done = typed(server, "show users", "show roles", path="staff")
+        client.staff.command("dropUser", "ann")
+    user, *roles = map(json.loads, done.stdout.splitlines())
+    assert (user["user"], user["roles"]) == ("ann", [{"role": "read", "db": "staff"}])
+    assert "readWrite" in [role["role"] for role in roles]
 
 
 def test_completion(server: Server) -> None:
