@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 import re
+from collections.abc import Sequence
 from functools import cache
 from typing import Any, NoReturn
 
@@ -26,7 +27,10 @@ from psdb_base.version import PSDB_VERSION
 
 
 class Parser(argparse.ArgumentParser):
+    _arguments: Sequence[str] = ()
+
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
+        self._arguments = args or ()
         options, rest = super().parse_known_args(args, namespace)
         for action in self._actions:
             if action.metavar in ("BACKUP", "DIR", "FILE"):
@@ -39,7 +43,20 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Exit as mongod does: with one line and no usage text."""
+        # argparse reports a missing argument first, even if a misspelled flag is the cause.
+        if "required" in message:
+            flags = [text.partition("=")[0] for text in self._arguments if text.startswith("--")]
+            for flag in flags:
+                if (nearest := self.nearest_flag(flag)) and nearest in message:
+                    message += f"; did you mean {nearest} instead of {flag}?"
+                    break
         self.exit(EXIT_BAD_OPTIONS, f"Error parsing command line: {message}\n")
+
+    def nearest_flag(self, flag: str) -> str | None:
+        """Return the documented flag that an unknown one resembles most, if any."""
+        known = re.findall(r"--\w[\w-]*", self.format_help())
+        nearest = libraries.difflib.get_close_matches(flag, known, n=1, cutoff=0.75)
+        return nearest[0] if nearest and nearest != [flag] else None
 
 
 @cache
@@ -109,9 +126,8 @@ def _suggestion(flag: str, command: str) -> str:
     commands = Parser().add_subparsers()
     add_servers(commands)
     add_tools(commands)
-    known = re.findall(r"--\w[\w-]*", commands.choices[command].format_help())
-    nearest = libraries.difflib.get_close_matches(flag, known, n=1, cutoff=0.75)
-    return f"; did you mean {nearest[0]}?" if nearest and nearest != [flag] else ""
+    nearest = commands.choices[command].nearest_flag(flag)
+    return f"; did you mean {nearest}?" if nearest else ""
 
 
 def _resolve_addresses(options: argparse.Namespace, given: str | None) -> None:

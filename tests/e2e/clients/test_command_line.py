@@ -244,6 +244,9 @@ def test_sigusr1_rotates_the_logs_of_all_processes(tmp_path: Path) -> None:
     [
         ("up --dashbord", "did you mean --dashboard?"),
         ("export -c a --jsonarray=1", "did you mean --jsonArray?"),
+        ("export --colection=a", "did you mean --collection instead of --colection?"),
+        ("router --configDB c/a:1", "did you mean --configdb instead of --configDB?"),
+        ("export --db a", "required: -c/--collection"),
         ("up --xylophone", "arguments: --xylophone"),
     ],
 )
