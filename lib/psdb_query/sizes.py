@@ -102,7 +102,7 @@ def _is_summary(spec: Document) -> bool:
 
 def repeats(spec: Any) -> bool:
     """Return whether an expression may hold the same path or variable more than once."""
-    references = list(_references(spec, skips_summaries=True))
+    references = list(references_in(spec, skips_summaries=True))
     return len(set(references)) < len(references)
 
 
@@ -115,7 +115,7 @@ def copies(spec: Document) -> int:
         if type(part) is dict and not next(iter(part), "").startswith("$"):
             pending += part.values()
         elif not (type(part) is dict and _is_summary(part)):
-            counts.update(set(_references(part)))
+            counts.update(set(references_in(part)))
     return max(counts.values(), default=0)
 
 
@@ -152,7 +152,7 @@ def _has_repeating_operator(spec: Any) -> bool:
     return False
 
 
-def _references(spec: Any, *, skips_summaries: bool = False) -> Iterator[str]:
+def references_in(spec: Any, *, skips_summaries: bool = False) -> Iterator[str]:
     """Yield the paths and variables that an expression reads."""
     pending = [spec]
     while pending:

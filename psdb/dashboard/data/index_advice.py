@@ -18,9 +18,11 @@ from psdb.dashboard.data.document_text import format_value
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_query.context import CompileContext
+from psdb_query.expressions.table import SYSTEM_VARIABLES
 from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
 from psdb_query.filters.parse import parse_filter
 from psdb_query.pipeline_compiler import compile_pipeline
+from psdb_query.sizes import references_in
 
 _FIELDS_MAX: Final = 6
 _WASTE_RATIO: Final = 5
@@ -153,8 +155,9 @@ def _filter_and_sort(query: Document) -> tuple[Any, Any]:
 
 
 def _context(spec: Any) -> CompileContext:
-    """Return a context that evaluates nothing, and defines whatever may be a variable."""
-    return CompileContext(variables=set(re.findall(r"\$\$([^\WA-Z]\w*)", repr(spec))), fold=False)
+    """Return a context that evaluates nothing, and defines each variable that `spec` reads."""
+    names = {text[2:].partition(".")[0] for text in references_in(spec) if text.startswith("$$")}
+    return CompileContext(variables=names.difference(SYSTEM_VARIABLES), fold=False)
 
 
 def _patterns(condition: Any, sort: Any) -> list[Pattern]:
