@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_server.diagnostics.slow_queries import SlowQueries
+from psdb_server.dispatch.replies import cursor_id_of
+from psdb_wire.frames import BODY_AT
 from psdb_world.ports import World
 
 if TYPE_CHECKING:
@@ -44,7 +46,7 @@ class SlowLog:
         return micros >= self.slow_ms * 1000 or self.logs_all
 
     def log_if_slow(
-        self, op: Operation, micros: int, raw: memoryview | None, error: Exception | None
+        self, op: Operation, micros: int, reply: bytes | None, error: Exception | None
     ) -> None:
         """Log an operation if it was slow and is sampled. A verbose log records every operation."""
         if self.is_slow(micros):
@@ -53,10 +55,10 @@ class SlowLog:
                 or self.sample_rate >= 1
                 or self._world.random.random() < self.sample_rate
             ):
-                self._write(op, micros, raw, error)
+                self._write(op, micros, reply, error)
 
     def _write(
-        self, op: Operation, micros: int, raw: memoryview | None, error: Exception | None
+        self, op: Operation, micros: int, reply: bytes | None, error: Exception | None
     ) -> None:
         """Write the log line. It contains names and metrics, never user data."""
         log = self._log
@@ -74,6 +76,9 @@ class SlowLog:
             attr["nreturned"] = op.returned
         if isinstance(error, MongoError):
             attr |= {"ok": 0, "errName": error.code_name, "errCode": error.code}
-        attr |= {"reslen": len(raw or b""), "durationMillis": micros // 1000}
+        cursor_id = op.command.get("getMore") or cursor_id_of(reply or b"")
+        if cursor_id and isinstance(cursor_id, int):
+            attr["cursorid"] = int(cursor_id)
+        attr |= {"reslen": len(reply) - BODY_AT if reply else 0, "durationMillis": micros // 1000}
         log.info(51803, "Slow query", **attr)
         self.queries.add(self._world.clock.now_ms(), attr, op.origin or op.command)

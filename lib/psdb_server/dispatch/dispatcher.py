@@ -244,7 +244,7 @@ class CommandNode(NodeBase):
             self.log.debug(1, 21962, "Assertion while executing command", command=op.name, db=op.db)
         try:
             if self.slow_log.is_slow(micros) and not self.table[op.name].quiet:
-                self.slow_log.log_if_slow(op, micros, raw, error)
+                self.slow_log.log_if_slow(op, micros, reply, error)
             self.ended(op, micros, raw, error)
         finally:
             self.operations.end(op, micros)

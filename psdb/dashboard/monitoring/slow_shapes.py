@@ -30,6 +30,7 @@ class Entry:
     Attributes:
         fields: The fields that the query's filter restricts.
         joins: The indexes that its joins need.
+        cursor: The id of the cursor that it left open or continued, if the server logged one.
     """
 
     row: Document
@@ -39,6 +40,7 @@ class Entry:
     fields: frozenset[str]
     joins: list[Advice]
     is_routed: bool
+    cursor: int | None
 
     @classmethod
     def of(cls, line: Document, address: str, *, is_router: bool) -> Entry:
@@ -47,7 +49,9 @@ class Entry:
         joins = list(index_advice.for_joins(query.get("pipeline")))
         fields = index_advice.filtered_fields(query)
         # A router also lists the entries of a shard in its process. Only a shard has plans.
-        return cls(row, query, shape, end_ms(row), fields, joins, is_router and not row["plan"])
+        is_routed = is_router and not row["plan"]
+        cursor = line["attr"].get("cursorid")
+        return cls(row, query, shape, end_ms(row), fields, joins, is_routed, cursor)
 
     @property
     def command(self) -> str:
@@ -126,7 +130,7 @@ def _summary(requests: dict[Entry, list[Entry]]) -> tuple[Document, list[Advice]
     parts = [part.row for parts in requests.values() for part in parts]
     row = {name: example.row[name] for name in ("ns", "filter", "sort", "truncated")} | {
         "command": example.command,
-        "count": max(1, sum(entry.row["command"] != "getMore" for entry in requests)),
+        "count": _count_runs(requests),
         "totalMs": sum(entry.row["ms"] for entry in requests),
         "maxMs": slowest.row["ms"],
         "at": max(requests, key=lambda entry: entry.end).row["at"],
@@ -138,6 +142,16 @@ def _summary(requests: dict[Entry, list[Entry]]) -> tuple[Document, list[Advice]
     }
     problem = _problem(example.query, [part for part in parts if part["ns"] == row["ns"]])
     return row, index_advice.advise(row["ns"].partition(".")[2], example.query, problem)
+
+
+def _count_runs(requests: dict[Entry, list[Entry]]) -> int:
+    """Count the runs of a query. All batches of a cursor are one run, whichever were slow."""
+    first = [entry.cursor for entry in requests if entry.row["command"] != "getMore"]
+    routed = [entry for entry in requests if entry.is_routed]
+    # A router also reads its shards' cursors between the requests of its client.
+    inner = {part.cursor for entry in routed for part in requests[entry]}
+    cursors = {entry.cursor for entry in requests if entry.is_routed or entry.cursor not in inner}
+    return max(1, len(first) + len(cursors - {None, *first}))
 
 
 def _sum(rows: list[Document], field: str) -> int | None:

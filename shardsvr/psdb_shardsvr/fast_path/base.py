@@ -46,7 +46,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
 from psdb_store.transactions.transaction import Transaction
 from psdb_wire.connection import SENT, Connection
-from psdb_wire.frames import BODY_AT, OP_MSG, Message
+from psdb_wire.frames import OP_MSG, Message
 
 _Outcome: TypeAlias = bytes | MongoError
 """The elements of a reply, or the error of the command."""
@@ -232,7 +232,7 @@ class FastPathCommand:
         self.count_documents(counters := node.operations.counters)
         if node.slow_log.is_slow(micros):
             op.connection, op.command = connection, template.command()
-            node.slow_log.log_if_slow(op, micros, memoryview(reply)[BODY_AT:], None)
+            node.slow_log.log_if_slow(op, micros, reply, None)
             op.connection, op.command = None, {}
         account(counters, context.storage.engine.collection(op.db, template.target), op, micros)
         op.reset()

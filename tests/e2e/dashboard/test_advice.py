@@ -178,3 +178,19 @@ def test_runs_on_all_shards_form_one_shape(db: Any, dashboard: Dashboard) -> Non
     wait_until(lambda: shapes() == [(3, 2, ["{ c: 1 }"])], "the runs are grouped", seconds=30)
     db.split.create_index("c")
     assert shapes() == [(3, 2, [])]
+
+
+def test_a_run_counts_once_whichever_batches_were_slow(db: Any, dashboard: Dashboard) -> None:
+    for first in (0, 500, 500):
+        slow = f"function (n) {{ if (n == {first} || n == 1100) sleep(150); return true }}"
+        call = {"$function": {"body": slow, "args": ["$_id"], "lang": "js"}}
+        list(db.whole.find({"$expr": call}, batch_size=200))
+
+    def counts() -> list[int]:
+        dashboard.ask("news")
+        rows = dashboard.ask("slowShapes")["shapes"]
+        return [
+            row["count"] for row in rows if "$function" in row["filter"] and row["totalMs"] >= 850
+        ]
+
+    wait_until(lambda: counts() == [3], "each cursor is one run", seconds=30)

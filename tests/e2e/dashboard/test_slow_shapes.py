@@ -31,6 +31,20 @@ def test_shapes_are_ordered_by_the_time_that_clients_waited() -> None:
     assert [(row["count"], row["totalMs"]) for row, _ in group(entries)] == [(3, 700), (1, 500)]
 
 
+def test_the_cursors_of_shards_are_not_further_runs() -> None:
+    query, entries = {"filter": {"a": 1}}, []
+    for run in (10, 20):
+        entries += [
+            entry(run, 200, {}, command="getMore", cursorid=run),
+            *(
+                entry(second, 150, query, "COLLSCAN", command="getMore", cursorid=run + shard)
+                for shard in (1, 2)
+                for second in (run, run + 3)
+            ),
+        ]
+    assert [row["count"] for row, _ in group(entries)] == [2]
+
+
 def test_a_command_without_a_plan_counts_once() -> None:
     shards = [entry(1, 150, {}, command="insert", is_router=False) for _ in range(2)]
     ((row, _),) = group([entry(1, 200, {}, command="insert"), *shards])
@@ -57,6 +71,13 @@ def test_a_scan_that_returns_most_documents_needs_no_index() -> None:
         work: dict[str, Any] = {"docsExamined": 1000, "nreturned": returned}
         ((_, advice),) = group([entry(1, 200, {"filter": {"a": 1}}, "COLLSCAN", **work)])
         assert len(advice) == count
+
+
+def test_advice_accepts_any_name_of_a_variable() -> None:
+    for variable in ("$$k", "$$k.part", "$$price€", "$$NOW"):
+        query = {"filter": {"$expr": {"$eq": ["$a", variable]}}}
+        ((_, advice),) = group([entry(1, 200, query, "COLLSCAN")])
+        assert [one.pattern.key for one in advice] == [{"a": 1}], variable
 
 
 def test_explain_is_not_listed() -> None:
