@@ -110,6 +110,7 @@ def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any
     values: dict[str, Any] = {}
     # Both grow in place, because a copy for each variable would take quadratic time.
     scope, env = set(ctx.variables), dict(env)
+    env.pop("USER_ROLES", None)  # MongoDB does not provide it to `let`
     ctx = replace(ctx, variables=scope)
     for name, value in paced(spec.items(), 5):
         if name in _SYSTEM_NAMES:

@@ -53,12 +53,24 @@ def test_a_view_sees_the_roles_of_its_user(guarded, company, name, salaries):
 def test_a_router_evaluates_expressions_with_the_roles_of_its_user(root, company):
     pay, roles = root.hr.pay, "$$USER_ROLES.role"
     assert [row["r"] for row in pay.find({}, {"r": roles}).sort("team")] == [["root"]] * 8
-    let = {"count": {"$size": roles}, "ids": {"$range": [0, {"$multiply": ["$$count", 8]}]}}
-    assert pay.count_documents({"$expr": {"$in": ["$_id", "$$ids"]}}, let=let) == 8
+    ids = {"$range": [0, {"$multiply": [{"$size": roles}, 8]}]}
+    assert pay.count_documents({"$expr": {"$in": ["$_id", ids]}}) == 8
     spread(root, "hr.events")
     with root.hr.events.watch([{"$set": {"r": roles}}]) as stream:
         root.hr.events.insert_one({})
         assert next(stream)["r"] == ["root"]
+
+
+@pytest.mark.workload
+def test_roles_are_unavailable_in_let_count_and_distinct(root, company):
+    pay, roles = root.hr.pay, "$$USER_ROLES.role"
+    query, let = {"$expr": {"$in": ["root", roles]}}, {"r": roles}
+    assert code_of(lambda: pay.find_one(let=let)) == 51144
+    assert code_of(lambda: pay.aggregate([], let=let)) == 51144
+    assert code_of(lambda: pay.delete_many({"team": "none"}, let=let)) == 51144
+    assert code_of(pay.distinct, "team", query) == 51144
+    assert code_of(root.hr.command, {"count": "pay", "query": query}) == 51144
+    assert root.hr.command("count", "people", query=query)["n"] == 8
 
 
 def test_a_view_reads_sources_that_its_user_cannot(guarded, company):

@@ -50,7 +50,8 @@ def query_plan(request: Request[Member], collection: Collection) -> ReadPlan:
     if collection.is_timeseries:
         reject_near(args.get("query"))
     env = member.contexts.env(op=request.op) if args.get("query") else {}
-    # As in MongoDB, `$$CLUSTER_TIME` is unavailable here, and so is `$$NOW` in `distinct`.
+    # As in MongoDB, these variables are unavailable here, and so is `$$NOW` in `distinct`.
+    env.pop("USER_ROLES", None)
     env.pop("CLUSTER_TIME", None)
     read = Read(context, env, args.get("query", {}), hint=args.get("hint"))
     if request.command.name == "distinct":
