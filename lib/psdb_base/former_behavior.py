@@ -56,6 +56,7 @@ class Former(_Row):
     )
     UNSORTED_UPDATE = V8_3, "An `updateOne` that could match on several shards ignores its `sort`."
     LOST_SECOND = V8_3, "Adding to a date before 1970 that has milliseconds loses a second."
+    NO_SUBNORMAL_TEXT = V8_3, "`$toDouble` rejects a subnormal number in a string, such as 1e-310."
     MERGE_SORTS_FIELDS = V8_3, "`$merge` inserts fields in the order of their names."
     MERGE_NEEDS_KEY = V8_3, "`$merge` fails if an `on` field is missing."
     EARLY_FULL_DOCUMENT = V8_3, "An update event has `fullDocument` before `ns`."

@@ -318,6 +318,8 @@ def test_the_answers_differ(versioned):
     assert type(value({"$mod": ["$n", 2.0]})) is (int, float, float)[position]
     converted = value({"$convert": {"input": "$a", "to": "string", "onError": "no"}})
     assert converted == ("no", "no", "[1]")[position]
+    tiny = value({"$convert": {"input": "5e-324", "to": "double", "onError": "no"}})
+    assert tiny == ("no", "no", 5e-324)[position]
     text = value({"$dateToString": {"date": datetime(2020, 1, 1), "timezone": "+01"}})
     assert text == "2020-01-01T01:00:00.000" + ("Z", "", "")[position]
     densify = {"$densify": {"field": "n", "range": {"step": 1, "bounds": [3, 3]}}}

@@ -106,7 +106,8 @@ BY_TYPE: dict[str, list[tuple[Any, Any]]] = {
         (day("2001-09-09T01:46:40.321"), 1000000000321.0), (DEC("5.5"), 5.5), (DEC("NaN"), NAN),
         (DEC("-Infinity"), -INF), (L(2**53 + 1), 9007199254740992.0), (None, None),
         ("8e420", unparsed("8e420", "Out of range")),
-        ("3.41e-315", unparsed("3.41e-315", "Out of range")),
+        ("3.41e-315", 3.41e-315), ("3e-324", 5e-324), ("-0x1p-1074", -5e-324),
+        ("2e-324", unparsed("2e-324", "Out of range")), (DEC("5E-324"), overflow("5E-324")),
         ("1e-400", unparsed("1e-400", "Out of range")),
         ("", unparsed("", "Empty string")), (" 1", unparsed(" 1", "Leading whitespace")),
         ("1 ", unparsed("1 ", PARTIAL)), ("abc", unparsed("abc", "Did not consume any digits")),
@@ -397,10 +398,7 @@ def test_operators_are_sorted() -> None:
 @given(st.floats())
 def test_double_survives_its_text(value: float) -> None:
     again = {"$toDouble": {"$toString": value}}
-    if value != 0 and abs(value) < 2.2250738585072014e-308:
-        check(("toDouble", again, {}, Fails(241)))
-    else:
-        assert exact(run(again)) == exact(NAN if value != value else value)
+    assert exact(run(again)) == exact(NAN if value != value else value)
 
 
 @given(st.integers(-(2**63), 2**63 - 1))

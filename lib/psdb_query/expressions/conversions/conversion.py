@@ -10,6 +10,7 @@ import decimal
 import math
 import re
 import struct
+import sys
 from collections.abc import Callable
 from functools import cache
 from typing import Any, Final
@@ -24,6 +25,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import MISSING, raw_bytes
 from psdb_base.encoding.exact_codec import regex_options
 from psdb_base.errors import Code, MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.mongodb_versions import LATEST, Version
 from psdb_query import numeric, older_versions
 from psdb_query.context import CompileContext, Env
@@ -144,6 +146,9 @@ def convert(value: Any, target: Target, version: Version = LATEST) -> Any:
         )
     if version is not LATEST:
         older_versions.check_conversion(version, type_name(value), target.type)
+        reads_double = type(value) is str and target.type == "double"
+        if reads_double and Former.NO_SUBNORMAL_TEXT.applies(version):
+            return _parsed(value, _read_normal_double)
     return converter(value, target)
 
 
@@ -161,6 +166,12 @@ def _parsed(text: str, read: Callable[[str], Any]) -> Any:
         return read(text)
     except NumberSyntaxError as error:
         raise _failure(f"Failed to parse number '{text}' {_NO_HANDLER}: {error}") from None
+
+
+def _read_normal_double(text: str) -> float:
+    if 0 < abs(value := read_double(text)) < sys.float_info.min:
+        raise NumberSyntaxError("Out of range")
+    return value
 
 
 def _number_in_base(text: str, target: Target, base: int) -> Any:
@@ -202,7 +213,8 @@ def _narrowed(value: int, bounds: tuple[int, int]) -> int:
 def _double_of_decimal(value: Any, _target: Target) -> float:
     exact = value.to_decimal()
     result = float(exact)
-    if exact.is_finite() and (math.isinf(result) or (result == 0.0 and exact != 0)):
+    underflows = abs(result) < sys.float_info.min and exact != 0
+    if exact.is_finite() and (math.isinf(result) or underflows):
         raise _overflow(str(value))
     return result
 

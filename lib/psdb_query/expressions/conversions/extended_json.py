@@ -186,7 +186,7 @@ def _read_real(name: str, value: Any) -> Any:
     if "n" in text.lower() and text not in ("-Infinity", "Infinity", "NaN"):
         raise invalid
     try:
-        return read_double(text, math.ulp(0)) if name == "$numberDouble" else read_decimal(text)
+        return read_double(text) if name == "$numberDouble" else read_decimal(text)
     except NumberSyntaxError:
         raise invalid from None
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import decimal
 import math
 import re
-import sys
 from typing import Final
 
 from bson.decimal128 import Decimal128
@@ -61,8 +60,8 @@ def read_integer(text: str, minimum: int, maximum: int, base: int = 10) -> int:
     return number
 
 
-def read_double(text: str, least: float = sys.float_info.min) -> float:
-    """Parse a double. Values that overflow or underflow below `least` are out of range."""
+def read_double(text: str) -> float:
+    """Parse a double. Values that overflow or underflow to zero are out of range."""
     _reject_blank(text)
     if _REAL.fullmatch(text) is None:
         if _HEXADECIMAL.fullmatch(text) is None:
@@ -72,7 +71,7 @@ def read_double(text: str, least: float = sys.float_info.min) -> float:
             )
         return _read_hexadecimal(text)
     value = float(text)
-    tiny = abs(value) < least and _has_nonzero_digit(text)
+    tiny = value == 0 and _has_nonzero_digit(text)
     if tiny or (math.isinf(value) and not _is_non_finite(text)):
         raise NumberSyntaxError("Out of range")
     return value
@@ -84,7 +83,7 @@ def _read_hexadecimal(text: str) -> float:
     except OverflowError:
         raise NumberSyntaxError("Out of range") from None
     digits = text.lower().partition("x")[2].partition("p")[0]
-    if abs(value) < sys.float_info.min and re.search("[1-9a-f]", digits):
+    if value == 0 and re.search("[1-9a-f]", digits):
         raise NumberSyntaxError("Out of range")
     return value
 
