@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Sequence
 from functools import cache
-from typing import Any, NoReturn
+from typing import Any, Final, NoReturn
 
 from psdb.cli import mongodb_options, mongodb_parameters, tls_options
 from psdb.cli.config_file import expanded, flag_value
@@ -24,6 +24,8 @@ from psdb_base import libraries, mongodb_versions
 from psdb_base.documents.values import Document
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.version import PSDB_VERSION
+
+_FLAG: Final = re.compile(r"--\w[\w-]*")
 
 
 class Parser(argparse.ArgumentParser):
@@ -47,16 +49,16 @@ class Parser(argparse.ArgumentParser):
         if "required" in message:
             flags = [text.partition("=")[0] for text in self._arguments if text.startswith("--")]
             for flag in flags:
-                if (nearest := self.nearest_flag(flag)) and nearest in message:
+                if (nearest := self.nearest_flag(flag)) in _FLAG.findall(message):
                     message += f"; did you mean {nearest} instead of {flag}?"
                     break
         self.exit(EXIT_BAD_OPTIONS, f"Error parsing command line: {message}\n")
 
     def nearest_flag(self, flag: str) -> str | None:
         """Return the documented flag that an unknown one resembles most, if any."""
-        known = re.findall(r"--\w[\w-]*", self.format_help())
-        nearest = libraries.difflib.get_close_matches(flag, known, n=1, cutoff=0.75)
-        return nearest[0] if nearest and nearest != [flag] else None
+        known = {name.lower(): name for name in _FLAG.findall(self.format_help())}
+        nearest = libraries.difflib.get_close_matches(flag.lower(), known, n=1, cutoff=0.75)
+        return known[nearest[0]] if nearest and known[nearest[0]] != flag else None
 
 
 @cache
