@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from psdb_base.documents.values import Document
@@ -46,21 +46,32 @@ class SlowLog:
         return micros >= self.slow_ms * 1000 or self.logs_all
 
     def log_if_slow(
-        self, op: Operation, micros: int, reply: bytes | None, error: Exception | None
+        self,
+        op: Operation,
+        micros: int,
+        reply: bytes | None,
+        error: Exception | None,
+        sequences: Iterable[tuple[str, list[bytes]]] = (),
     ) -> None:
-        """Log an operation if it was slow and is sampled. A verbose log records every operation."""
+        """Log an operation if it was slow and is sampled. A verbose log records every operation.
+
+        `sequences` are the request's document sequences, which a router leaves out of the command.
+        """
         if self.is_slow(micros):
             if (
                 self.logs_all
                 or self.sample_rate >= 1
                 or self._world.random.random() < self.sample_rate
             ):
-                self._write(op, micros, reply, error)
+                attr = self._write(op, micros, reply, error)
+                command = op.origin or op.command
+                missing = {name: raws for name, raws in sequences if name not in command}
+                self.queries.add(self._world.clock.now_ms(), attr, command | missing)
 
     def _write(
         self, op: Operation, micros: int, reply: bytes | None, error: Exception | None
-    ) -> None:
-        """Write the log line. It contains names and metrics, never user data."""
+    ) -> Document:
+        """Write the log line, and return its attributes: names and metrics, never user data."""
         log = self._log
         attr: Document = {
             "type": "command",
@@ -81,4 +92,4 @@ class SlowLog:
             attr["cursorid"] = int(cursor_id)
         attr |= {"reslen": len(reply) - BODY_AT if reply else 0, "durationMillis": micros // 1000}
         log.info(51803, "Slow query", **attr)
-        self.queries.add(self._world.clock.now_ms(), attr, op.origin or op.command)
+        return attr

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import json
 from collections import deque
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec, extjson
+from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import LARGE_BYTES
 from psdb_server.declarations.table import declaration_of
 
@@ -60,7 +62,8 @@ def _query_of(command: Document) -> bytes:
     if isinstance(source, bytes):
         if len(source) >= LARGE_BYTES:
             return _TRUNCATED
-        source = bson_codec.decode(source)
+        with suppress(MongoError):  # a router leaves the validation of statements to the shards
+            source = bson_codec.decode(source)
     source, fields = source if isinstance(source, dict) else {}, row.query_fields
     query = {field: source[field] for field in (*fields, "truncated") if field in source}
     raw = _TRUNCATED if _has_too_many_values(query) else bson_codec.encode(query)

@@ -182,7 +182,7 @@ class CommandNode(NodeBase):
                 self.operations.end(op)
             else:
                 CHECK.set(outer_check)
-                self._finish(op, raw, failure)
+                self._finish(op, message, raw, failure)
         return raw
 
     @pausable
@@ -235,7 +235,9 @@ class CommandNode(NodeBase):
             op.limit(generic.max_time_ms)
         return op
 
-    def _finish(self, op: Operation, reply: bytes | None, error: Exception | None) -> None:
+    def _finish(
+        self, op: Operation, message: Message, reply: bytes | None, error: Exception | None
+    ) -> None:
         """Log, account for and unregister an operation. `reply` is a whole message."""
         raw = None if reply is None else memoryview(reply)[BODY_AT:]
         micros = int((self.world.clock.monotonic() - op.started - op.idle_seconds) * 1_000_000)
@@ -244,7 +246,7 @@ class CommandNode(NodeBase):
             self.log.debug(1, 21962, "Assertion while executing command", command=op.name, db=op.db)
         try:
             if self.slow_log.is_slow(micros) and not self.table[op.name].quiet:
-                self.slow_log.log_if_slow(op, micros, reply, error)
+                self.slow_log.log_if_slow(op, micros, reply, error, message.sequences)
             self.ended(op, micros, raw, error)
         finally:
             self.operations.end(op, micros)

@@ -70,7 +70,8 @@ class Entry:
                 return True
         if self.row["ns"] != part.row["ns"]:
             return False
-        if not self.shape:  # a router forwards some commands without decoding them
+        # A router does not decode every command, and each shard's batch has its own first write.
+        if not self.shape or "q" in self.query:
             return bool(self.row["command"] == part.row["command"])
         return self.command == part.command and self.fields <= part.fields
 

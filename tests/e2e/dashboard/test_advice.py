@@ -194,3 +194,17 @@ def test_a_run_counts_once_whichever_batches_were_slow(db: Any, dashboard: Dashb
         ]
 
     wait_until(lambda: counts() == [3], "each cursor is one run", seconds=30)
+
+
+def test_a_router_lists_the_filters_of_slow_writes(db: Any) -> None:
+    was = db.command("profile", 0, slowms=0)["slowms"]
+    try:
+        db.split.update_many({"absent": 1}, {"$set": {"a": 1}})
+        db.split.delete_many({"absent": 2})
+    finally:
+        db.command("profile", 0, slowms=was)
+    log = [
+        json.loads(line)["attr"] for line in db.client.admin.command("getLog", "slowQueries")["log"]
+    ]
+    queries = {one["command"]: one["query"] for one in log if "planSummary" not in one}
+    assert (queries["update"], queries["delete"]) == ({"q": {"absent": 1}}, {"q": {"absent": 2}})

@@ -82,3 +82,9 @@ def test_advice_accepts_any_name_of_a_variable() -> None:
 
 def test_explain_is_not_listed() -> None:
     assert group([entry(1, 200, {}, command="explain")]) == []
+
+
+def test_a_batch_of_different_writes_counts_once() -> None:
+    routed = entry(1, 200, {"q": {"a": 1}}, command="update")
+    parts = [entry(1, 150, {"q": {name: 1}}, "COLLSCAN", command="update") for name in "ab"]
+    assert [(row["count"], row["totalMs"]) for row, _ in group([routed, *parts])] == [(1, 200)]
