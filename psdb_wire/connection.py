@@ -71,7 +71,7 @@ class Connection:
             next connection may reach a different one.
         on_lost: Called when the connection is closed.
         on_progress: Called periodically while a message keeps arriving.
-        queued_seconds: How long admission control has delayed the current request.
+        queued_seconds: How long admission control or a fail point has delayed the current request.
         ticket: The share of the server's memory that the current request holds, if it is large.
     """
 

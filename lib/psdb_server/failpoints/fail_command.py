@@ -56,13 +56,17 @@ class FailCommand:
     ) -> bytes | Stream | None:
         """Run a command while any fail point is enabled."""
         try:
-            await self.before(connection, body)
+            blocked_seconds = await self.before(connection, body)
             self._fail_points.on_time_limit(body)
         except ConnectionEnded:
             return None
         except MongoError as error:
             return self._error_message(error, message, injected=True)
-        reply = await self._answer(connection, message, body)
+        connection.queued_seconds += blocked_seconds  # which counts against `maxTimeMS`
+        try:
+            reply = await self._answer(connection, message, body)
+        finally:
+            connection.queued_seconds = 0.0
         if connection.state.pop(ENDS, False):
             connection.close()
             return None
@@ -78,8 +82,8 @@ class FailCommand:
             return await self.answer(connection, message, body)
         return await self._answer(connection, message, body)
 
-    async def before(self, connection: Connection, body: Document) -> None:
-        """Apply the effects that precede a command.
+    async def before(self, connection: Connection, body: Document) -> float:
+        """Apply the effects that precede a command, and return the seconds that it was blocked.
 
         Raises:
             MongoError: The configured `errorCode`, with its labels.
@@ -87,14 +91,14 @@ class FailCommand:
         """
         data = self._fire(connection, body, ("blockConnection", "closeConnection", "errorCode"))
         if data is None:
-            return
-        if data.get("blockConnection"):
-            await asyncio.sleep(_block_seconds(data))
+            return 0.0
+        if seconds := _block_seconds(data) if data.get("blockConnection") else 0.0:
+            await asyncio.sleep(seconds)
         if data.get("closeConnection"):
             connection.close()
             raise ConnectionEnded
         if "errorCode" not in data:
-            return
+            return seconds
         error: Exception = MongoError(
             int(data["errorCode"]),
             "Failing command via 'failCommand' failpoint",

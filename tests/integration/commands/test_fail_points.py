@@ -381,3 +381,13 @@ def test_a_streaming_hello_fails_as_well(client: Client) -> None:
         # The listener sees the failure before the client updates its topology.
         assert recovered.wait(20)
         other.admin.command("ping")
+
+
+@pytest.mark.slow
+def test_a_block_counts_against_the_time_limit(client) -> None:
+    db = client.blocked
+    fail(client, {"times": 2}, failCommands=["insert"], blockConnection=True, blockTimeMS=100)
+    late = db.command("insert", "c", documents=[{"_id": 1}], maxTimeMS=90, check=False)
+    db.command("insert", "c", documents=[{"_id": 2}], maxTimeMS=60_000)
+    assert (late.get("code"), db.c.distinct("_id")) == (50, [2])
+    client.drop_database(db)
