@@ -54,7 +54,7 @@ class BlockUpkeep:
 
     def __init__(self, world: World, space: FileSpace, catalog: Catalog, pager: Pager) -> None:
         self._clock, self._log = world.clock, world.log.bind(component="STORAGE")
-        self.space, self._catalog, self._pager = space, catalog, pager
+        self.space, self.catalog, self._pager = space, catalog, pager
         self.lock = asyncio.Lock()
         self.may_write: Callable[[], bool] = lambda: True
         self.has_files, self._has_work = asyncio.Event(), asyncio.Event()
@@ -64,7 +64,7 @@ class BlockUpkeep:
 
     def files(self) -> list[tuple[Collection, DataFile]]:
         """Return the collections that should have blocks, and their data files."""
-        return [(c, c.data) for c in self._catalog.all() if c.data and self._wants_blocks(c)]
+        return [(c, c.data) for c in self.catalog.all() if c.data and self._wants_blocks(c)]
 
     def _wants_blocks(self, c: Collection) -> bool:
         is_large = c.pages is not None or self._pager.load_cost(c.count, c.data_size_bytes) > 1
@@ -158,7 +158,7 @@ class BlockUpkeep:
         needs_space, self._needs_space = self._needs_space, False
         if not (present := disk.list(directory)):
             return
-        kept = [c.data.cached_file.blocks for c in self._catalog.all() if c.data is not None]
+        kept = [c.data.cached_file.blocks for c in self.catalog.all() if c.data is not None]
         if needs_space or not has_room(disk, self.space.dbpath, 0):
             self._log.warning(7100018, "Removing the derived blocks to free disk space")
             self._suspended_until = self._clock.monotonic() + _SUSPENDED_SECONDS

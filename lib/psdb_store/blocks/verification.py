@@ -56,15 +56,20 @@ class Verifier:
         while True:
             seconds = (position.due_ms - self._clock.now_ms()) / 1000
             await asyncio.sleep(min(max(seconds, _DELAY_SECONDS), interval))
-            for c, data in sorted(self._upkeep.files(), key=lambda pair: pair[1].path):
-                if data.path >= position.path:
-                    await self._verify(c, data, position.offset * (data.path == position.path))
+            # This frame lives forever, so a collection in it would stay in memory after a drop.
+            for path, uuid in sorted(
+                (data.path, bytes(c.uuid)) for c, data in self._upkeep.files()
+            ):
+                if path >= position.path:
+                    await self._verify(uuid, path, position.offset * (path == position.path))
             position = _Position(self._clock.now_ms() + int(1000 * interval))
             await self._save(position)
 
-    async def _verify(self, c: Collection, data: DataFile, offset: int) -> None:
+    async def _verify(self, uuid: bytes, path: str, offset: int) -> None:
         """Verify a file up to its present end. A compaction, which does the same, ends this."""
-        path, end = data.path, data.cached_file.blocks.saved_bytes
+        if (c := self._upkeep.catalog.by_uuid.get(uuid)) is None or (data := c.data) is None:
+            return
+        end = data.cached_file.blocks.saved_bytes
         while offset < end:
             async with self._upkeep.lock:
                 if c.dropped or data.path != path:

@@ -1,6 +1,7 @@
 """Derived BSON blocks: reads convert no JSON, and the JSON files remain the database."""
 
 import asyncio
+import gc
 import random
 
 import msgspec
@@ -286,6 +287,26 @@ def test_the_verification_keeps_its_rate_and_continues_after_restarts():
             found.append([error.line for error in engine.damage.errors.values()])
             await engine.close()
         assert (found[:2], found[-2:]) == ([[], []], [[27], [27]])
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("seconds", [20, HOUR], ids=["during a pass", "after a pass"])
+def test_no_background_task_keeps_a_dropped_collection(seconds):
+    async def scenario(world):
+        await stopped(world)
+        engine = await open_engine(
+            world, **PAGED, background=True, verification_bytes_per_second=10
+        )
+        await asyncio.sleep(seconds)
+        await engine.drop_collection(c := engine.collection("db", "c"))
+        await asyncio.sleep(HOUR)
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            coroutine = task.get_coro()
+            while hasattr(coroutine, "cr_await"):
+                assert all(held is not c for held in gc.get_referents(coroutine)), coroutine
+                coroutine = coroutine.cr_await
+        await engine.close()
 
     run(scenario, SimDisk())
 
