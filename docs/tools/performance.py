@@ -40,7 +40,7 @@ def page() -> str:
         "`bench/README.md`."
     )
     machine = (
-        f"The machine is a shared virtual machine ({results['machine']}), idle unless noted. Its "
+        f"The machine is a shared virtual machine ({results['machine']}), otherwise idle. Its "
         "speed can vary by a factor of two within minutes, so compare figures only within a table. "
         "The interpreter is CPython 3.11.7, built by GCC 12 as a shared library without "
         "profile-guided or link-time optimization. An optimized build, such as conda-forge's, is "
@@ -89,7 +89,7 @@ def _switches() -> list[str]:
         "`bench/switches.py --publish` turns each optimization off in turn, for one workload that "
         f"is named in advance, on up to {results['documents']:,} documents. Times are the CPU time "
         f"of all servers, as medians of {results['rounds']} interleaved rounds. `slicedWrites` "
-        "shows a latency instead. The second core was busy."
+        "shows a latency instead."
     )
     heading = ("Optimization", "Workload", "On, ms", "Off, ms", "Gain")
     return ["### Optimizations", method, table(heading, rows)]
@@ -108,8 +108,7 @@ def _documents(results: Results) -> list[str]:
     rows = [[step, *(f"{ratio:.1f}" for ratio in row.values())] for step, row in results.items()]
     method = (
         "`bench/documents.py` stores 30 MB of each kind of document in one-member replica sets. "
-        "A figure is PSDB's CPU time over that of MongoDB 7.0.34, from one run while the second "
-        "core was busy. Cold work is the "
+        "A figure is PSDB's CPU time over that of MongoDB 7.0.34, from one run. Cold work is the "
         "first after a restart, with the files in the operating system's cache. A load costs most "
         "for ObjectIds, dates, UUIDs and decimals, because each becomes a Python object on its way "
         "to JSON."
@@ -127,7 +126,7 @@ def _clickbench(results: Results) -> list[str]:
         "`bench/clickbench.py` runs the 43 MongoDB pipelines of ClickHouse's ClickBench twice "
         "after a restart. **Its 100,000 rows are generated**, so the figures cannot be compared "
         "with published results. A figure is PSDB's CPU time over that of MongoDB 7.0.34, with "
-        "10 ms added to each, from one run while the second core was busy. Indexes gain less than "
+        "10 ms added to each, from one run. Indexes gain less than "
         "in MongoDB, and one that selects most rows is still slower than a scan of cached columns."
     )
     return ["## ClickBench", method, table(("Run", "Geometric mean", "Worst query"), rows)]
