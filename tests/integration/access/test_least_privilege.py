@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 import pytest
 
 from integration.access.conftest import create_user, deployments, is_router, logged_in, spread
@@ -71,6 +73,22 @@ def test_roles_are_unavailable_in_let_count_and_distinct(root, company):
     assert code_of(pay.distinct, "team", query) == 51144
     assert code_of(root.hr.command, {"count": "pay", "query": query}) == 51144
     assert root.hr.command("count", "people", query=query)["n"] == 8
+
+
+@pytest.mark.workload
+def test_count_and_distinct_on_a_time_series_have_the_system_variables(root, company):
+    shifts = root.hr.create_collection("shifts", timeseries={"timeField": "at"})
+    at = datetime(2020, 1, 1, tzinfo=UTC)
+    shifts.insert_many({"at": at, "role": role} for role in ("root", "intern"))
+    conditions = [
+        {"$in": ["$role", "$$USER_ROLES.role"]},
+        {"$lt": ["$at", "$$NOW"]},
+        {"$eq": [{"$type": "$$CLUSTER_TIME"}, "timestamp"]},
+    ]
+    query = {"$expr": {"$and": conditions}}
+    assert root.hr.command("count", "shifts", query=query)["n"] == 1
+    assert shifts.distinct("role", query) == ["root"]
+    shifts.drop()
 
 
 def test_a_view_reads_sources_that_its_user_cannot(guarded, company):

@@ -47,15 +47,16 @@ def query_plan(request: Request[Member], collection: Collection) -> ReadPlan:
     args, member = request.args, request.node
     collation = args.get("collation") or collection.options.get("collation")
     context = member.contexts.context(collation, scripts=True)
+    env = member.contexts.env(op=request.op) if args.get("query") else {}
     if collection.is_timeseries:
         reject_near(args.get("query"))
-    env = member.contexts.env(op=request.op) if args.get("query") else {}
-    # As in MongoDB, these variables are unavailable here, and so is `$$NOW` in `distinct`.
-    env.pop("USER_ROLES", None)
-    env.pop("CLUSTER_TIME", None)
+    else:  # MongoDB provides these variables only on views and time series
+        env.pop("USER_ROLES", None)
+        env.pop("CLUSTER_TIME", None)
+        if request.command.name == "distinct":
+            env.pop("NOW", None)
     read = Read(context, env, args.get("query", {}), hint=args.get("hint"))
     if request.command.name == "distinct":
-        env.pop("NOW", None)
         read.options["distinct"] = args["key"]
     else:
         read.options["count"], read.needed = True, NOTHING
