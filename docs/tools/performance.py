@@ -17,7 +17,7 @@ BEGIN: Final = "<!-- figures:begin"
 END: Final = "<!-- figures:end -->"
 _GENERATED: Final = (
     "PSDB is tuned for the listed workloads. Generated queries cost a median of 1.5 times "
-    "MongoDB's CPU time, and up to 7 times."
+    "MongoDB's CPU time, and up to 7 times, as measured with PSDB 0.5.0."
 )
 _SUMMARY: Final = (
     "**PSDB is faster** for small requests, test setup and repeated reports. **It is slower** for "
