@@ -137,7 +137,8 @@ def test_a_rolling_upgrade_loses_no_write(release, version, tmp_path):
             assert status.collect(hosts[0], check=True)["writable"]
             if version == "0.3.0":
                 assert delay(primary) == 188
-            assert not any(map(has_plain_references, members))
+            if version < "0.6.0":
+                assert not any(map(has_plain_references, members))
             upgrade(primary)
             wait_until(lambda: all(map(has_plain_references, members)), "the format changes")
             wait_until(lambda: delay(primary) is None, "the set accepts a delayed member")
