@@ -23,6 +23,8 @@ STANDALONE: Final = "--standalone"
 """The directory is that of a single server."""
 COPY: Final = "--copy"
 """The directory is temporary and read-only; see `psdb.recovery.readable_copy`."""
+TOOL: Final = "--tool"
+"""The lease is that of a command-line tool, for which no documents expire."""
 
 ALREADY_SERVED: Final = b"already served\n"
 """The output of a server that lost the race for `LOCK`. A parent may not see its exit code."""
@@ -39,6 +41,7 @@ class Endpoint(NamedTuple):
     Attributes:
         lease_request: What a client sends to `lease_port`.
         lease_reply: What the server answers. Another program on that port cannot know it.
+        tool_request: What a tool sends instead of `lease_request`.
     """
 
     pid: int
@@ -48,6 +51,7 @@ class Endpoint(NamedTuple):
     lease_request: str
     lease_reply: str
     mongodb_version: str = "8.3"  # the servers of earlier releases publish none
+    tool_request: str = ""
 
     @property
     def uri(self) -> str:

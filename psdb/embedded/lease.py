@@ -26,6 +26,7 @@ from psdb.embedded.directory import (
     RELEASE,
     STOPPING,
     TEMPORARY,
+    TOOL,
     Endpoint,
 )
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
@@ -149,7 +150,7 @@ def _acquire(directory: Path, meanwhile: Callable[[], object], words: list[str])
     patience = _patience(directory, "starting")
     while True:
         if is_locked(str(directory / LOCK)):  # a server is starting, running or stopping
-            lease = _connect(directory, temporary=TEMPORARY in words)
+            lease = _connect(directory, words)
         else:
             lease = _start(directory, meanwhile, words)
         if lease is not None:
@@ -162,19 +163,20 @@ def _acquire(directory: Path, meanwhile: Callable[[], object], words: list[str])
         time.sleep(_POLL_SECONDS)
 
 
-def _connect(directory: Path, *, temporary: bool) -> Lease | None:
+def _connect(directory: Path, words: list[str]) -> Lease | None:
     """Request a lease. Returns None if the server is still starting or already stopping."""
     endpoint = Endpoint.read(directory)
     if endpoint is None:
         return None
+    request = (TOOL in words and endpoint.tool_request) or endpoint.lease_request
     connection, expected = socket.socket(), endpoint.lease_reply.encode()
     with suppress(OSError):
         connection.settimeout(_HANDSHAKE_SECONDS)
         connection.connect((HOST, endpoint.lease_port))
-        connection.sendall(endpoint.lease_request.encode())
+        connection.sendall(request.encode())
         with connection.makefile("rb") as replies:
             if replies.read(len(expected)) == expected:
-                return Lease(connection, endpoint, directory, temporary=temporary)
+                return Lease(connection, endpoint, directory, temporary=TEMPORARY in words)
     connection.close()
     return None
 
@@ -193,7 +195,7 @@ def _start(directory: Path, meanwhile: Callable[[], object], words: list[str]) -
         lines = []
         for line in child.stdout:
             if line.endswith(READY):
-                lease = _connect(directory, temporary=TEMPORARY in words)
+                lease = _connect(directory, words)
                 with suppress(OSError):
                     child.stdin.write(RELEASE)  # a forked process may keep the pipe open
                 return lease

@@ -23,11 +23,22 @@ class Leases:
 
     Args:
         request: What a client must send to obtain a lease.
+        tool_request: What a command-line tool sends instead. It has the same length.
         reply: What it receives in return.
         stop: Called when the last lease ends.
+        on_use: Told whether an application holds a lease, whenever that changes.
     """
 
-    def __init__(self, request: str, reply: str, stop: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        request: str,
+        tool_request: str,
+        reply: str,
+        stop: Callable[[], None],
+        on_use: Callable[[bool], None],
+    ) -> None:
+        self._tool_request, self._on_use = tool_request.encode(), on_use
+        self._applications = 0
         self._request, self._reply, self._stop = request.encode(), reply.encode(), stop
         self._loop = asyncio.get_running_loop()
         self._count = 1
@@ -61,23 +72,34 @@ class Leases:
     async def _hold(self, connection: socket.socket) -> None:
         with connection, suppress(OSError):
             connection.setblocking(False)
-            if not await self._is_authentic(connection) or not self._count:
+            request = await self._receive_request(connection)
+            is_application = hmac.compare_digest(request, self._request)
+            is_authentic = is_application or hmac.compare_digest(request, self._tool_request)
+            if not is_authentic or not self._count:
                 return
+            self._count_applications(+is_application)
             self._count += 1
             try:
                 await self._loop.sock_sendall(connection, self._reply)
                 await self._loop.sock_recv(connection, 1)
             finally:
+                self._count_applications(-is_application)
                 self._end_lease()
             if not self._count:
                 connection.send(STOPPING)
                 connection.detach()  # the client learns of the exit when the system closes it
 
-    async def _is_authentic(self, connection: socket.socket) -> bool:
+    def _count_applications(self, change: int) -> None:
+        was_used = bool(self._applications)
+        self._applications += change
+        if bool(self._applications) != was_used:
+            self._on_use(not was_used)
+
+    async def _receive_request(self, connection: socket.socket) -> bytes:
         received = b""
         async with asyncio.timeout(_HANDSHAKE_SECONDS):
             while missing := len(self._request) - len(received):
                 if not (data := await self._loop.sock_recv(connection, missing)):
-                    return False
+                    break
                 received += data
-        return hmac.compare_digest(received, self._request)
+        return received

@@ -25,6 +25,8 @@ from psdb_world.files.file_lock import FileIdentity
 from psdb_world.real import RealDisk
 
 _SECRET_BYTES: Final = 32
+_EXPIRY: Final = "ttlMonitorEnabled"
+"""On only while an application holds a lease: a tool may be reading an old copy of the data."""
 _ADMINISTRATOR: Final = [Name("admin", "root")]
 _READER: Final = [Name("admin", role) for role in ("backup", "clusterMonitor", "readAnyDatabase")]
 
@@ -59,8 +61,8 @@ def run(directory: Path, lock: FileIdentity, version: str, flags: list[str]) -> 
     arguments += ["--setParameter", "enableLocalhostAuthBypass=false", FLAG, version]
     if is_copy or files.TEMPORARY in flags:  # the data does not outlive the process
         arguments += ["--durability", "none"]
-    if is_copy:
-        arguments += ["--setParameter", "ttlMonitorEnabled=false"]
+    if files.TOOL in flags:
+        arguments += ["--setParameter", f"{_EXPIRY}=false"]
     options = parse(arguments, None if is_single else build_up_parser())
     options.is_copy = is_copy
     host = partial(_serve_leases, directory, lock, _READER if is_copy else _ADMINISTRATOR)
@@ -77,12 +79,16 @@ async def _serve_leases(
 ) -> None:
     """Admit the directory's owner, and return when the server should stop."""
     secrets = router.world.secrets
-    password, request, reply = (secrets(_SECRET_BYTES).hex() for _ in range(3))
+    password, request, tool_request, reply = (secrets(_SECRET_BYTES).hex() for _ in range(4))
     owner = Name(files.USER_DATABASE, files.USER)
     router.accounts = WithEphemeralUser(router.accounts, owner, password, secrets, roles)
-    leases = Leases(request, reply, stopped.set)
+    leases = Leases(
+        request, tool_request, reply, stopped.set, partial(router.parameters.set, _EXPIRY)
+    )
     version = str(router.parameters.version)
-    endpoint = files.Endpoint(os.getpid(), port, password, leases.port, request, reply, version)
+    endpoint = files.Endpoint(
+        os.getpid(), port, password, leases.port, request, reply, version, tool_request
+    )
     published = directory / files.ENDPOINT
     replace_file(RealDisk(durable=False), published.as_posix(), endpoint.encode())
     granting = asyncio.create_task(leases.serve())

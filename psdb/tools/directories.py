@@ -20,7 +20,7 @@ from psdb import recovery
 from psdb.cli.argument_types import seed_list
 from psdb.cli.messages import print_error
 from psdb.embedded import lease
-from psdb.embedded.directory import COPY, LOCK, STANDALONE
+from psdb.embedded.directory import COPY, LOCK, STANDALONE, TOOL
 from psdb.launch import data_directory
 from psdb.launch.data_directory import BACKUP_INDEX, DISK, DirectoryError
 from psdb.tools.connecting import arguments, set_client_options
@@ -58,10 +58,10 @@ def serving(options: argparse.Namespace) -> Iterator[None]:
 def _acquire(path: Path, options: argparse.Namespace, stack: ExitStack) -> lease.Lease:
     command = options.command
     if is_locked(str(path / LOCK)):
-        return lease.acquire(path)  # an application has it open
+        return lease.acquire(path, flags=(TOOL,))  # another process has it open
     _check_not_inside(path)
     if not (path / BACKUP_INDEX).exists() and (flags := _in_place(path, command)) is not None:
-        return lease.acquire(path, flags=flags)
+        return lease.acquire(path, flags=(TOOL, *flags))
     if command == "import" or getattr(options, "allowWrites", False):
         raise DirectoryError(
             f"{path} is a backup, is read-only, or belongs to a deployment of several servers, so "
@@ -75,7 +75,7 @@ def _acquire(path: Path, options: argparse.Namespace, stack: ExitStack) -> lease
         print_error(f"warning: {warning}", f"psdb {command}")
     if command != "export":
         print_error(f"{path} is opened read-only", f"psdb {command}")
-    return lease.acquire(copy, flags=(COPY,))
+    return lease.acquire(copy, flags=(TOOL, COPY))
 
 
 def _check_not_inside(path: Path) -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextvars
 import json
 import math
 import shutil
 import subprocess
 import sys
+from contextlib import ExitStack
 
 import pytest
 from pymongo import MongoClient
@@ -14,6 +16,8 @@ from pymongo import MongoClient
 import psdb
 from e2e.cluster.up import Cluster
 from e2e.dashboard.dashboards import Dashboard
+from psdb.cli.options import parse
+from psdb.tools.directories import serving
 from support.servers import Server
 from support.waiting import wait_until
 
@@ -165,3 +169,25 @@ def test_the_dashboard(tmp_path):
     with Dashboard(f"--dbpath={tmp_path}") as dashboard:
         wait_until(lambda: "'test'" in repr(dashboard.ask("databases")), seconds=20)
     assert not (tmp_path / "embedded.json").exists()
+
+
+@pytest.mark.parametrize("role", ["up", "shardsvr"])
+def test_documents_expire_only_while_an_application_uses_the_directory(tmp_path, role):
+    with (
+        Server([role, "--dbpath", str(tmp_path)], tmp_path) as server,
+        MongoClient(server.uri) as client,
+    ):
+        fill(client)
+
+    def expires(client):
+        return client.admin.command("getParameter", ttlMonitorEnabled=1)["ttlMonitorEnabled"]
+
+    options, second = (parse([name, "--dbpath", str(tmp_path)]) for name in ("dashboard", "shell"))
+    with ExitStack() as stack:
+        for one in (options, second):
+            contextvars.copy_context().run(stack.enter_context, serving(one))
+        client = stack.enter_context(MongoClient(options.uri))
+        assert not expires(client)
+        with psdb.open(tmp_path):
+            assert expires(client)
+        wait_until(lambda: not expires(client), "the end of expiry")
