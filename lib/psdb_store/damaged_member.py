@@ -106,7 +106,6 @@ def without_data(
         saved=position,
         saved_format=1,
         next_file=max(map(file_number, data_paths(disk, dbpath)), default=0) + 1,
-        unproven=[],
         session_file=SessionFile(),
         commit=position.index,
         log_bytes=0,

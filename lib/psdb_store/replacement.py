@@ -14,9 +14,9 @@ from psdb_store.errors import StorageDamagedError
 from psdb_store.files import manifest as manifests
 from psdb_store.files import relocation
 from psdb_store.files.damage import KEPT
-from psdb_store.files.durable import make_durable_dirs, replace_file, write_file
+from psdb_store.files.durable import make_durable_dirs, write_file
 from psdb_store.files.inventory import JOURNAL, all_paths, check_log_end, take_inventory
-from psdb_store.files.snapshot import IncomingSnapshot, reopen, switch_manifest
+from psdb_store.files.snapshot import IncomingSnapshot, reopen, replace_manifest, switch_manifest
 from psdb_store.log import history
 from psdb_store.log.recovery import read_journal
 from psdb_store.log.segments import Position
@@ -69,7 +69,7 @@ def _replace_files(engine: Engine, copy: IncomingSnapshot, own_log: OwnLog) -> N
         write_file(disk, f"{dbpath}/{kept}/{manifests.NAME}", [disk.read(manifest_path)])
     relocation.move_files(disk, dbpath, [(path, f"{kept}/{path}") for path in damaged])
     if own_log is OwnLog.CONTINUES:
-        replace_file(disk, manifest_path, manifests.line_of(copy.manifest))
+        replace_manifest(engine, copy.manifest)
     else:
         make_durable_dirs(disk, f"{dbpath}/{JOURNAL}")
         switch_manifest(engine, copy.manifest)

@@ -9,8 +9,8 @@ from msgspec import Struct
 from psdb_base.identifiers.session_id import SessionId
 from psdb_store.files import derived, relocation
 from psdb_store.files.damage import Damage
-from psdb_store.files.file_writer import remove_leftovers
 from psdb_store.files.inventory import JOURNAL, Inventory, data_paths, file_number, take_inventory
+from psdb_store.files.leftovers import Leftovers
 from psdb_store.files.loading import Loader
 from psdb_store.files.manifest import entry_format_of, membership_of, time_of
 from psdb_store.files.session_file import SessionFile, load_sessions, session_record
@@ -38,7 +38,6 @@ class Recovered(Struct):
         saved: Log position of the checkpoint.
         saved_format: Format of the last checkpointed entry.
         next_file: Number of the next data file.
-        unproven: Data files that the first checkpoint will make obsolete.
         commit: The highest commit index that the log records.
         log_bytes: Size of the log that was replayed or queued.
         terms: The (index, term) before the log, and the (first index, term) of each term in it,
@@ -53,7 +52,6 @@ class Recovered(Struct):
     saved: Position
     saved_format: int
     next_file: int
-    unproven: list[str]
     session_file: SessionFile
     commit: int
     log_bytes: int
@@ -97,11 +95,10 @@ async def recover(
     journal = await open_journal(world, directory, options, log, member)
     if log.end.term > member.term:
         await member.advance(log.end.term)
-    remove_leftovers(disk, inventory, record_cache.damage)
+    await Leftovers(disk, dbpath, world.log).clean(inventory, record_cache.damage)
     derived.retain_derived(disk, f"{dbpath}/{INCOMING}", ())
     report(world, log, state.catalog, started)
-    # Without a manifest no data file is proven obsolete, so none may be overwritten.
-    unproven = [] if inventory.has_manifest else data_paths(disk, dbpath)
+    present = data_paths(disk, dbpath)  # a file that could not be set aside keeps its number
     return Recovered(
         member,
         state,
@@ -110,8 +107,7 @@ async def recover(
         pager,
         log.base,
         entry_format_of(manifest),
-        max([manifest["nextFile"], *(file_number(path) + 1 for path in unproven)]),
-        unproven,
+        max([manifest["nextFile"], *(file_number(path) + 1 for path in present)]),
         session_file,
         log.commit,
         log_bytes,

@@ -407,3 +407,4 @@ def recover(point: Point, seed: int) -> None:
     with shrunk(SMALL_BLOCKS):
         run(scenario, point.disk, seed)
     check_lines(point.disk)
+    assert not [path for path in point.disk.files() if "/unlisted/" in path], point.operation

@@ -1,7 +1,7 @@
 """Checkpoints: append the dirty records to the data files, then replace the manifest.
 
 1. In one event loop iteration, capture the end of the log, the catalog, and the dirty sets of the
-   collections and sessions. Later writes go to new dirty sets.
+   collections and sessions. Later writes go to new dirty sets. Claim the files (see `claims`).
 2. Append the changes to each collection's data file and to the session file, and `fdatasync`. Fsync
    the parent directories of new files and directories. If the disk is full, take all of this back.
 3. Compact the files that have too much garbage or whose collection was renamed. Save the changed
@@ -9,7 +9,7 @@
 4. Wait until the captured log position is committed.
 5. Replace the manifest: write a temporary file, `fdatasync`, rename, fsync the directory.
 6. Only now append the blocks of the saved records and make those evictable (see `record_cache`).
-   Remove the files that the new manifest no longer lists, and the old log segments.
+   Remove the files that the new manifest no longer lists, the claim, and the old log segments.
 
 The old manifest and the bytes it covers are untouched before step 5, so an interrupted checkpoint
 leaves the previous one intact. Step 1 has no cost per record, because a dirty set holds immutable
@@ -23,6 +23,7 @@ import posixpath
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import accumulate, compress, islice
 from operator import not_
 from typing import Any, TypeAlias
@@ -39,20 +40,17 @@ from psdb_store.blocks.line_scan import verify_file
 from psdb_store.blocks.upkeep import BlockUpkeep
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.errors import StorageDamagedError, is_disk_full
-from psdb_store.files import compaction
+from psdb_store.files import compaction, session_file
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
+from psdb_store.files.claims import Claim, Claims
 from psdb_store.files.damage import set_aside
 from psdb_store.files.data_file import THREAD, deletion_line, header_line, record_line, record_lines
 from psdb_store.files.derived import DerivedFileError
 from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import replace_file
-from psdb_store.files.file_writer import (
-    PIECE_BYTES,
-    FileWriter,
-    file_fields,
-    remove_file_and_empty_directories,
-)
+from psdb_store.files.file_writer import PIECE_BYTES, FileWriter, file_fields
 from psdb_store.files.free_space import check_room, has_room
+from psdb_store.files.leftovers import remove_data_file
 from psdb_store.files.line_reader import entries_of
 from psdb_store.files.manifest import NAME, document_fragment, empty, line_of, manifest_line
 from psdb_store.log.log_reader import LogReader
@@ -142,7 +140,8 @@ class Checkpointer:
         self._lock = asyncio.Lock()
         self._abandoned = False
         self._pins = 0
-        self._deferred = recovered.unproven  # removed after the next checkpoint
+        self._deferred: list[str] = []  # removed after the next checkpoint
+        self.claims = Claims(self._disk, self._dbpath)
 
     async def pin(self) -> tuple[bytes, Callable[[], None]]:
         """Return the manifest line, and keep its files until the returned function is called.
@@ -296,6 +295,7 @@ class Checkpointer:
 
     async def _save(self, capture: _Capture) -> None:
         """Write the data files and the manifest."""
+        await self._claim(capture)
         await self._append_all(capture)
         for captured in capture.collections:
             await self._compact(captured)
@@ -319,6 +319,14 @@ class Checkpointer:
         )
         path = f"{self._dbpath}/{NAME}"
         await self._disk.submit(THREAD, lambda: replace_file(self._disk, path, line))
+
+    async def _claim(self, capture: _Capture) -> None:
+        """Claim the files that the checkpoint may extend, create or make obsolete."""
+        files = [one.c.data.path for one in capture.collections if one.c.data is not None]
+        files += [file["path"] for file in self._session_file.fields]
+        directories = [session_file.DIRECTORY, *(one.directory for one in capture.collections)]
+        claim = Claim(files + capture.discarded, dict.fromkeys(directories, self._next_file))
+        await self._disk.submit(THREAD, lambda: self.claims.add(self, claim))
 
     def _check_no_rollback(self, capture: _Capture) -> None:
         """Raise InterruptedDueToReplStateChange (11602) after a rollback during the checkpoint.
@@ -468,18 +476,19 @@ class Checkpointer:
     async def _remove(self, paths: list[str]) -> None:
         """Remove files that the manifest no longer lists, and directories left empty."""
         self._deferred += paths
-        if self._pins:
-            return  # a snapshot is being read; the next checkpoint removes them
-        paths, self._deferred = self._deferred, []
-        for path in paths:
-            await self._disk.submit(THREAD, lambda path=path: self._remove_one(path))  # type: ignore[misc]
-            self._damage.forget(path)
+        if not self._pins:  # otherwise a snapshot is being read; the next checkpoint removes them
+            paths, self._deferred = self._deferred, []
+            for path in paths:
+                await self._disk.submit(THREAD, partial(self._remove_one, path))
+                self._damage.forget(path)
+        remaining = self._deferred + self._state.catalog.discarded
+        await self._disk.submit(THREAD, lambda: self.claims.release(self, keeping=remaining))
 
     def _remove_one(self, path: str) -> None:
         if path in self._damage:
             set_aside(self._disk, self._dbpath, [path])
         else:
-            remove_file_and_empty_directories(self._disk, self._dbpath, path)
+            remove_data_file(self._disk, self._dbpath, path)
 
 
 def _abandoned() -> MongoError:

@@ -28,7 +28,7 @@ class Damage:
     """
 
     def __init__(self, dbpath: str, log: Logger) -> None:
-        self._dbpath, self._log = dbpath, log.bind(component="STORAGE")
+        self._dbpath, self.log = dbpath, log.bind(component="STORAGE")
         self.errors: dict[str, MongoError] = {}
         self.on_found: Callable[[], None] = lambda: None
 
@@ -40,7 +40,7 @@ class Damage:
         path = path.removeprefix(f"{self._dbpath}/")
         if path not in self.errors:
             self.errors[path] = error.copy()
-            self._log.error(7100007, "A data file is damaged", error=error.message)
+            self.log.error(7100007, "A data file is damaged", error=error.message)
             self.on_found()
 
     def forget(self, path: str) -> None:

@@ -6,8 +6,8 @@ A data file is append-only and has three kinds of lines:
 - a record: `{"c":…,"rid":7,"o":{document}}`; a later line with the same record id replaces it;
 - a deletion: `{"c":…,"gone":7}`.
 
-The manifest stores the file's valid length and digest. Bytes beyond that length come from an
-interrupted checkpoint and are truncated. The digest is one BLAKE2b hash of the whole file, which
+The manifest stores the file's valid length and digest. Bytes beyond that length are not data,
+and `leftovers` describes their removal. The digest is one BLAKE2b hash of the whole file, which
 each checkpoint extends. Startup does not read the file of a paged collection, so the first
 checkpoint that appends to it computes the hash state.
 """
@@ -62,6 +62,7 @@ class DataFile(Struct):
         listed_digest: The digest in the manifest that was loaded.
         garbage_bytes: The length of the deletions and superseded lines.
         unwritten: The record ids and directory entries of the lines that are being appended.
+        is_appending: Bytes beyond the valid length may come from an unfinished append.
         loading_error: The damage that kept startup from reading any of the records.
     """
 
@@ -73,6 +74,7 @@ class DataFile(Struct):
     listed_digest: str = ""
     garbage_bytes: int = 0
     unwritten: list[tuple[list[int], list[int]]] = []
+    is_appending: bool = False
     loading_error: StorageDamagedError | None = None
 
     @property
@@ -203,6 +205,7 @@ def truncate_excess(disk: Disk, path: str, size: int) -> None:
     try:
         if file.size() > size:
             file.truncate(size)
+            file.fdatasync()  # the excess must not reappear after its claim has ended
     finally:
         file.close()
 

@@ -1,11 +1,10 @@
-"""Buffered writing of data files on the checkpoint thread, and removal of obsolete files."""
+"""Buffered writing of data files on the checkpoint thread."""
 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from contextlib import closing, suppress
-from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
@@ -19,9 +18,8 @@ from psdb_store.files.data_file import (
     truncate_excess,
     verify,
 )
-from psdb_store.files.free_space import PROBE, check_room
-from psdb_store.files.inventory import METADATA, Inventory, data_paths
-from psdb_store.files.manifest import files_of
+from psdb_store.files.free_space import check_room
+from psdb_store.files.leftovers import Leftovers, remove_data_file
 from psdb_store.records.record_cache import CachedFile, RecordCache
 from psdb_world.ports import Disk, DiskFile
 
@@ -95,9 +93,15 @@ class FileWriter:
                 data.size = await disk.submit(THREAD, self._end_line)
             else:
                 self._damage.forget(data.path)
-                await disk.submit(THREAD, partial(truncate_excess, disk, self._path, data.size))
+                if size > data.size:
+                    await disk.submit(THREAD, self._cut_excess)
+        data.is_appending = True
         data.unwritten.clear()
         self._start = data.size, data.lines, data.digest.copy()
+
+    def _cut_excess(self) -> None:
+        leftovers = Leftovers(self._disk, self._dbpath, self._damage.log)
+        leftovers.cut_excess(self.data.path, self.data.size, is_claimed=self.data.is_appending)
 
     def _size(self) -> int:
         if not self._disk.exists(self._path):
@@ -142,9 +146,9 @@ class FileWriter:
         """Flush the buffer, make the file durable and close it."""
         if self._buffer:
             await self._write()
-        if self._file is None:
-            return
-        await self._disk.submit(THREAD, self._sync)
+        if self._file is not None:
+            await self._disk.submit(THREAD, self._sync)
+        self.data.is_appending = False
 
     async def abandon(self) -> None:
         """Take back all that was written, finished or not. No manifest may list it."""
@@ -154,6 +158,7 @@ class FileWriter:
             data.cached_file.drop()
         elif self._start is not None:
             data.size, data.lines, data.digest = self._start
+            data.is_appending = True
         await self._disk.submit(THREAD, self._remove_written)
 
     def _remove_written(self) -> None:
@@ -161,7 +166,7 @@ class FileWriter:
             self._file.close()
         with suppress(OSError):  # the next `begin` or startup removes it
             if self.is_new:
-                remove_file_and_empty_directories(self._disk, self._dbpath, self.data.path)
+                remove_data_file(self._disk, self._dbpath, self.data.path)
             elif self._start is not None:
                 truncate_excess(self._disk, self._path, self.data.size)
 
@@ -182,35 +187,3 @@ def file_fields(data: DataFile) -> dict[str, Any]:
     """Return a file's manifest entry."""
     sizes = {"bytes": data.size, "lines": data.lines, "garbage": data.garbage_bytes}
     return {"path": data.path, **sizes, "digest": data.hexdigest}
-
-
-def remove_file_and_empty_directories(disk: Disk, dbpath: str, path: str) -> None:
-    """Remove a data file and any directories left empty, except the top-level ones."""
-    if not disk.exists(f"{dbpath}/{path}"):
-        return
-    disk.remove(f"{dbpath}/{path}")
-    directory = posixpath.dirname(path)
-    while "/" in directory and not disk.list(f"{dbpath}/{directory}"):
-        disk.remove_dir(f"{dbpath}/{directory}")
-        directory = posixpath.dirname(directory)
-
-
-def remove_leftovers(disk: Disk, inventory: Inventory, damaged: Container[str]) -> None:
-    """Remove what interrupted checkpoints left behind, as far as the manifest proves that.
-
-    These are temporary files, unlisted data files, and bytes beyond a file's valid length. A
-    file in `damaged` may not be the one that the manifest means, so it is left as it is.
-    """
-    dbpath = inventory.dbpath
-    for name in (*METADATA, PROBE):
-        if disk.exists(f"{dbpath}/{name}.tmp"):
-            disk.remove(f"{dbpath}/{name}.tmp")
-    if not inventory.has_manifest:
-        return
-    sizes = {file["path"]: file["bytes"] for file in files_of(inventory.manifest)}
-    for path, size in sizes.items():
-        if path not in damaged:
-            truncate_excess(disk, f"{dbpath}/{path}", size)
-    for path in data_paths(disk, dbpath):
-        if path not in sizes:
-            remove_file_and_empty_directories(disk, dbpath, path)

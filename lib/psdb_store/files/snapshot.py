@@ -3,8 +3,8 @@
 A snapshot is a manifest plus the valid bytes of the files that it lists. Checkpoints continue while
 it is pinned: they append after those bytes and defer the removal of replaced files.
 
-The receiver writes the files under file numbers of its own. Until the manifest lists them, they
-look like the leftovers of an interrupted checkpoint. Installation has three steps:
+The receiver writes the files under file numbers of its own. It claims them, and later the files
+that they replace, so that startup removes the unlisted ones. Installation has three steps:
 
 1. Make the first segment of the new log durable as `journal/<first>.jsonl.new`.
 2. Replace the manifest. This is the commit point.
@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import posixpath
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, Final, TypeVar
 
 from msgspec import Struct
@@ -28,6 +28,7 @@ from msgspec import Struct
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError, is_disk_full
+from psdb_store.files.claims import Claim
 from psdb_store.files.data_file import check_exists, new_digest, verify
 from psdb_store.files.durable import parse_metadata_line, replace_file
 from psdb_store.files.free_space import PROBE_SECONDS, check_room
@@ -39,6 +40,7 @@ from psdb_store.files.manifest import (
     is_data_path,
     line_of,
     position_of,
+    read_manifest,
     with_normalized_paths,
     without_data,
 )
@@ -199,6 +201,7 @@ class IncomingSnapshot:
         if self._open is None:  # do not take the journal's space for a copy that cannot fit
             size = sum(file["bytes"] for file in self._files[number:])
             check_room(self._disk, self._engine.dbpath, size, is_optional=False)
+            self._engine.checkpointer.claims.add(self, _claim_of(self.manifest))
         if self._open is None or self._open[0] != number:
             self._close()
             path = self._path(self._files[number])
@@ -249,7 +252,7 @@ class IncomingSnapshot:
         """Remove the files received so far, unless the engine is closed.
 
         A closed engine is being replaced by this snapshot or by another one that uses the same file
-        numbers. Startup removes any files that the manifest does not list.
+        numbers. Startup removes the claimed files that the manifest does not list.
         """
         if self._engine.is_closed:
             return
@@ -263,6 +266,8 @@ class IncomingSnapshot:
         for file in self._files:
             if self._disk.exists(self._path(file)):
                 self._disk.remove(self._path(file))
+                self._disk.fsync_dir(posixpath.dirname(self._path(file)))
+        self._engine.checkpointer.claims.release(self)
 
     async def install(self) -> Engine:
         """Replace the engine's data with the snapshot and return a newly opened engine.
@@ -289,7 +294,19 @@ def switch_manifest(engine: Engine, manifest: dict[str, Any]) -> None:
     file.fdatasync()
     file.close()
     disk.fsync_dir(directory)
+    replace_manifest(engine, manifest)
+
+
+def replace_manifest(engine: Engine, manifest: dict[str, Any]) -> None:
+    """Replace the manifest of a closed engine. The next startup removes the old one's files."""
+    disk = engine.world.disk
+    with suppress(StorageDamagedError):  # its files are then unknown, and are set aside
+        engine.checkpointer.claims.add(engine, _claim_of(read_manifest(disk, engine.dbpath)))
     replace_file(disk, f"{engine.dbpath}/{NAME}", line_of(manifest))
+
+
+def _claim_of(manifest: dict[str, Any]) -> Claim:
+    return Claim(file["path"] for file in files_of(manifest))
 
 
 async def reopen(old: Engine, replace_files: Callable[[], None]) -> Engine:

@@ -93,7 +93,7 @@ async def read_journal(
     contents = JournalContents(base, base)
     names = [name for name in disk.list(directory) if NAME.fullmatch(name)]
     for name in disk.list(directory):
-        if name.endswith(NEW_SUFFIX):
+        if name.endswith(NEW_SUFFIX) and NAME.fullmatch(name.removesuffix(NEW_SUFFIX)):
             path = f"{directory}/{name}"
             segment = parse_header(path, _first_line(disk, path))
             if segment is None or segment.before != base or not has_manifest:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextvars
 import json
 import math
+import shlex
 import shutil
 import subprocess
 import sys
@@ -191,3 +192,21 @@ def test_documents_expire_only_while_an_application_uses_the_directory(tmp_path,
         with psdb.open(tmp_path):
             assert expires(client)
         wait_until(lambda: not expires(client), "the end of expiry")
+
+
+@pytest.mark.skipif(not shutil.which("jq"), reason="needs jq")
+def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
+    with psdb.open(tmp_path) as client:
+        fill(client)
+    (file,) = tmp_path.glob("shard0/data/test/c/*.jsonl")
+    shutil.copytree(file.parent, file.parent.with_name("c.bak"))
+    file.write_text(file.read_text() + '{"_id": 99}\n')
+    with psdb.open(tmp_path) as client:
+        client.test.c.drop()
+    for line in map(json.loads, (tmp_path / "embedded.log").read_text().splitlines()):
+        if line["id"] == 7100070:
+            command = line["attr"]["remedy"].partition("run: ")[2].partition(" | psdb import")[0]
+            words = shlex.split(command.replace("FILE", line["attr"]["file"]))
+            text = subprocess.check_output(words, text=True)
+            assert tool("import", "--dbpath", tmp_path, "-c", "c", text=text).returncode == 0
+    assert export(tmp_path) == [*CURRENT, {"_id": 99}]

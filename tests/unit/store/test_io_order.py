@@ -113,6 +113,8 @@ MANIFEST = [
     "fsync_dir .",
 ]
 MEMBER = [line.replace("manifest", "member") for line in MANIFEST]
+CLAIM = [line.replace("manifest", "claims") for line in MANIFEST]
+RELEASE = ["remove claims.json", "fsync_dir ."]
 
 
 def test_checkpoints() -> None:
@@ -134,13 +136,14 @@ def test_checkpoints() -> None:
     first, second, third, fourth = run(scenario, disk)
     file = "data/d/c/00000001.jsonl"
     assert first == [
-        "mkdir data", "mkdir data/d", "mkdir data/d/c",
+        *CLAIM, "mkdir data", "mkdir data/d", "mkdir data/d/c",
         f"create {file}", f"write {file}", f"fdatasync {file}",
         "fsync_dir data/d/c", "fsync_dir data/d", "fsync_dir data", "fsync_dir .",
-        *MANIFEST, *MEMBER,
+        *MANIFEST, *MEMBER, *RELEASE,
     ]  # fmt: skip
-    assert second == [f"write {file}", f"fdatasync {file}", *MANIFEST, *MEMBER]
-    assert third == [*MANIFEST, *MEMBER, f"remove {file}", "rmdir data/d/c", "rmdir data/d"]
+    assert second == [*CLAIM, f"write {file}", f"fdatasync {file}", *MANIFEST, *MEMBER, *RELEASE]
+    removal = [f"remove {file}", "fsync_dir data/d/c", "rmdir data/d/c", "rmdir data/d"]
+    assert third == [*CLAIM, *MANIFEST, *MEMBER, *removal, *RELEASE]
     assert fourth == []  # nothing was written since
 
 
@@ -162,11 +165,11 @@ def test_compaction_rewrites_and_removes_the_old_file_last() -> None:
     trace = run(scenario, disk)
     journal = [line for line in trace if J1 in line]
     assert [line for line in trace if line not in journal] == [
-        f"write {old}", f"fdatasync {old}",
+        *CLAIM, f"write {old}", f"fdatasync {old}",
         f"create {new}", f"write {new}", f"fdatasync {new}",
         "fsync_dir data/d/c", "fsync_dir data/d", "fsync_dir data", "fsync_dir .",
         *MANIFEST, *MEMBER,
-        f"remove {old}",
+        f"remove {old}", "fsync_dir data/d/c", *RELEASE,
     ]  # fmt: skip
     assert len(disk.files()[f"{DBPATH}/{new}"].splitlines()) == 3
 
@@ -182,7 +185,7 @@ def test_the_journal_is_trimmed_after_the_manifest() -> None:
         return await _traced(world, disk, engine, engine.checkpoint())
 
     trace = run(scenario, disk)
-    removed = [line for line in trace if line.startswith("remove")]
+    removed = [line for line in trace if line.startswith("remove journal")]
     assert removed == [f"remove journal/{index:016d}.jsonl" for index in (1, 2, 3)]
     assert trace.index(removed[0]) > trace.index("fsync_dir .", trace.index(MANIFEST[-2]))
 

@@ -52,6 +52,14 @@ DERIVED = (
     "roots.write_root fsync_dir derived/3",
 )
 """These only spare a rebuild, so leaving one out must do no harm."""
+CLAIMS = (
+    "claims.save fsync_dir /1",
+    "data_file.truncate_excess fdatasync data",
+    "durable.replace_file fdatasync claims.json.tmp",
+    "leftovers._finish_removal fsync_dir data/4",
+    "leftovers._finish_removal fsync_dir sessions/2",
+)
+"""These only decide whether startup removes an unlisted file or sets it aside."""
 
 
 def site(operation: str, path: str) -> str:
@@ -96,7 +104,7 @@ def failures(left_out: str) -> Iterator[int]:
 
 
 def test_the_sites_are_the_known_ones() -> None:
-    assert all_sites() == sorted([*OFTEN, *RARE, *DERIVED])
+    assert all_sites() == sorted([*OFTEN, *RARE, *DERIVED, *CLAIMS])
 
 
 @pytest.mark.parametrize("seed", range(3))

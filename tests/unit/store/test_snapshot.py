@@ -151,6 +151,7 @@ def test_a_power_cut_leaves_the_old_state_or_the_new_one(step: str) -> None:
         check_consistent(again)
         names = disk.list(f"{DBPATH}/journal")
         assert not any(name.endswith(".new") for name in names)
+        assert not disk.exists(f"{DBPATH}/unlisted")
 
     run(main, SimDisk(3))
 
