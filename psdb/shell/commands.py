@@ -39,7 +39,7 @@ class Session:
         collection: The current collection's name, or "" if none is selected.
         confirm: Asks a yes-or-no question. In a script, the answer is always yes.
         pending: The results of the latest cursor that have not been shown.
-        bare_name: The argument of the latest `use`, if mongosh would have taken it for a database.
+        bare_name: The argument of the latest `use`, if the commands took it for a collection.
     """
 
     client: MongoClient[Document]
@@ -50,8 +50,15 @@ class Session:
     pending: Iterator[str] | None = None
     bare_name: str = ""
 
+    @property
+    def script_db(self) -> str:
+        """The database that `db` stands for. After `use NAME` it is NAME, as in mongosh."""
+        return self.bare_name or self.db
+
     def collection_names(self, db: str = "") -> list[str]:
-        return sorted(self.client[db or self.db].list_collection_names(authorizedCollections=True))
+        return sorted(
+            self.client[db or self.script_db].list_collection_names(authorizedCollections=True)
+        )
 
     @property
     def documents(self) -> Collection[Document]:
@@ -67,8 +74,9 @@ Command = Callable[[Session, str], Iterator[str]]
 def _select(session: Session, text: str) -> None:
     if not text or " " in text:
         raise UsageError("expected one name: COLLECTION, or DATABASE.COLLECTION")
-    session.bare_name = ""
     db, dot, collection = text.partition(".")
+    if dot:
+        session.bare_name = ""
     session.db, session.collection = (db, collection) if dot else (session.db, text)
 
 
@@ -103,7 +111,7 @@ def _names_database(session: Session, name: str) -> bool:
     if name not in session.client.list_database_names():
         return False
     try:
-        return name not in session.collection_names()
+        return name not in session.collection_names(session.db)
     except OperationFailure:  # the user has no access to the current database
         return True
 
@@ -132,7 +140,7 @@ def show(session: Session, text: str) -> Iterator[str]:
         yield from map(_printable, session.collection_names())
     elif text in ("roles", "users"):
         options = {"showBuiltinRoles": True} if text == "roles" else {}
-        reply = session.client[session.db].command({f"{text}Info": 1, **options})
+        reply = session.client[session.script_db].command({f"{text}Info": 1, **options})
         yield from map(format_value, reply[text])
     else:
         raise UsageError("expected show dbs, show collections, show users or show roles")

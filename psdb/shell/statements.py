@@ -31,22 +31,13 @@ _ADMIN_METHODS = ("adminCommand", "renameCollection")
 
 def execute(session: Session, chain: list[Step]) -> Iterator[str]:
     """Run one statement, and yield its output."""
-    db, name, steps = _target(session.db, chain)
+    db, name, steps = _target(session.script_db, chain)
     if not steps or steps == [Step("getName", [])]:
         yield (name or db) if steps else ".".join(filter(None, (db, name)))
         return
     if not name and steps == [Step("getCollectionNames", [])]:
         yield format_value(session.collection_names(db))
         return
-    if (
-        (meant := session.bare_name)
-        and db == session.db
-        and meant not in session.collection_names()
-    ):
-        raise UsageError(
-            f"`use {meant}` has selected a collection of {db}. To switch to the new database "
-            f"{meant}, type `use {meant}.` with the dot; to stay, type `use {db}.`"
-        )
     used = [step.name for step in steps]
     database = session.client["admin" if used[0] in _ADMIN_METHODS else db]
     if name and used == ["bulkWrite"]:

@@ -231,7 +231,6 @@ MISTAKES = {
     "db.c.deleteMany({}, {justOne: true})": "unknown field",
     "db.c.updateOne({}, {a: 1})": "needs operators",
     "db.c.insertOne({_id: 1})": "E11000",
-    "use unknown\ndb.c.drop()": "type `use unknown.`",
 }
 
 
@@ -331,3 +330,15 @@ def test_tab_and_pasted_lines_on_a_terminal(server: Server, tmp_path: Path) -> N
             shell.kill()
             os.close(ours)
             os.close(theirs)
+
+
+@pytest.mark.workload
+def test_db_is_the_database_that_use_has_named(server: Server) -> None:
+    with MongoClient(server.uri) as client:
+        client.home.logs.insert_one({"_id": 1})
+        client.logs.lines.insert_one({"_id": 2})
+        lines = "use logs", "db.dropDatabase()", "read 1", "use blog", "db.posts.insertOne({})"
+        done = typed(server, *lines, "show collections", path="home")
+        assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "posts")
+        collections = client.home.logs, client.logs.lines, client.blog.posts
+        assert [one.count_documents({}) for one in collections] == [1, 0, 1]
