@@ -15,21 +15,21 @@ from pathlib import Path
 from typing import Final, cast
 
 from bson.errors import BSONError
-from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
 from psdb.cli.failures import describe
 from psdb.shell import calls, statements
 from psdb.shell.commands import COMMANDS, Session, format_value
+from psdb.shell.connection import connect
 from psdb.shell.continuation import PendingInput
 from psdb.shell.methods import CURSOR_METHODS, DATABASE_METHODS, METHOD_NAMES
+from psdb.tools.addresses import Addresses
 from psdb.tools.connecting import arguments
 from psdb.tools.transfer.text_encoding import detect_encoding
 from psdb_base import libraries
 
 HISTORY: Final = ".psdb_history"
 _HISTORY_LINES: Final = 1000
-_TIMEOUT_MS: Final = 10_000
 _EXIT_COMMANDS: Final = ("exit", "quit")
 _MONGOSH_COMMAND: Final = re.compile(r"(help|it|(?:show|use)\s+[^\s;]+)(?:\s*;|\s+(?=/[/*]))")
 """A command that mongosh also has, up to a semicolon or a comment."""
@@ -38,14 +38,10 @@ _MONGOSH_COMMAND: Final = re.compile(r"(help|it|(?:show|use)\s+[^\s;]+)(?:\s*;|\
 def run(options: argparse.Namespace) -> int:
     """Execute commands from stdin. Return 1 if stdin is a script and a command failed, else 0."""
     interactive = sys.stdin.isatty()
-    with MongoClient(
-        list(options.addresses),
-        serverSelectionTimeoutMS=_TIMEOUT_MS,
-        appname="psdb shell",
-        datetime_conversion="DATETIME_AUTO",
-        **arguments(),
+    seeds = options.addresses
+    with connect(
+        seeds if isinstance(seeds, Addresses) else Addresses(seeds, {}), arguments()
     ) as client:
-        client.admin.command("ping")  # fails at once, instead of at the first command
         session = Session(client, list(options.addresses))
         session.db = getattr(options.addresses, "database", "") or session.db
         if interactive:

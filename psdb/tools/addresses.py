@@ -28,23 +28,28 @@ _OPTIONS: Final = {
 class Addresses(list[str]):
     """A list of `host:port`. `login` has the `MongoClient` arguments for credentials and TLS."""
 
-    set_name = database = ""
+    set_name = database = query = ""
 
     def __init__(self, addresses: Iterable[str], login: dict[str, str | bool]) -> None:
         super().__init__(addresses)
         self.login = login
 
+    @property
+    def options(self) -> dict[str, str]:
+        """The options of the connection string, by their names in lower case."""
+        return {name.lower(): value for name, value in parse_qsl(self.query)}
+
 
 def addresses_of(text: str) -> Addresses:
-    """Parse a seed list. Of a URI's options, only credentials, TLS and the set name are used.
+    """Parse a seed list.
 
     The port defaults to 27017. Raises ValueError if an address is malformed.
     """
     authority, _, rest = text.removeprefix(_SCHEME).partition("/")
     user, _, hosts = authority.rpartition("@")
     found = Addresses((_with_port(host, text) for host in hosts.split(",")), _login(user, rest))
-    options = {name.lower(): value for name, value in parse_qsl(rest.partition("?")[2])}
-    found.set_name = options.get("replicaset", "")
+    found.query = rest.partition("?")[2]
+    found.set_name = found.options.get("replicaset", "")
     found.database = unquote_plus(rest.partition("?")[0])
     return found
 
