@@ -76,6 +76,11 @@ class GeoNearStage(Stage):
         self.spec = spec
         self.context = context
         self.near = near
+        self.limits = {
+            name: compile_expression(spec[name], context.expressions)
+            for name in _LIMITS
+            if name in spec
+        }
         self.key: str | None = spec.get("key")
         self.distance_parts = split_path(spec["distanceField"])
         locations = spec.get("includeLocs")
@@ -125,16 +130,12 @@ class GeoNearStage(Stage):
                 "$geoNear requires the 'near' argument to be an array or object, but found type "
                 f"{type_name(near)}",
             )
-        limits = {
-            f"${name}": self._limit(name, code, env)
-            for name, code in _LIMITS.items()
-            if name in self.spec
-        }
+        limits = {f"${name}": self._limit(name, env) for name in self.limits}
         spherical = truthy(self.spec.get("spherical", False))
         return parse_near({"$nearSphere" if spherical else "$near": near, **limits})
 
-    def _limit(self, name: str, code: int, env: Env) -> float:
-        expr = compile_expression(self.spec[name], self.context.expressions)
+    def _limit(self, name: str, env: Env) -> float:
+        expr, code = self.limits[name], _LIMITS[name]
         if expr.paths:
             raise MongoError(code, f"$geoNear requires ${name} to evaluate to a constant number")
         value = expr.evaluate({}, env)

@@ -60,3 +60,17 @@ def test_a_field_name_requests_no_metadata(db):
     shard(db.c)
     db.c.insert_many({"g": n, "contextScore": -n} for n in range(4))
     assert [row["g"] for row in db.c.find({}, {"g": 1}).sort("contextScore")] == [3, 2, 1, 0]
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_each_document_of_a_join_has_its_own_distance_limit(db, is_sharded):
+    if is_sharded:
+        shard(db.shops)
+    db.shops.create_index([("at", "2dsphere")])
+    db.shops.insert_many({"at": [0, degrees]} for degrees in range(3))
+    db.homes.insert_many({"meters": meters} for meters in (10, 150_000, 300_000))
+    near = {"near": {"type": "Point", "coordinates": [0, 0]}, "distanceField": "d"}
+    for limit, counts in ("maxDistance", [1, 2, 3]), ("minDistance", [2, 1, 0]):
+        stages = [{"$geoNear": {**near, limit: "$$r"}}]
+        join = {"from": "shops", "let": {"r": "$meters"}, "pipeline": stages, "as": "j"}
+        assert [len(row["j"]) for row in db.homes.aggregate([{"$lookup": join}])] == counts
