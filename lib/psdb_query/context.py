@@ -94,6 +94,7 @@ class CompileContext(Struct, frozen=True):
     Args:
         collation: The string ordering, or None for simple binary comparison.
         variables: The user variables in scope, without `$$`.
+        constants: The values of the command's `let`, for the arguments that must be constant.
         random: Returns a float in [0, 1) for `$rand` and `$sampleRate`. None rejects them.
         identifiers: The source for `$createObjectId` and `$createUUID`. None rejects them.
         clock: Returns the time for `$currentDate`. None rejects it.
@@ -115,6 +116,7 @@ class CompileContext(Struct, frozen=True):
 
     collation: Collation | None = None
     variables: frozenset[str] | set[str] = frozenset()
+    constants: Env | None = None
     random: Callable[[], float] | None = None
     identifiers: Identifiers | None = None
     clock: Callable[[], DatetimeMS] | None = None
@@ -155,11 +157,13 @@ class CompileContext(Struct, frozen=True):
 
     def binding(self, *names: str) -> CompileContext:
         """Return a copy of this context with additional variables in scope."""
-        return replace(self, variables=self.variables.union(paced(names)))
+        if (constants := self.constants) and (hidden := constants.keys() & names):
+            constants = {name: constants[name] for name in paced(constants) if name not in hidden}
+        return replace(self, variables=self.variables.union(paced(names)), constants=constants)
 
     def rebinding_current(self, *names: str) -> CompileContext:
         """Return the context for a scope where `$$CURRENT` is bound; the Env must hold `ROOT`."""
-        return replace(self, variables=self.variables.union(paced(names)), current_rebound=True)
+        return replace(self.binding(*names), current_rebound=True)
 
 
 DEFAULT_CONTEXT: Final = CompileContext()

@@ -201,7 +201,7 @@ def _compile_merge_objects(argument: Any, ctx: CompileContext) -> Accumulator:
     operand = compile_expression(argument, ctx)
     values = values_of(operand)
     return Accumulator(
-        "$mergeObjects", argument, lambda: StateColumn(MergeObjectsState, values), (operand,)
+        "$mergeObjects", argument, lambda _env: StateColumn(MergeObjectsState, values), (operand,)
     )
 
 

@@ -90,14 +90,14 @@ class Accumulator(Struct, frozen=True):
     Args:
         name: The accumulator's name, including the `$`.
         argument: The uncompiled specification of its argument.
-        new_column: Creates the states for one execution.
+        new_column: Creates the states for one execution, given its variables.
         operands: The expressions that it evaluates for each document.
         ranking: Allows other documents to be skipped. Their evaluation could not have failed.
     """
 
     name: str
     argument: Any
-    new_column: Callable[[], Column]
+    new_column: Callable[[Env], Column]
     operands: tuple[Expr, ...]
     ranking: Ranking | None = None
 
@@ -228,7 +228,7 @@ def simple(
 ) -> Accumulator:
     """Build an accumulator of one expression whose column takes a batch evaluator."""
     values = values_of(operand)
-    return Accumulator(name, argument, lambda: new_column(values), (operand,))
+    return Accumulator(name, argument, lambda _env: new_column(values), (operand,))
 
 
 def compile_accumulator(

@@ -15,7 +15,7 @@ from psdb_query.accumulators.core import Accumulator, Column, Values, values_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.dependencies import JAVASCRIPT
 from psdb_query.describe import type_name, value_text
-from psdb_query.expressions.core import Expr, compile_expression, constant
+from psdb_query.expressions.core import Expr, compile_constant, compile_expression, constant
 from psdb_query.sizes import size_of
 
 _FUNCTIONS: Final = ("accumulate", "finalize", "init", "merge")
@@ -44,10 +44,11 @@ class JavaScriptColumn(Column):
     The values of a batch are folded into their states within the script process.
     """
 
-    __slots__ = ("_finished", "_functions", "_initial", "_states", "_values")
+    __slots__ = ("_env", "_finished", "_functions", "_initial", "_states", "_values")
     bytes_per_slot = 160
 
-    def __init__(self, functions: _Functions, initial: Expr, values: Values) -> None:
+    def __init__(self, functions: _Functions, initial: Expr, values: Values, env: Env) -> None:
+        self._env = env
         self._functions = functions
         self._initial = initial
         self._values = values
@@ -58,7 +59,7 @@ class JavaScriptColumn(Column):
         self._states += self._functions.each(self._initial_state, ids)
 
     def _initial_state(self, group: Any) -> Any:
-        arguments = self._initial.evaluate(group if type(group) is dict else {}, {})
+        arguments = self._initial.evaluate(group if type(group) is dict else {}, self._env)
         if type(arguments) is not list:
             raise MongoError(
                 4544711, f"$accumulator initArgs must evaluate to an array: {value_text(arguments)}"
@@ -101,7 +102,7 @@ class JavaScriptColumn(Column):
 
 
 def _source(field: str, spec: Any, ctx: CompileContext) -> str:
-    expr = compile_expression(spec, ctx)
+    expr = compile_constant(spec, ctx)
     if not expr.is_constant:
         raise MongoError(4544701, f"$accumulator '{field}' must be a constant expression")
     if type(expr.value) not in (str, JavaScript):

@@ -8,7 +8,7 @@ from typing import Any
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import MongoError
 from psdb_query.accumulators.core import Accumulator, State, StateColumn, values_of
-from psdb_query.context import CompileContext
+from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of, value_text
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.numeric import as_integer, coerce_to_long, fits_long, is_number
@@ -53,10 +53,10 @@ def parse_fields(name: str, argument: Any, required: tuple[str, ...]) -> dict[st
     return argument
 
 
-def n_of_group(expr: Expr) -> Callable[[Any], int]:
+def n_of_group(expr: Expr) -> Callable[[Any, Env], int]:
     """Return a function that evaluates `n` for a group's id."""
     evaluate = expr.evaluate
-    return lambda group: check_n(evaluate(group if type(group) is dict else {}, {}))
+    return lambda group, env: check_n(evaluate(group if type(group) is dict else {}, env))
 
 
 def compile_with_n(
@@ -72,5 +72,5 @@ def compile_with_n(
     operand = compile_expression(fields["input"], ctx)
     values = values_of(operand)
     return Accumulator(
-        name, argument, lambda: column(lambda group: new(count(group)), values), (operand,)
+        name, argument, lambda env: column(lambda group: new(count(group, env)), values), (operand,)
     )

@@ -16,7 +16,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.accumulators.core import Accumulator, State, StateColumn, values_of
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, value_text
-from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.core import compile_constant, compile_expression
 from psdb_query.numeric import is_number, to_double
 
 
@@ -97,7 +97,7 @@ def parse_quantiles(name: str, argument: Any, ctx: CompileContext) -> tuple[Any,
 
 
 def _parse_p(spec: Any, ctx: CompileContext) -> list[float]:
-    expr = compile_expression(spec, ctx)
+    expr = compile_constant(spec, ctx)
     if not expr.is_constant:
         raise MongoError(
             7750300,
@@ -125,7 +125,7 @@ def _quantiles(name: str) -> Callable[[Any, CompileContext], Accumulator]:
         def new(_group: Any = None) -> State:
             return Quantiles(fractions, single=name == "$median")
 
-        return Accumulator(name, argument, lambda: StateColumn(new, values), (operand,))
+        return Accumulator(name, argument, lambda _env: StateColumn(new, values), (operand,))
 
     return compile_quantiles
 

@@ -66,7 +66,10 @@ def _deviation(name: str, ddof: int) -> Callable[[Any, CompileContext], Accumula
         operand = compile_expression(argument, ctx)
         values = values_of(operand)
         return Accumulator(
-            name, argument, lambda: StateColumn(lambda _group: Deviation(ddof), values), (operand,)
+            name,
+            argument,
+            lambda _env: StateColumn(lambda _group: Deviation(ddof), values),
+            (operand,),
         )
 
     return compile_deviation

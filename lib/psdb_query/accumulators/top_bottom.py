@@ -6,6 +6,7 @@ On ties `$top` prefers earlier documents and `$bottom` later ones, as after a st
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from operator import itemgetter
 from typing import Any, Final
 
@@ -151,8 +152,8 @@ def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileCont
         sorter = compile_sort(spec["sortBy"], ctx)
         output = compile_expression(spec["output"], ctx)
 
-        def new(group: Any = None) -> State:
-            return TopBottomState(count(group), last=last, single=not has_n)
+        def new(env: Env, group: Any) -> State:
+            return TopBottomState(count(group, env), last=last, single=not has_n)
 
         key = _key_function(sorter)
         keys = Expr(
@@ -163,7 +164,9 @@ def _ranked(name: str, *, last: bool, has_n: bool) -> Callable[[Any, CompileCont
         values = _values(key, output)
         is_fixed = type(n.value) is int and n.value > 0 and not any(p.meta for p in sorter.parts)
         ranking = Ranking(sorter, n.value, last) if is_fixed and cannot_fail(output) else None
-        return Accumulator(name, argument, lambda: StateColumn(new, values), (keys,), ranking)
+        return Accumulator(
+            name, argument, lambda env: StateColumn(partial(new, env), values), (keys,), ranking
+        )
 
     return compile_ranked
 

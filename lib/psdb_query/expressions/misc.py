@@ -102,7 +102,7 @@ def _compile_meta(spec: Any, ctx: CompileContext) -> Expr:
 # $function
 
 
-def _check_function(spec: Any, ctx: CompileContext) -> tuple[str, list[Any]]:
+def _check_function(spec: Any, ctx: CompileContext) -> tuple[str, Any]:
     """Validate `$function` and return its source and its uncompiled arguments."""
     if type(spec) is not dict:
         raise MongoError(
@@ -117,8 +117,6 @@ def _check_function(spec: Any, ctx: CompileContext) -> tuple[str, list[Any]]:
         raise MongoError(31262, "The body function must evaluate to type string or code")
     if "args" not in spec:
         raise MongoError(31263, "The args field must be specified.")
-    if type(spec["args"]) is not list:
-        raise MongoError(31266, "The args field must be of type array")
     if "lang" not in spec:
         raise MongoError(31418, "The lang field must be specified.")
     if spec["lang"] != "js":
@@ -133,14 +131,14 @@ def _compile_function(spec: Any, ctx: CompileContext) -> Expr:
             31264, "Cannot run server-side javascript without the javascript engine enabled"
         )
     call = ctx.javascript.compile_function(source)
-    operands = [compile_expression(argument, ctx) for argument in arguments]
-    evaluates = [operand.evaluate for operand in operands]
+    operand = compile_expression(arguments, ctx)
 
     def evaluate(doc: Any, env: Env) -> Any:
-        values = [read(doc, env) for read in evaluates]
-        return call([None if value is MISSING else value for value in values])
+        if type(values := operand.evaluate(doc, env)) is not list:
+            raise MongoError(31266, "The args field must be of type array")
+        return call(values)
 
-    expr = derive(evaluate, operands)
+    expr = derive(evaluate, [operand])
     return replace(expr, variables=expr.variables | {SCRIPT})
 
 

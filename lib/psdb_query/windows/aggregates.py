@@ -14,7 +14,7 @@ from psdb_query.accumulators.core import Values, compile_named_accumulator, valu
 from psdb_query.accumulators.n_argument import n_of_group
 from psdb_query.accumulators.quantiles import parse_quantiles
 from psdb_query.accumulators.std_dev import Deviation
-from psdb_query.context import Collation, CompileContext
+from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, is_nullish
 from psdb_query.windows.bounds import UNBOUNDED, Bounds, parse_error
@@ -40,12 +40,12 @@ _UNEXPECTED: Final = "{name} got unexpected argument: {field}"
 
 
 def _sliding_function(
-    bounds: Bounds, operand: Expr, values: Values, new: Callable[[], WindowState]
+    bounds: Bounds, operand: Expr, values: Values, new: Callable[[Env], WindowState]
 ) -> WindowFunction:
     """Build a window function that slides a state over the values of its argument."""
 
     def compute(column: list[Any], partition: Partition) -> Iterator[Any]:
-        return slide(column, partition.windows(bounds), new)
+        return slide(column, partition.windows(bounds), partial(new, partition.env))
 
     return WindowFunction(
         values,
@@ -72,7 +72,7 @@ def _simple(
         operand = compile_expression(argument, context.expressions)
         make = new if removable is None or bounds.lower == UNBOUNDED else removable
         return _sliding_function(
-            bounds, operand, values_of(operand), lambda: make(context.expressions)
+            bounds, operand, values_of(operand), lambda _env: make(context.expressions)
         )
 
     return parse
@@ -112,9 +112,13 @@ def _first_or_last(*, last: bool) -> Callable[[Any, WindowContext], WindowFuncti
     return parse
 
 
-def _n_of(argument: Any, context: WindowContext) -> int:
-    """Evaluate the `n` of an argument that the accumulator has already validated."""
-    return n_of_group(compile_expression(argument["n"], context.expressions))(None)
+def _n_of(argument: Any, context: WindowContext) -> Callable[[Env], int]:
+    """Compile the `n` of an argument that the accumulator has already validated."""
+    expr = compile_expression(argument.get("n", 1), context.expressions)
+    n = partial(n_of_group(expr), None)
+    if not expr.variables:
+        n({})  # an invalid one is an error even without documents
+    return n
 
 
 def _first_or_last_n(*, last: bool) -> Callable[[Any, WindowContext], WindowFunction]:
@@ -126,7 +130,7 @@ def _first_or_last_n(*, last: bool) -> Callable[[Any, WindowContext], WindowFunc
         (operand,) = accumulator.operands
         n = _n_of(argument, context)
         return _sliding_function(
-            bounds, operand, values_of(operand), lambda: FirstLastWindow(n, last=last)
+            bounds, operand, values_of(operand), lambda env: FirstLastWindow(n(env), last=last)
         )
 
     return parse
@@ -142,7 +146,10 @@ def _extreme_n(sign: int) -> Callable[[Any, WindowContext], WindowFunction]:
         n = _n_of(argument, context)
         key = _value_key(sign, context.expressions.collation)
         return _sliding_function(
-            bounds, operand, values_of(operand), lambda: RankedWindow(key, lambda value: value, n)
+            bounds,
+            operand,
+            values_of(operand),
+            lambda env: RankedWindow(key, lambda value: value, n(env)),
         )
 
     return parse
@@ -165,11 +172,11 @@ def _ranked(*, last: bool, has_n: bool) -> Callable[[Any, WindowContext], Window
         bounds = context.bounds(_UNEXPECTED)
         accumulator = compile_named_accumulator(context.name, argument, context.expressions)
         (operand,) = accumulator.operands
-        n = _n_of(argument, context) if has_n else 1
+        n = _n_of(argument, context)
 
-        def new() -> WindowState:
+        def new(env: Env) -> WindowState:
             return RankedWindow(
-                lambda pair: pair[0], lambda pair: pair[1], n, last=last, single=not has_n
+                lambda pair: pair[0], lambda pair: pair[1], n(env), last=last, single=not has_n
             )
 
         return _sliding_function(bounds, operand, values_of(operand), new)
@@ -185,7 +192,7 @@ def _quantiles(argument: Any, context: WindowContext) -> WindowFunction:
     new = partial(
         QuantileWindow, list(fractions), single=single, counts_nan=bounds.lower != UNBOUNDED
     )
-    return _sliding_function(bounds, operand, values_of(operand), new)
+    return _sliding_function(bounds, operand, values_of(operand), lambda _env: new())
 
 
 def _parse_merge_objects(argument: Any, context: WindowContext) -> WindowFunction:
@@ -196,7 +203,7 @@ def _parse_merge_objects(argument: Any, context: WindowContext) -> WindowFunctio
             5461500, "Window function $mergeObjects is not supported with a removable window"
         )
     return _sliding_function(
-        bounds, operand, values_of(operand), lambda: NonRemovableWindow(MergeObjectsState())
+        bounds, operand, values_of(operand), lambda _env: NonRemovableWindow(MergeObjectsState())
     )
 
 
@@ -214,7 +221,7 @@ def _elements(
             return [_array(context.name, value) for value in inner(batch, env)]
 
         return _sliding_function(
-            bounds, operand, values, lambda: ElementsWindow(new(context.expressions))
+            bounds, operand, values, lambda _env: ElementsWindow(new(context.expressions))
         )
 
     return parse

@@ -22,7 +22,7 @@ from psdb_query.context import CompileContext
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE, MS_SECOND
 from psdb_query.dates.timezones import find_zone
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.core import compile_constant
 from psdb_query.expressions.dates import date_arithmetic
 from psdb_query.sorting import Sorter
 from psdb_query.stages.series.time_units import check_unit
@@ -305,7 +305,7 @@ def _bound(value: Any, ctx: CompileContext, check: Callable[[Any], Any]) -> Any:
         if value not in (UNBOUNDED, CURRENT):
             raise parse_error("Window bounds must be 'unbounded', 'current', or a number.")
         return value
-    expr = compile_expression(value, ctx)
+    expr = compile_constant(value, ctx)
     if not expr.is_constant:
         raise parse_error("Window bounds expression must be a constant.")
     return check(expr.value)

@@ -16,7 +16,7 @@ from msgspec import Struct, field
 from psdb_base.errors import Code
 from psdb_base.mongodb_versions import OLDEST
 from psdb_query.accumulators.core import Values
-from psdb_query.context import CompileContext
+from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr
 from psdb_query.older_versions import check_stable_api
 from psdb_query.sorting import Sorter
@@ -34,12 +34,14 @@ class Partition(Struct):
         sort_values: Each document's value at the first sort path, if any function needs it.
         sort_keys: Each document's sort key, if any function needs it.
         preceding: The last sort value of the previous partition, if there is one.
+        env: The variables of the execution.
     """
 
     count: int = 0
     sort_values: list[Any] = field(default_factory=list)
     sort_keys: list[bytes] = field(default_factory=list)
     preceding: list[Any] = field(default_factory=list)
+    env: Env = field(default_factory=dict)
 
     def windows(self, bounds: Bounds) -> Iterator[Window]:
         """Yield the window of each document."""

@@ -14,7 +14,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import values_of
 from psdb_query.context import Collation
 from psdb_query.describe import text_of
-from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.core import compile_constant, compile_expression
 from psdb_query.numeric import as_int32, bson_integer
 from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Compute, Partition, WindowContext, WindowFunction
@@ -82,7 +82,7 @@ def _parse_shift(argument: Any, context: WindowContext) -> WindowFunction:
     for name in argument:
         if name not in ("by", "default", "output"):
             raise parse_error("Unknown argument in $shift")
-    default = compile_expression(argument.get("default"), context.expressions)
+    default = compile_constant(argument.get("default"), context.expressions)
     if not default.is_constant:
         raise parse_error("'$shift:default' expression must yield a constant value.")
     if "output" not in argument:

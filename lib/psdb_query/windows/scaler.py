@@ -12,7 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_query import numeric
 from psdb_query.accumulators.core import values_of
 from psdb_query.describe import type_name
-from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.core import compile_constant, compile_expression
 from psdb_query.stages.specs import check_object, wrong_type
 from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Partition, WindowContext, WindowFunction
@@ -30,7 +30,7 @@ def _scale(argument: Document, context: WindowContext) -> tuple[Any, Any]:
         )
     ends = []
     for name, default in (("min", 0), ("max", 1)):
-        end = compile_expression(argument.get(name, default), context.expressions)
+        end = compile_constant(argument.get(name, default), context.expressions)
         if not end.is_constant or not numeric.is_number(end.value):
             raise parse_error(f"'{name}' argument to $minMaxScaler must be a constant number")
         ends.append(end.value)

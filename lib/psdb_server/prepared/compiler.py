@@ -58,12 +58,13 @@ class Compiler:
     Each method raises the errors of the function that it replaces.
     """
 
-    __slots__ = ("_cache", "_optimizations", "_settings", "context")
+    __slots__ = ("_cache", "_constants", "_optimizations", "_settings", "context")
 
     def __init__(
         self, optimizations: Optimizations, cache: PreparedParts | None, context: CompileContext
     ) -> None:
-        self.context = context
+        self._constants = context.constants  # one request's, so no cached part may have them
+        self.context = replace(context, constants=None) if context.constants else context
         self._optimizations = optimizations
         is_allowed = optimizations.allows("preparedStatements") and not is_large_request()
         self._cache = cache if is_allowed else None
@@ -185,6 +186,17 @@ class Compiler:
 
     @pausable
     def pipeline(self, spec: list[Any], db: str, name: str | None, place: str) -> Pipeline:
+        """Compile a pipeline. One that needs the values of `let` as constants is not cached."""
+        try:
+            return self._shared_pipeline(spec, db, name, place)
+        except MongoError as error:
+            if not self._constants or is_interruption(error):
+                raise
+        context = replace(self.context, constants=self._constants)
+        return compile_pipeline(spec, context, database=db, collection=name, place=place)
+
+    @pausable
+    def _shared_pipeline(self, spec: list[Any], db: str, name: str | None, place: str) -> Pipeline:
         """Compile a pipeline, of which a leading `$match` and the simple ones are parameters."""
 
         def build() -> Pipeline:

@@ -218,7 +218,7 @@ def test_windows_are_what_their_documents_give(
 
 def _accumulated(name: str, docs: list[Doc]) -> Any:
     accumulator = compile_named_accumulator(name, _STATES[name], CTX)
-    column = accumulator.new_column()
+    column = accumulator.new_column({})
     column.open([None])
     if docs:
         column.take([0] * len(docs), docs, {})

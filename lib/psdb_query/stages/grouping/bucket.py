@@ -16,7 +16,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import compile_accumulator, values_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.core import compile_constant, compile_expression
 from psdb_query.stages.grouping.group import GroupKey, GroupStage
 from psdb_query.stages.model import Stage, StageContext
 from psdb_query.stages.ports import Batch
@@ -150,7 +150,7 @@ def _boundaries(value: Any, ctx: CompileContext) -> list[Any]:
         )
     found = []
     for element in value:
-        expr = compile_expression(element, ctx)
+        expr = compile_constant(element, ctx)
         if not expr.is_constant:
             raise MongoError(
                 40191,
@@ -186,7 +186,7 @@ def _check_pair(lower: Any, upper: Any, at: int, ctx: CompileContext) -> None:
 
 
 def _default(value: Any, ctx: CompileContext) -> Any:
-    expr = compile_expression(value, ctx)
+    expr = compile_constant(value, ctx)
     if not expr.is_constant:
         raise MongoError(
             40195,

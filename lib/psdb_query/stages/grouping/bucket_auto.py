@@ -141,7 +141,8 @@ class _BucketBuilder:
         else:
             self.least = value if rounder is None else rounder.down(value)
         self.columns = [
-            accumulator.new_column() for accumulator in paced(self.stage.accumulators.values(), 3)
+            accumulator.new_column(self.env)
+            for accumulator in paced(self.stage.accumulators.values(), 3)
         ]
         for column in paced(self.columns):
             column.open([None])

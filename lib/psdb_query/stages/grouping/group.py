@@ -271,7 +271,8 @@ class GroupTable:
         self.ids: list[Any] = []
         self.ids_bytes = 0
         self.columns: list[Column] = [
-            accumulator.new_column() for accumulator in paced(self.stage.accumulators.values(), 3)
+            accumulator.new_column(self.run.env)
+            for accumulator in paced(self.stage.accumulators.values(), 3)
         ]
         if self.stage.slot_based:
             for column in self.columns:

@@ -172,7 +172,7 @@ class _PartitionBuffer:
         self._reset()
 
     def _reset(self) -> None:
-        self.partition = Partition(preceding=self.partition.sort_values[-1:])
+        self.partition = Partition(preceding=self.partition.sort_values[-1:], env=self.run.env)
         self.columns: list[list[Any]] = [[] for _ in self.stage.output]
         self.metas: list[dict[str, Any]] | None = None
 
