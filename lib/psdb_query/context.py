@@ -34,6 +34,11 @@ exception is `IDX`, the default name of the index variable of a loop.
 Evaluate: TypeAlias = Callable[[Any, Env], Any]
 """A compiled expression's code: `(current document, environment) -> value or MISSING`."""
 
+Moment: TypeAlias = tuple[DatetimeMS, Timestamp]
+"""A wall-clock time and a cluster time."""
+
+LOCAL_TIME: Final = "$localTime"
+"""The key in an `Env` of this server's `Moment`. `$$NOW` and `$$CLUSTER_TIME` may be a router's."""
 
 SCRIPT: Final = "$script"
 """A pseudo-variable that marks an expression as potentially slow for a single document.

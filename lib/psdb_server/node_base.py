@@ -13,12 +13,12 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.objectid import ObjectId
-from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name
 from psdb_base.identifiers.session_id import SessionId
+from psdb_query.context import Moment
 from psdb_server.auth.accounts import Accounts
 from psdb_server.auth.held_grants import HeldGrants
 from psdb_server.auth.localhost_exception import LocalhostException
@@ -32,6 +32,7 @@ from psdb_server.execution.scripting import Scripts
 from psdb_server.failpoints.registry import FailPoints
 from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
+from psdb_server.query_contexts import QueryContexts
 from psdb_server.sessions.cursors import Cursors
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.identity import Identity
@@ -84,6 +85,15 @@ class NodeBase:
         self.parameters.values |= _security_modes(world)
         verbosity.apply(self.parameters[COMPONENTS], world.log)
         self.operations = Operations(world.clock, self.optimizations)
+        self.contexts = QueryContexts(
+            world.random,
+            self.scripts,
+            self._now,
+            self.parameters,
+            self.optimizations,
+            self.role == "mongos",
+            world.scan_report,
+        )
         self.cursors = Cursors(world, self.parameters.values)
         self.sessions = LogicalSessions(world.clock, self.parameters["maxSessions"])
         self.fail_points = FailPoints(world.random)
@@ -306,11 +316,5 @@ class NodeBase:
         """Raise InvalidNamespace (73) for an invalid database name."""
         check_database_name(name)
 
-    def moment(self, op: Operation | None = None) -> tuple[DatetimeMS, Timestamp]:
-        """Return `$$NOW` and `$$CLUSTER_TIME`, which are constant within an operation."""
-        if op is not None and op.moment is not None:
-            return op.moment
-        moment = DatetimeMS(self.world.application_ms()), self.clock.now
-        if op is not None:
-            op.moment = moment
-        return moment
+    def _now(self) -> Moment:
+        return DatetimeMS(self.world.application_ms()), self.clock.now

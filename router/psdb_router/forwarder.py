@@ -7,11 +7,13 @@ from typing import Any
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.scheduling.pausing import CHECK, pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.cursors import CursorOwners
-from psdb_router.transactions.sessions import RoutedTransaction
+from psdb_router.transactions.sessions import RoutedTransaction, with_body
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import cursor_id_of
@@ -31,6 +33,18 @@ def deliver(
     return transaction.forward(connection, channel, message)
 
 
+@pausable
+def _with_literal_let(request: Request) -> Message:
+    """Return the client's message with the router's values of `let`."""
+    CHECK.set(request.op.on_steps)
+    if (let := request.node.contexts.of(request).literal_let()) is None:
+        return request.message
+    body = request.message.decoded or request.body
+    if request.command.query_settings:
+        body = body | {ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, request.db))}
+    return with_body(request.message, body | {"let": let})
+
+
 class Forwarder:
     """Sends a client's message on, and records the cursor that it opens."""
 
@@ -38,6 +52,7 @@ class Forwarder:
         self._routing = routing
         self._owners = owners
 
+    @pausable
     async def forward(
         self,
         request: Request,
@@ -48,6 +63,8 @@ class Forwarder:
     ) -> bytes | None:
         """Send the client's message with the versions in `routed`; return the raw reply."""
         message = request.message
+        if "let" in request.body and routed is not None:
+            message = _with_literal_let(request)
         message.routed = routed
         reply = await deliver(request.op, request.connection, channel, message)
         if reply is not None and opens_cursor:

@@ -8,12 +8,10 @@ collections. These must carry the client's session, time limit, read concern and
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import chain, starmap
 from typing import Any, Final
 
-from bson.datetime_ms import DatetimeMS
-from bson.timestamp import Timestamp
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
@@ -29,7 +27,7 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import read_times, strip_times
 from psdb_server.peers.messages import decoded
 from psdb_server.peers.shards import Shard
-from psdb_wire.connection import Connection
+from psdb_server.query_contexts import QueryContext
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
 from psdb_world.futures import gather
 
@@ -77,38 +75,32 @@ class Passthrough:
 
     Attributes:
         connection: The client's connection; a shard in this process runs requests on its behalf.
-        body: The client's command.
+        body: The client's command, with the values of its `let`.
         op: The operation that owns the subrequests; for a cursor, the latest getMore.
-        moment: Returns an operation's `$$NOW` and `$$CLUSTER_TIME`.
+        query: The context of the client's command, also during a getMore.
     """
 
-    __slots__ = ("_name", "body", "connection", "moment", "op")
+    __slots__ = ("_name", "body", "connection", "op", "query")
 
-    def __init__(
-        self,
-        connection: Connection,
-        body: Document,
-        op: Operation,
-        moment: Callable[[Operation], tuple[DatetimeMS, Timestamp]] | None = None,
-        name: str = "",
-    ) -> None:
+    def __init__(self, request: Request[Any], body: Document, name: str) -> None:
         self._name = name
-        self.moment = moment
-        self.connection = connection
-        self.body = body
-        self.op = op
-        op.cancel_when_killed()
+        self.query: QueryContext = request.node.contexts.of(request)
+        self.connection = request.connection
+        self.body = body | {"let": let} if (let := self.query.literal_let()) else body
+        self.op: Operation = request.op
+        self.op.cancel_when_killed()
 
     @classmethod
     def of(cls, request: Request[Any]) -> Passthrough:
         """Create the passthrough of a request, which then no longer counts as forwarded."""
-        request.op.forwarded = False
-        CHECK.set(request.op.on_steps)
         node, op = request.node, request.op
-        body = pin_snapshot_time(request, node.clock)
-        if "let" in body:
-            body = node.contexts.with_fixed_variables(body, op)
-        return cls(request.connection, body, op, node.moment, f"{node.process_id}-{op.opid}")
+        op.forwarded = False
+        CHECK.set(op.on_steps)
+        return cls(request, pin_snapshot_time(request, node.clock), f"{node.process_id}-{op.opid}")
+
+    def with_original_let(self) -> Document:
+        """Return `body` with the client's `let`, which is a part of the query's shape."""
+        return self.body | {"let": self.query.let} if self.query.let else self.body
 
     def attach(self, op: Operation) -> None:
         """Continue under another operation: the getMore that now reads from the cursor."""
@@ -168,8 +160,8 @@ class Passthrough:
             command["$client"] = {"command": self._name}  # a field that older shards ignore
         body = bson_codec.encode(command)
         statements = () if name == "insert" else chain(*[rows for _, rows in sequences])
-        if self.moment is not None and any(map(_uses_current_time, chain((body,), statements))):
-            now, time = self.moment(self.op)  # all shards must see the same time
+        if any(map(_uses_current_time, chain((body,), statements))):
+            now, time = self.query.moment  # all shards must see the same time
             command["runtimeConstants"] = {"localNow": now, "clusterTime": time}
             body = bson_codec.encode(command)
         raw, grants = build_op_msg(1, 0, body, sequences=sequences), self.op.grants

@@ -29,7 +29,6 @@ from psdb_router.heartbeat import Heartbeat
 from psdb_router.housekeeping import Housekeeping
 from psdb_router.middleware import is_statement, run_in_transaction
 from psdb_router.pins import Pins
-from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.session_refresh import SessionRefresher
 from psdb_router.transactions.history import ShardHistory
@@ -84,9 +83,6 @@ class Router(Node):
         self.clock = clock = clock or self.clock
         self._foreign_writes: dict[bytes, int] = {}
         self.routing = routing = self.routing_table(config, connect, self._foreign_database, clock)
-        self.contexts = QueryContexts(
-            world.random, self.scripts, self.moment, self.optimizations, self.parameters.version
-        )
         self.accounts: RoutedAccounts = RoutedAccounts(
             config, world.clock, self.parameters, self.proofs
         )
@@ -97,8 +93,7 @@ class Router(Node):
         self.transactions = RoutedTransactions(routing, clock, history, self.services, housekeeping)
         self.writer = ShardedWriter(
             routing,
-            self.contexts,
-            KeylessWriter(routing, self.contexts, world.random, clock),
+            KeylessWriter(routing, world.random, clock),
             DocumentMover(routing, clock, world.random, self.transactions),
         )
         self.sampler = QuerySampler(world, config)
@@ -125,7 +120,7 @@ class Router(Node):
         """Build the ports of a pipeline that runs on the router."""
         memory_bytes = self.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"]
         return pipelines.execution.RouterPorts(
-            passthrough, self.routing, self.contexts, self.writer, self.world, memory_bytes
+            passthrough, self.routing, self.writer, self.world, memory_bytes
         )
 
     def _foreign_database(self, row: Document, engine: Document, channel: Shard) -> Shard:

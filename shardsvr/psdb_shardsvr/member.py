@@ -37,7 +37,6 @@ from psdb_shardsvr.concurrency.write_admission import WriteAdmission
 from psdb_shardsvr.coordination.coordinator import PrimaryOnlyService
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.peers import ClusterPeers
-from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
@@ -134,16 +133,10 @@ class Member(Node):
         self.tasks = BackgroundTasks(world)
         self.identity = ShardIdentity(self.storage, is_config_server=self.is_config_server)
         self.peers = ClusterPeers(self.clock, self.identity)
-        self.contexts = QueryContexts(
-            world.random,
-            self.scripts,
-            self.moment,
-            self.parameters,
-            self.optimizations,
-            world.scan_report,
-        )
         self.catalog = LocalCatalog(self.storage, self.tasks)
-        self.validators = Validators(world.log, self.contexts.env, self.parameters.version)
+        self.validators = Validators(
+            world.log, self.contexts.env_without_client, self.parameters.version
+        )
         self.fsync_lock = self.storage.fsync_lock
         profiling: Document = options.get("operationProfiling", {})
         self.profiler = Profiler(PROFILING_MODES.index(profiling.get("mode", "off")))

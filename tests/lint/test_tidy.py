@@ -353,3 +353,9 @@ def test_only_changes_maintain_indexes() -> None:
         "lib/psdb_store/transactions/staged.py",
         "shardsvr/psdb_shardsvr/commands/maintenance/validate.py",
     ]
+
+
+def test_only_the_factory_creates_a_server_s_environments() -> None:
+    call = re.compile(r"(?<!def )\b(?:make_env|evaluate_let)\(")
+    callers = [name for name, text in sources() if call.search(text) and name[:5] != "psdb/"]
+    assert callers == ["lib/psdb_server/query_contexts.py"]

@@ -18,7 +18,7 @@ from psdb_base.documents.paths import array_index
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
 from psdb_query import numeric
-from psdb_query.context import Collation
+from psdb_query.context import LOCAL_TIME, Collation
 from psdb_query.describe import type_name
 from psdb_query.filters.predicates import is_nan
 from psdb_query.updates.context import ParseContext
@@ -144,7 +144,7 @@ class MinMax(Leaf):
 
 
 class CurrentDate(Leaf):
-    """`$currentDate`: sets the field to the time of the operation."""
+    """`$currentDate`: sets the field to the time of the statement."""
 
     __slots__ = ("timestamp",)
 
@@ -157,10 +157,11 @@ class CurrentDate(Leaf):
 
     def create(self, state: UpdateState, _path: Path) -> Any:
         """Return the current date, or for a timestamp the cluster time if there is one."""
-        now = state.env["NOW"]
+        # A router's time can precede the document's previous write.
+        env = state.env
+        now, found = env.get(LOCAL_TIME) or (env["NOW"], env.get("CLUSTER_TIME"))
         if not self.timestamp:
             return now
-        found = state.env.get("CLUSTER_TIME")
         return Timestamp(max(int(now) // 1000, 0), 1) if found is None else found
 
 

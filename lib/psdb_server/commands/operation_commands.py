@@ -10,7 +10,6 @@ from bson.int64 import Int64
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_query.context import CompileContext, make_env
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter
 from psdb_server.arguments.fields import CHECKS, is_number
@@ -131,8 +130,9 @@ def filtered(request: Request, rows: list[Document]) -> list[Document]:
     }
     if not spec:
         return rows
-    chosen = compile_filter(spec, CompileContext())
-    env = make_env(DatetimeMS(request.node.world.clock.now_ms()))
+    query = request.node.contexts.of(request)
+    context = query.compiling(None, scripts=False)
+    chosen, env = compile_filter(spec, context), query.env(context)
     return [row for row in rows if chosen.matches(row, env)]
 
 

@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
 
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import pausable
@@ -105,6 +105,10 @@ class Request(Struct, typing.Generic[NodeT_co]):
             self.parsed[parser] = parser(self)
         result: T = self.parsed[parser]
         return result
+
+    def rewritten(self, body: Document) -> Self:
+        """Return this request with another command, which is not validated, in place of its own."""
+        return replace(self, args=body, body=body)
 
     @property
     def log(self) -> Logger:

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 
     from psdb_server.auth.grants import Grants
     from psdb_server.optimizations import Optimizations
+    from psdb_server.query_contexts import QueryContext
     from psdb_wire.budget import Ticket
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
@@ -137,6 +138,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         on_kill: Called when it is killed, to wake a wait that does not call `check`.
         moment: The values of `$$NOW` and `$$CLUSTER_TIME`, fixed on first use. A router passes them
             to the shards.
+        query_context: Created on first use, by `QueryContexts.of`.
         write_time: The cluster time of its last write, if it has read nothing newer since.
         is_write_blocked: A user write block applies to it.
         writes_user_data: For a running write, returns whether a new block must wait for it.
@@ -172,6 +174,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     report: Callable[[], Document] | None = None
     on_kill: Callable[[], None] | None = None
     moment: tuple[DatetimeMS, Timestamp] | None = None
+    query_context: QueryContext | None = None
     idle_seconds = 0.0
     yields = 0
     off_loop = False
@@ -505,7 +508,7 @@ class Operations:
                 micros = int((self._clock.monotonic() - op.started) * 1_000_000)
             self.counters.finished(op.name, micros)
         op.command, op.execution, op.statements, op.report = _NO_COMMAND, None, (), None
-        op.lookup = op.writes_user_data = None
+        op.lookup = op.query_context = op.writes_user_data = None
 
     def kill(self, opid: int) -> bool:
         """Kill an operation by id, and return whether it exists."""
@@ -540,9 +543,3 @@ def shutting_down(extra: Document | None = None) -> MongoError:
     return MongoError(
         Code.SHUTDOWN_IN_PROGRESS, "The server is in quiesce mode and will shut down", extra=extra
     )
-
-
-def user_roles(op: Operation | None) -> list[Document]:
-    """Return the value of `$$USER_ROLES` in an operation."""
-    roles = () if op is None or op.grants is None else op.grants.roles
-    return [{"_id": role.identifier, "role": role.name, "db": role.db} for role in roles]

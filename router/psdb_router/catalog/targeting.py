@@ -17,14 +17,14 @@ from psdb_base.sharding.shard_hash import hashed_key
 from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import ALL, MAX_KEY, MIN_KEY, FieldBounds
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.conditions import with_implied_filters
 from psdb_query.filters.normalization import fold_constants, is_known_empty
 from psdb_query.filters.shapes import parameterize_simple, simple_tree
 from psdb_query.updates.upserts import initial_document
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.query_context import QueryContexts
+from psdb_server.query_contexts import QueryContext
 
 _COMBINATIONS_MAX: Final = 4096
 _NOT_POINTS: Final = (dict, list, type(None), Regex, RawRegex)
@@ -41,20 +41,17 @@ def after_prefix(prefix: bytes) -> bytes:
 _SIMPLE: Final = {"locale": "simple"}
 
 
-def shards_for(
-    contexts: QueryContexts, chunk_map: ChunkMap, spec: Any, body: Document
-) -> list[str]:
+def shards_for(query: QueryContext, chunk_map: ChunkMap, spec: Any, body: Document) -> list[str]:
     """Return the shards that may hold documents matching a filter; always at least one."""
     if len(chunk_map.owners) == 1:
         return chunk_map.owners
     if type(spec) is not dict:
         return chunk_map.owners[:1]  # the shard reports the malformed filter
-    if chunk_map.collation and not body.get("collation"):
-        body = {**body, "collation": chunk_map.collation}
-    key = statement_key(chunk_map.pattern, spec, body.get("collation"), body)
+    collation = body.get("collation") or chunk_map.collation
+    key = statement_key(chunk_map.pattern, spec, collation, body)
     if key is not None:
         return [chunk_map.shard_of(key)]
-    ranges = prepared_ranges(contexts, chunk_map, spec, body)
+    ranges = prepared_ranges(query, chunk_map, spec, collation)
     return chunk_map.shards_of(ranges) or chunk_map.owners[:1]
 
 
@@ -116,45 +113,41 @@ def upsert_key(pattern: KeyPattern, spec: Document, context: CompileContext) -> 
 
 
 def prepared_ranges(
-    contexts: QueryContexts, chunk_map: ChunkMap, spec: Document, options: Document
+    query: QueryContext, chunk_map: ChunkMap, spec: Document, collation: Any
 ) -> list[Range]:
-    """Like `key_ranges`, but a filter of simple conditions is validated only once per shape.
-
-    `options` has the statement's `collation` and `let`.
-    """
-    optimizations, pattern = contexts.optimizations, chunk_map.pattern
+    """Like `key_ranges`, but a filter of simple conditions is validated only once per shape."""
+    optimizations, pattern = query.contexts.optimizations, chunk_map.pattern
     found = parameterize_simple(spec) if optimizations.allows("preparedStatements") else None
     if found is None:
-        return key_ranges(pattern, spec, *contexts.for_command(options))
+        return key_ranges(pattern, spec, query.compiling(collation))
     shape, normal = found
     if not chunk_map.statements.get(("valid", shape)):
-        ranges = key_ranges(pattern, spec, *contexts.for_command(options))
+        ranges = key_ranges(pattern, spec, query.compiling(collation))
         chunk_map.statements.put(("valid", shape), True, sum([len(path) for path, _ in shape]))
         return ranges
     optimizations.count("preparedStatements")
-    if pattern.names[0] not in normal and not (options.get("collation") or options.get("let")):
+    if pattern.names[0] not in normal and not (collation or query.let):
         return EVERYTHING  # and no option is left to validate
-    return _ranges_of(pattern, simple_tree(normal, shape), *contexts.for_command(options))
+    return _ranges_of(pattern, simple_tree(normal, shape), query.compiling(collation))
 
 
-def key_ranges(
-    pattern: KeyPattern, spec: Document, context: CompileContext, env: Env
-) -> list[Range]:
-    """Return the shard key ranges that can match a filter. Raises the filter's parse errors."""
+def key_ranges(pattern: KeyPattern, spec: Document, context: CompileContext) -> list[Range]:
+    """Return the shard key ranges that can match a filter. Raises the filter's parse errors.
+
+    Only `let` narrows them. A forwarded command takes its system variables from its shard.
+    """
     if not spec:
         return EVERYTHING
-    node = with_implied_filters(compile_filter(spec, context).tree, env)
-    return _ranges_of(pattern, node, context, env)
+    node = with_implied_filters(compile_filter(spec, context).tree, dict(context.constants or ()))
+    return _ranges_of(pattern, node, context)
 
 
-def _ranges_of(
-    pattern: KeyPattern, node: tree.Node, context: CompileContext, env: Env
-) -> list[Range]:
+def _ranges_of(pattern: KeyPattern, node: tree.Node, context: CompileContext) -> list[Range]:
     folded = fold_constants(node, context.version)
     if folded == tree.Always(value=False):
         return [] if is_known_empty(folded, context.version) else EVERYTHING
     fields = [IndexField(name, points_only=name == pattern.hashed) for name in pattern.names]
-    bounds = index_bounds(Predicates(folded, env), fields)
+    bounds = index_bounds(Predicates(folded, dict(context.constants or ())), fields)
     found = list(bounds.fields)
     if context.collation is not None:
         found = [_without_texts(field) for field in found]

@@ -8,10 +8,19 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server.dispatch.replies import close_body, document_elements
 
 _CLUSTER_FIELDS: Final = frozenset(
-    {"$audit", "$clusterTime", "recoveryToken", "runtimeConstants", "stmtId", "stmtIds"}
+    {
+        "$audit",
+        "$clusterTime",
+        "recoveryToken",
+        "runtimeConstants",
+        "stmtId",
+        "stmtIds",
+        ORIGINAL_SHAPE_HASH,
+    }
 )
 _ENGINE_FIELDS: Final = frozenset(
     {

@@ -8,7 +8,7 @@ never route requests.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from msgspec.structs import replace
 
@@ -40,7 +40,6 @@ from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.passthrough import Passthrough
 from psdb_router.pipelines.output import PipelineOutput
-from psdb_router.pipelines.row_ports import RowPorts
 from psdb_router.pipelines.shard_batches import (
     BATCH_DOCUMENTS,
     batches_of,
@@ -48,7 +47,6 @@ from psdb_router.pipelines.shard_batches import (
     statistics_of,
 )
 from psdb_router.pipelines.shard_joins import ShardJoin
-from psdb_router.query_context import QueryContexts, as_literals
 from psdb_router.reads.collection_options import options_of
 from psdb_router.reads.merged_cursors import ShardCursor, open_shard_cursors
 from psdb_router.writes.sharded_writes import ShardedWriter
@@ -58,6 +56,7 @@ from psdb_server.execution.scripting import Scripts
 from psdb_server.execution.spill import Spill
 from psdb_server.peers.shards import Shard
 from psdb_server.prepared.compiler import Compiler
+from psdb_server.query_contexts import QueryContext, QueryContexts, as_literals
 from psdb_server.sessions.cursors import BatchSource
 from psdb_world.ports import World
 
@@ -67,7 +66,7 @@ _TOO_LARGE: Final = (10334, 13548, 4031700)
 """The errors of a shard whose part of a `$facet` exceeds a limit on sizes."""
 
 
-class RouterPorts(RowPorts):
+class RouterPorts:
     """The `PipelinePorts` of a pipeline on the router: other collections, scripts, spill files.
 
     Attributes:
@@ -80,15 +79,15 @@ class RouterPorts(RowPorts):
         self,
         passthrough: Passthrough,
         routing: RoutingTable,
-        contexts: QueryContexts,
         writer: ShardedWriter,
         world: World,
         memory_bytes: int,
     ) -> None:
-        super().__init__(world.random)
+        self.random, self.new_object_id = world.random.random, world.random.object_id
         self.passthrough = passthrough
         self.routing = routing
-        self.contexts = contexts
+        self.query = passthrough.query
+        self.contexts = self.query.contexts
         self.memory_bytes = memory_bytes
         self.indexes = IndexCache(routing)
         self.views: dict[tuple[str, str], Pipeline | None] = {}
@@ -124,6 +123,15 @@ class RouterPorts(RowPorts):
     def foreign(self, database: str, collection: str) -> ForeignSource:
         return RouterForeign(self, database, collection)
 
+    def source(self, name: str, spec: Any, database: str, collection: str | None) -> NoReturn:  # noqa: ARG002
+        raise _needs_shard(name)
+
+    def search_source(self, database: str, collection: str) -> NoReturn:
+        raise _needs_shard(f"searching {database}.{collection}")
+
+    def geo_key(self, database: str, collection: str, key: str | None) -> NoReturn:  # noqa: ARG002
+        raise _needs_shard("$geoNear")
+
     def matching(
         self,
         database: str,
@@ -143,6 +151,12 @@ class RouterPorts(RowPorts):
         if self.op.snapshot is not None:
             self.op.snapshot.has_written = True
         return await self._output.merge(target, key, batch, env)
+
+
+def _needs_shard(feature: str) -> MongoError:
+    return MongoError(
+        Code.NOT_IMPLEMENTED, f"{feature} in a pipeline on the router is not supported by PSDB yet"
+    )
 
 
 class RouterForeign:
@@ -209,7 +223,7 @@ class RouterForeign:
         name, stages = options["viewOn"], options.get("pipeline", [])
         if (inner := await ports.foreign(self._db, name).view()) is not None:
             name, stages = inner.context.collection, [*inner.spec, *stages]
-        context, _ = ports.contexts.for_command(options, ports.op)
+        context = ports.contexts.without_client(options.get("collation"), scripts=True)
         body = {"aggregate": name, "pipeline": stages, "$db": self._db}
         try:
             return compile_request(ports.contexts, ports.routing, context, body)
@@ -328,7 +342,7 @@ async def _open_anywhere(
         shards = []
         if isinstance(placement, ChunkMap):
             body = {**command, "$db": db}
-            shards = shards_for(ports.contexts, placement, command["filter"], body)
+            shards = shards_for(ports.query, placement, command["filter"], body)
         return await _open_on(ports, placement, shards, db, command, work)
 
     return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)
@@ -381,7 +395,7 @@ async def run_pipeline(
     ports: RouterPorts, body: Document, work: Work | None = None
 ) -> AsyncIterator[Batch]:
     """Run the pipeline of an `aggregate` command body on the shards that it targets."""
-    context, env = ports.contexts.for_command(body, ports.op)
+    context, env = ports.query.subquery({}).open(body.get("collation"))
     compiled = compile_request(ports.contexts, ports.routing, context, body)
     async for batch in _run_split(
         ports, body, compiled, replace(ports.start(compiled, env), work=work)
@@ -404,10 +418,11 @@ async def _run_split(
     ports: RouterPorts, body: Document, compiled: Pipeline, run: Run
 ) -> AsyncIterator[Batch]:
     db, name = body["$db"], body["aggregate"]
+    query = ports.query.subquery({each: run.env[each] for each in body.get("let", ())})
 
     async def attempt() -> AsyncIterator[Batch]:
         placement = await ports.routing.find(db, name)
-        shards = target_shards(ports.contexts, placement, compiled, body)
+        shards = target_shards(query, placement, compiled, body)
         return await open_pipeline(
             ports, body, placement, shards, split_for(placement, compiled), run
         )
@@ -435,7 +450,7 @@ def split_for(placement: ChunkMap | Target, compiled: Pipeline) -> SplitPipeline
 
 
 def target_shards(
-    contexts: QueryContexts, placement: ChunkMap | Target, compiled: Pipeline, body: Document
+    query: QueryContext, placement: ChunkMap | Target, compiled: Pipeline, body: Document
 ) -> list[str]:
     if isinstance(placement, Target):
         return [placement.shard]
@@ -443,7 +458,7 @@ def target_shards(
     if source is not None:
         return placement.owners if STAGES[source.name].on_every_shard else placement.owners[:1]
     match = compiled.match
-    return shards_for(contexts, placement, match.spec if match is not None else {}, body)
+    return shards_for(query, placement, match.spec if match is not None else {}, body)
 
 
 async def open_pipeline(

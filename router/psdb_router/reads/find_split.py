@@ -18,7 +18,6 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_comma
 from psdb_query.stages.meta import SCORE_FIELD
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough
-from psdb_router.query_context import QueryContexts
 from psdb_router.reads.merged_cursors import Key
 from psdb_server.arguments.numbers import sum_of
 from psdb_server.prepared.compiler import Compiler, has_only_fields
@@ -39,13 +38,13 @@ _OF_SHARDS: Final = {
 _HIDDEN: Final = frozenset(_OF_SHARDS.values())
 
 
-def split_find(
-    contexts: QueryContexts, chunk_map: ChunkMap, passthrough: Passthrough
-) -> tuple[Key | None, Any, Document]:
+def split_find(chunk_map: ChunkMap, passthrough: Passthrough) -> tuple[Key | None, Any, Document]:
     """Return the merge sort key, the projection to apply after the merge, and the shard command."""
     body = passthrough.body
     command = passthrough.command_fields("skip", "limit", "singleBatch") | passthrough.for_read()
-    command[ORIGINAL_SHAPE_HASH] = hash_of(shape_of_command(body, body["$db"]))
+    command[ORIGINAL_SHAPE_HASH] = hash_of(
+        shape_of_command(passthrough.with_original_let(), body["$db"])
+    )
     limit, skip = int(body.get("limit", 0)), int(body.get("skip", 0))
     if limit:
         command["limit"] = sum_of(limit, skip)
@@ -56,11 +55,12 @@ def split_find(
     sort, spec = body.get("sort"), body.get("projection")
     if not sort and not has_operator(body.get("filter"), *NEAR_OPERATORS):
         return None, None, command
-    context, env = contexts.for_command(body, passthrough.op)
-    compiler = Compiler(contexts.optimizations, chunk_map.statements, context)
+    context, env = passthrough.query.open(body.get("collation"))
+    optimizations = passthrough.op.optimizations
+    compiler = Compiler(optimizations, chunk_map.statements, context)
     sorter = compiler.sort(sort) if sort and "$natural" not in sort else None
-    if sorter and contexts.optimizations.allows("plainMerges") and _is_plain_merge(sorter, body):
-        contexts.optimizations.count("plainMerges")
+    if sorter and optimizations.allows("plainMerges") and _is_plain_merge(sorter, body):
+        optimizations.count("plainMerges")
         return _key_of_excerpt(sorter), None, command
     key: _DocumentKey | None = None
     if sorter is not None:

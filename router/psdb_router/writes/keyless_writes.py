@@ -28,7 +28,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import RoutingMetadata
-from psdb_query.context import CompileContext
+from psdb_query.context import CompileContext, Env
 from psdb_query.dependencies import META
 from psdb_query.filters import compile_filter, tree
 from psdb_query.filters.restricted import NEAR_OPERATORS, has_operator, reject_special
@@ -39,7 +39,6 @@ from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.passthrough import Passthrough
-from psdb_router.query_context import QueryContexts
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
@@ -58,7 +57,6 @@ class KeylessWriter(Struct, frozen=True):
     """The collaborators of the two-phase write protocol."""
 
     routing: RoutingTable
-    contexts: QueryContexts
     random: Random
     clock: HybridClock
 
@@ -113,11 +111,14 @@ class WriteAttempt:
         """Whether the filter fixes `_id`. mongos broadcasts such an update or delete instead."""
         return targeting.exact_key(_BY_ID, self._statement["filter"], None) is not None
 
+    def _open(self) -> tuple[CompileContext, Env]:
+        return self._passthrough.query.open(self._statement.get("collation"))
+
     def reject_special(self) -> None:
         """Reject `$where` and `$near`, as mongos's first phase does."""
         spec = self._statement["filter"]
         if has_operator(spec, "$where", *NEAR_OPERATORS):  # targeting has compiled it once already
-            context, _env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
+            context, _env = self._open()
             reject_special(compile_filter(spec, context).tree, _ALLOWED_OPERATORS)
 
     def routed(self, shard: str, upserted: Document | None = None) -> RoutingMetadata:
@@ -145,7 +146,7 @@ class WriteAttempt:
         document = first["document"]
         self.target = document
         key_filter = targeting.key_of_document(self._chunk_map.pattern, document)
-        if Restriction.UNNAMED_KEY_CHANGE.applies(self._writer.contexts.version):
+        if Restriction.UNNAMED_KEY_CHANGE.applies(self._passthrough.query.contexts.version):
             key_filter = {}  # the shard checks whether the client has specified the key
         # A second condition on `_id` would keep the shard from using a prepared lookup.
         if self._statement.get("collation") or not self.selects_by_id:
@@ -169,9 +170,7 @@ class WriteAttempt:
         sort = self._statement.get("sort")
         if not sort or "$natural" in sort:
             return b""
-        context, env = self._writer.contexts.for_command(
-            {"collation": self._statement.get("collation")}
-        )
+        context, env = self._open()
         env = {**env, META: candidate.get("meta", {})}
         return compile_sort(sort, context).key(candidate["document"], env)
 
@@ -183,7 +182,7 @@ class WriteAttempt:
         fields, old = command.get("fields"), self.target
         if old is None or type(fields) is not dict or _FLAGS.issuperset(map(type, fields.values())):
             return
-        context, env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
+        context, env = self._open()
         matcher = compile_filter(self._statement["filter"], context)
 
         def project() -> Document:
@@ -211,7 +210,7 @@ class WriteAttempt:
         """
         update = update_with_current_time(update, options, self._writer.clock)
         constants = update.get("c") or {}
-        context, env = self._writer.contexts.for_command(self._statement, self._passthrough.op)
+        context, env = self._open()
         compiled = _compile(update, context)
         new_id = self._writer.random.object_id()
         document = await self._evaluated(
@@ -229,8 +228,7 @@ class WriteAttempt:
         MongoDB sends such an update to every shard. Any other is parsed only if it has a match.
         """
         if "u" in statement and self.selects_by_id:
-            contexts = self._writer.contexts
-            _compile(statement, contexts.for_command(self._statement, self._passthrough.op)[0])
+            _compile(statement, self._open()[0])
 
     async def _evaluated(self, context: CompileContext, work: Callable[[], Document]) -> Document:
         """Run `work`, on the script thread if it calls JavaScript."""

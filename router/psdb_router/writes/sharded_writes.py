@@ -40,7 +40,6 @@ from psdb_router.catalog.older_targeting import shards_of_single_write
 from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
-from psdb_router.query_context import QueryContexts
 from psdb_router.writes.document_moves import (
     MOVED_FIELD,
     DocumentMover,
@@ -87,7 +86,6 @@ class ShardedWriter(Struct, frozen=True):
     """The collaborators of a write batch."""
 
     routing: RoutingTable
-    contexts: QueryContexts
     keyless: KeylessWriter
     mover: DocumentMover
 
@@ -265,17 +263,17 @@ class WriteBatch:
         is_multi_upsert = write.multi and write.document.get("upsert")
         if key is not None and not is_multi_upsert:
             return [placement.shard_of(key)]
-        contexts, options = self._writer.contexts, {**self.options, "collation": collation}
+        query = self.passthrough.query
         if is_multi_upsert:
-            key = targeting.upsert_key(pattern, spec, contexts.for_command(options)[0])
+            key = targeting.upsert_key(pattern, spec, query.compiling(collation))
             if key is None:
                 raise missing_shard_key_error()
             return [placement.shard_of(key)]
         pace(30)
-        ranges = targeting.prepared_ranges(contexts, placement, spec, options)
+        ranges = targeting.prepared_ranges(query, placement, spec, collation)
         shards = placement.shards_of(ranges) or placement.owners[:1]
-        if Former.SINGLE_SHARD_WRITES.applies(contexts.version) and not write.multi:
-            context = contexts.for_command(options)[0]
+        if Former.SINGLE_SHARD_WRITES.applies(query.contexts.version) and not write.multi:
+            context = query.compiling(collation)
             shards = shards_of_single_write(write.kind, write.document, placement, shards, context)
         return placement.owners if write.document.get("upsert") and shards[1:] else shards
 
@@ -468,7 +466,7 @@ class WriteBatch:
         group: list[tuple[Write, _Parts]] = [(first, dict.fromkeys(shards))]
         if self.passthrough.op.transaction or (self.ordered and shards[1:]):
             return group
-        if not self._writer.contexts.optimizations.allows("statementBatches"):
+        if not self.passthrough.query.contexts.optimizations.allows("statementBatches"):
             return group
         for write in paced(islice(_next_round(pending), 1, None), 8):
             if not _is_plain_multi(write) or write.remaining is not None:
@@ -553,7 +551,7 @@ class WriteBatch:
     async def _run_keyless(self, chunk_map: ChunkMap, write: Write, shards: list[str]) -> None:
         """Update, delete or upsert one document with the two-phase protocol."""
         document, retries = write.document, Retries(self.passthrough.op)
-        follows_sort = not Former.UNSORTED_UPDATE.applies(self._writer.contexts.version)
+        follows_sort = not Former.UNSORTED_UPDATE.applies(self.passthrough.query.contexts.version)
         while True:
             attempt = WriteAttempt(
                 self._writer.keyless,

@@ -8,7 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.filters import Filter
 from psdb_server.dispatch.operations import Operation
-from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_server.query_contexts import parse_collation
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.transaction import Transaction
 
@@ -59,7 +59,7 @@ def private_collection(op: Operation, db: str, name: str) -> Collection:
     return transaction.made.get(f"{db}.{name}") or transaction.make(db, name, {})
 
 
-def full_collation(contexts: QueryContexts, spec: Document) -> Document:
+def full_collation(spec: Document) -> Document:
     """Return a collation with all its fields, as the catalog stores and reports it."""
-    collation: Any = contexts.context(spec).collation
+    collation: Any = parse_collation(spec)
     return {"locale": "simple"} if collation is None else collation.document()

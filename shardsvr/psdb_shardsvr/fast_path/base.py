@@ -25,9 +25,9 @@ from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import Answer, RequestTemplate
 from psdb_server.node import Node
+from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
-from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.accounting import account
 from psdb_shardsvr.middleware.admissions import allows_lookups

@@ -71,11 +71,10 @@ class _Write(CollectionCommand):
     ) -> None:
         super().__init__(context, template, routed)
         self.compiler = StatementCompiler(
-            self.op,
+            context.contexts.of_command(self.op, {}, api_strict=template.generic.api_strict),
             template.target,
             template.body,
             template.generic,
-            context.contexts,
             context.validators,
             context.new_documents,
         )

@@ -20,10 +20,10 @@ from psdb_base.errors import MongoError
 from psdb_server.auth.secrets import without_secrets
 from psdb_server.declarations.table import WRITES, declared
 from psdb_server.dispatch.operations import Operation, Statement
+from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_admission import WriteAdmission
-from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_world.background import BackgroundTasks
 from psdb_world.ports import World
@@ -140,7 +140,7 @@ class ProfileWriter:
         for db, entry in zip(databases, entries, strict=True):
             if db in levels:
                 wanted = levels[db].filter
-                if wanted is None or wanted.matches(entry, self._contexts.env()):
+                if wanted is None or wanted.matches(entry, self._contexts.env_without_client()):
                     self._write(db, entry)
 
     def _selects(self, level: Level, is_slow: bool, sample_rate: float) -> bool:

@@ -24,9 +24,9 @@ from psdb_query.updates.update import PipelineUpdate
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.namespaces import check_new_collection_name
 from psdb_server.prepared.compiler import bind_update
+from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import not_on_view
-from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
@@ -153,7 +153,7 @@ class _Merge:
         self._validators = executor.validators if validates else None
         self._writer = Writer(executor.storage.engine, op, _BY)
         collation = None if target.collation is None else target.collation.document()
-        self._context = executor.contexts.context(collation, scripts=True)
+        self._context = executor.contexts.without_client(collation, scripts=True)
         self._cache: StatementCache
         self._pipelines: dict[tuple[str, ...], PipelineUpdate] = {}
 

@@ -23,10 +23,10 @@ from psdb_server.auth.grants import Access
 from psdb_server.dispatch.operations import Operation
 from psdb_server.execution.scripting import Scripts
 from psdb_server.parameters import Parameters
+from psdb_server.query_contexts import QueryContexts, parse_collation
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import view_collation_error
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.pipelines.execution import run_stages
 from psdb_shardsvr.pipelines.spill import SpillFile
@@ -130,7 +130,7 @@ class Ports:
     @cached_property
     def view_scripts(self) -> Any:
         """The script engine for the joined views of a pipeline that has no scripts of its own."""
-        return self.runner.contexts.context(scripts=True).javascript
+        return self.runner.contexts.scripts()
 
     def start(self, env: Env, *, allow_disk_use: bool = True) -> Run:
         """Return the context for the execution of a command's pipeline."""
@@ -231,7 +231,7 @@ class Ports:
         """Read the documents of a collection that match a filter."""
         pipeline = compile_pipeline(
             [{"$match": spec}],
-            self.runner.contexts.context(),
+            self.runner.contexts.without_client(None, scripts=False),
             database=database,
             collection=collection,
         )
@@ -272,7 +272,7 @@ class Foreign:
             return None
         runner = self._ports.runner
         name, stages, collation = runner.collections.resolve_view(self._ports.op, view)
-        context = runner.contexts.context(collation, scripts=True)
+        context = runner.contexts.without_client(collation, scripts=True)
         compiler = compiler_for(runner.contexts.optimizations, view, context)
         return compiler.pipeline(stages, self._db, name, "internal")
 
@@ -292,8 +292,7 @@ class Foreign:
         if collection is not None and collection.is_view:
             name, prefix, collation = ports.runner.collections.resolve_view(ports.op, collection)
             if not same_collation(
-                ports.runner.contexts.context(collation).collation,
-                pipeline.context.expressions.collation,
+                parse_collation(collation), pipeline.context.expressions.collation
             ):
                 raise view_collation_error(collection)
             collection = ports.runner.collections.get(ports.op, self._db, name)

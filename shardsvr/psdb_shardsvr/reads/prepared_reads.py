@@ -26,7 +26,7 @@ from psdb_query.stages.emulation.sbe import supports_filter
 from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import has_only_fields, plain_projection
-from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key, sort_order
 from psdb_shardsvr.planning.lookups import Lookup, order_of
 from psdb_shardsvr.planning.statement_cache import cache_of

@@ -23,7 +23,7 @@ from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.ports import Batch, PipelinePorts
 from psdb_query.stages.table import STAGES
-from psdb_shardsvr.core.query_contexts import QueryContexts, runs_quickly
+from psdb_server.query_contexts import QueryContexts, runs_quickly
 from psdb_shardsvr.planning.cheap_filters import cheap_filter
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.projector import Projector

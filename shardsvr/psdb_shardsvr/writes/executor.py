@@ -21,10 +21,10 @@ from psdb_base.scheduling.pausing import LARGE_BYTES, Pause, TooLongError, pausa
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES, Operation
+from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
-from psdb_shardsvr.core.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -68,11 +68,10 @@ class StatementExecutor(Struct):
 
     def compiler(self, request: Request, name: str) -> StatementCompiler:
         return StatementCompiler(
-            request.op,
+            self.contexts.of(request),
             name,
             request.args,
             request.generic,
-            self.contexts,
             self.validators,
             self.new_documents,
         )

@@ -20,9 +20,8 @@ from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.arguments.natural_order import split_natural
-from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import has_only_fields
-from psdb_shardsvr.core.query_contexts import QueryContexts, runs_quickly
+from psdb_server.query_contexts import QueryContext, runs_quickly
 from psdb_shardsvr.reads.metadata import check_available
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.writes.new_documents import NewDocuments
@@ -50,11 +49,10 @@ class StatementCompiler:
 
     def __init__(
         self,
-        op: Operation,
+        query: QueryContext,
         name: str,
         args: Document,
         generic: Generic,
-        contexts: QueryContexts,
         validators: Validators,
         new_documents: NewDocuments,
     ) -> None:
@@ -62,16 +60,9 @@ class StatementCompiler:
         in_transaction = generic.autocommit is not None
         is_retryable = generic.txn_number is not None and not in_transaction
         self.command = CommandContext(
-            op,
-            name,
-            args.get("let"),
-            contexts,
-            enforced,
-            new_documents,
-            is_retryable,
-            in_transaction,
+            query.op, name, query, enforced, new_documents, is_retryable, in_transaction
         )
-        self._args, self._api_strict = args, generic.api_strict
+        self._args = args
         self._context: CompileContext | None = None
         self._collation: Document | None = None
         self._latest: _Compiled | None = None
@@ -80,24 +71,16 @@ class StatementCompiler:
     def selection(self, c: Collection | None, scope: Scope, source: Document) -> Statement:
         """Compile the fields `q`, `collation`, `hint`, `sort` and `c` of a statement."""
         collation = source.get("collation") or (None if c is None else c.options.get("collation"))
-        context = self._context
+        context, query = self._context, self.command.query
         # The script engine of a context remembers whether any statement has needed it.
         is_used = context is None or (context.javascript is not None and context.javascript.used)
-        if context is None or is_used or collation is not self._collation:
-            context = self._context = self.command.contexts.context(
-                collation,
-                self.command.let,
-                api_strict=self._api_strict,
-                scripts=True,
-                is_write=True,
-            )
+        if context is None or is_used or query.varies or collation is not self._collation:
+            context = self._context = query.for_write(collation)
             self._collation = collation
         spec, hint = source["q"], source.get("hint")
         statement = Statement(self.command, c, scope, spec, context, Pause.count, hint)
         if constants := source.get("c"):
             statement.context, statement.constants = context.binding(*constants), constants
-        if self.command.let:
-            _ = statement.env
         if sort := source.get("sort"):
             sort, statement.hint = split_natural(sort, statement.hint)
             statement.sorter = statement.compiler.sort(sort) if sort else None

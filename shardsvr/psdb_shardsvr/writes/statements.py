@@ -24,7 +24,7 @@ from psdb_query.updates import Update
 from psdb_query.updates.upserts import check_filter
 from psdb_server.dispatch.operations import Operation
 from psdb_server.prepared.compiler import Compiler
-from psdb_shardsvr.core.query_contexts import QueryContexts
+from psdb_server.query_contexts import QueryContext
 from psdb_shardsvr.planning.lookup_plans import has_lookups, sort_order
 from psdb_shardsvr.planning.lookups import Lookup
 from psdb_shardsvr.planning.statement_cache import compiler_for
@@ -62,8 +62,7 @@ class CommandContext(Struct):
 
     op: Operation
     name: str
-    let: Document | None
-    contexts: QueryContexts
+    query: QueryContext
     validators: Validators | None
     new_documents: NewDocuments
     is_retryable: bool
@@ -140,7 +139,7 @@ class Statement(Struct):
     @pausable
     def env(self) -> Env:
         if self._env is None:
-            self._env = self.command.contexts.env(self.command.let, self.command.op)
+            self._env = self.command.query.env(self.context)
             self._env.update(self.constants or ())
         return self._env
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from itertools import pairwise
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,8 +19,9 @@ from psdb_query.context import CompileContext
 from psdb_query.filters import compile_filter
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.query_context import QueryContexts
 from psdb_server.optimizations import Optimizations
+from psdb_server.parameters import Parameters
+from psdb_server.query_contexts import QueryContexts
 from support.slices import examples
 
 PATTERNS: list[dict[str, Any]] = [
@@ -82,7 +83,7 @@ def test_no_shard_with_matches_is_left_out(
     if not compile_filter(query, context).matches(document, {}):
         return
     owner = found.shard_of(found.pattern.key(document))
-    assert owner in found.shards_of(targeting.key_ranges(found.pattern, query, context, {}))
+    assert owner in found.shards_of(targeting.key_ranges(found.pattern, query, context))
     exact = targeting.exact_key(found.pattern, query, None)
     if exact is not None:
         assert found.shard_of(exact) == owner
@@ -115,16 +116,16 @@ def test_no_shard_with_matches_is_left_out(
 )
 def test_bounds_target_as_few_as_they_can(spec: Any, query: Any, shards: int) -> None:
     found = map_of(spec, [{"a": 0, "b": 0}, {"a": 4, "b": 0}, {"a": 8, "b": 0}])
-    ranges = targeting.key_ranges(found.pattern, query, CompileContext(), {})
+    ranges = targeting.key_ranges(found.pattern, query, CompileContext())
     assert len(found.shards_of(ranges)) == shards
 
 
 def test_a_collation_prevents_targeting_by_string() -> None:
     found = map_of({"a": 1}, [{"a": 0}, {"a": "m"}])
     context = CompileContext(collation=Collation.parse({"locale": "en", "strength": 2}))
-    ranges = targeting.key_ranges(found.pattern, {"a": "X"}, context, {})
+    ranges = targeting.key_ranges(found.pattern, {"a": "X"}, context)
     assert len(found.shards_of(ranges)) == 3
-    ranges = targeting.key_ranges(found.pattern, {"a": 5}, context, {})
+    ranges = targeting.key_ranges(found.pattern, {"a": 5}, context)
     assert len(found.shards_of(ranges)) == 1
     assert targeting.exact_key(found.pattern, {"a": "X"}, {"locale": "en"}) is None
 
@@ -216,10 +217,15 @@ def test_a_batch_of_inserts_goes_where_each_document_would(spec, cuts, others):
 )
 def test_targeting_uses_only_values_that_every_server_shares(value: Any, shards: int) -> None:
     found, moment = map_of({"a": 1}, [{"a": 0}, {"a": 4}]), (DatetimeMS(0), Timestamp(1, 1))
+    parameters = Parameters({})
+    optimizations = Optimizations(parameters.values)
     contexts = QueryContexts(
-        Random(1), lambda: None, lambda _: moment, Optimizations(defaultdict(list))
+        Random(1), lambda: None, lambda: moment, parameters, optimizations, True
     )
-    body = {"let": {"given": value, "derived": "$$given", "other": 5}}
-    for operand, count in (value, shards), ("$$derived", shards), ("$$other", 1):
-        query = {"$expr": {"$eq": ["$a", operand]}}
-        assert len(targeting.shards_for(contexts, found, query, body)) == count
+    given = 0 if "USER_ROLES" in str(value) else value  # `let` cannot read the roles
+    body = {"let": {"given": given, "derived": "$$given", "other": 5}}
+    query = contexts.of_command(SimpleNamespace(moment=None), body, api_strict=False)
+    # The shards receive the router's values of `let`.
+    for operand, count in (value, shards), ("$$derived", 1), ("$$other", 1):
+        spec = {"$expr": {"$eq": ["$a", operand]}}
+        assert len(targeting.shards_for(query, found, spec, body)) == count

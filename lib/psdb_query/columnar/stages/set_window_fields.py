@@ -79,7 +79,9 @@ def _parse_output(path: str, spec: Document, stage: SetWindowFieldsStage) -> _Ou
     if function in KERNELS:
         operand, compute = argument, partial(_simple, KERNELS[function])
     elif function in _WITH_N:
-        n = n_of_group(compile_expression(argument["n"], context))(None)
+        if (count := compile_expression(argument["n"], context)).variables:
+            return None
+        n = n_of_group(count)(None, {})
         operand, compute = argument["input"], partial(_simple, partial(_WITH_N[function], n=n))
     elif function == "$shift":
         default = compile_expression(argument.get("default"), context)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from msgspec.structs import replace
 
@@ -12,13 +11,13 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
-from psdb_query.context import CompileContext, make_env
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
+from psdb_query.stages.model import collect, rechunk
 from psdb_router.catalog.listing import cluster_catalog
 from psdb_router.commands.admin.sharding import data_distribution
-from psdb_router.pipelines.row_ports import run_over_rows
+from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_server.auth.listings import may_list_database, own_rows
 from psdb_server.auth.rules import AUTHENTICATED
@@ -37,8 +36,9 @@ from psdb_server.dispatch.replies import document_elements
 async def list_databases(request: Request[Router]) -> Reply:
     """List the databases of all shards and of the config server."""
     router = request.node
-    matcher = compile_restricted(request.args.get("filter", {}), CompileContext())
-    env = make_env(DatetimeMS(router.world.clock.now_ms()))
+    query = router.contexts.of(request)
+    context = query.compiling(None, scripts=False)
+    matcher, env = compile_restricted(request.args.get("filter", {}), context), query.env(context)
     rows: dict[str, Document] = {}
     command: Document = {"listDatabases": 1}
     by_shard = dict(await router.routing.broadcast("admin", command))
@@ -173,11 +173,9 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
         raise MongoError(
             6789102, "The $shardedDataDistribution stage must be run on the admin database"
         )
+    context, env = router.contexts.of(request).open(request.body.get("collation"))
     source: Any = compile_pipeline(
-        pipeline[:1],
-        CompileContext(),
-        database=db,
-        collection=target if type(target) is str else None,
+        pipeline[:1], context, database=db, collection=target if type(target) is str else None
     ).stages[0]
     options = source.spec
     check_read_concern(pipeline, request.generic.read_concern.get("level"))
@@ -198,11 +196,9 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
     if name in ("$currentOp", "$listLocalSessions"):
         all_users = options.get("allUsers") or options.get("users")
         rows = own_rows(request.op.grants, rows, all_users=all_users)
-    rest: Any = compile_pipeline(
-        pipeline[1:], CompileContext(), database=db, collection="operations"
-    )
-    env = make_env(DatetimeMS(router.world.clock.now_ms()))
-    result = await run_over_rows(router.world.random, rest, rows, env)
+    rest: Any = compile_pipeline(pipeline[1:], context, database=db, collection="operations")
+    run = router.pipeline_ports(Passthrough.of(request)).start(rest, env)
+    result = await collect(rest.run(rechunk(rows), run)) or []
     raws = [bson_codec.encode(row) for row in result]
     return RawReply(replies.cursor_elements(0, f"{db}.$cmd.aggregate", raws, b"firstBatch"))
 

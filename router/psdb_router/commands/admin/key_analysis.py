@@ -14,7 +14,6 @@ from psdb_base.errors import MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_router.catalog import targeting
 from psdb_router.commands.admin.sharding import on_config
-from psdb_router.query_context import QueryContexts
 from psdb_router.query_sampler import READS, WRITES
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Reply, Request, bind
@@ -35,7 +34,7 @@ async def analyze(request: Request[Router]) -> Reply:
     if ranges is None:
         return reply
     pattern = KeyPattern(request.body["key"])
-    reads, writes = (Distribution(router.contexts, pattern, ranges["cuts"]) for _ in range(2))
+    reads, writes = (Distribution(request, pattern, ranges["cuts"]) for _ in range(2))
     for row in await router.sampler.saved({"collectionUuid": ranges["uuid"]}):
         with suppress(MongoError):  # the sampled query was invalid
             (reads if row["cmdName"] in READS else writes).add(row["cmdName"], row["cmd"])
@@ -51,8 +50,8 @@ async def analyze(request: Request[Router]) -> Reply:
 class Distribution:
     """Counts sampled queries by the number of key ranges that they target, and by range."""
 
-    def __init__(self, contexts: QueryContexts, pattern: KeyPattern, cuts: list[Document]) -> None:
-        self._contexts = contexts
+    def __init__(self, request: Request[Router], pattern: KeyPattern, cuts: list[Document]) -> None:
+        self._contexts, self._op = request.node.contexts, request.op
         self._pattern = pattern
         self._cuts = [pattern.bound_key(cut) for cut in cuts]
         self._by_range = [0] * (len(cuts) + 1)
@@ -67,8 +66,9 @@ class Distribution:
         else:
             spec = statement.get("filter") or statement.get("query") or statement.get("q")
         spec = spec if type(spec) is dict else {}
-        context, env = self._contexts.for_command({**command, **statement})
-        ranges = targeting.key_ranges(self._pattern, spec, context, env)
+        sampled = self._contexts.of_command(self._op, command, api_strict=False)
+        context = sampled.compiling(statement.get("collation"))
+        ranges = targeting.key_ranges(self._pattern, spec, context)
         hit = {
             at
             for low, high in ranges

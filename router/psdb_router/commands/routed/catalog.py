@@ -401,13 +401,14 @@ async def explain(request: Request[Router]) -> Any:
         if isinstance(placement, ChunkMap) or await needs_router(
             router.routing, db, stages, placement
         ):
-            passthrough = Passthrough(request.connection, {**body, **inner, "$db": db}, request.op)
-            return await routed.split_pipelines.explain(router, passthrough, placement, verbosity)
+            explained = request.rewritten({**body, **inner, "$db": db})
+            return await routed.split_pipelines.explain(explained, placement, verbosity)
     if isinstance(placement, ChunkMap) and type(inner) is dict:
         kind = next(iter(inner))
         if placement.collation and not inner.get("collation") and kind not in STATEMENT_FIELDS:
             inner = {**inner, "collation": placement.collation}
-        shards = shards_for(router.contexts, placement, _filter_of(inner), body | inner)
+        query = router.contexts.of(request.rewritten(request.target))
+        shards = shards_for(query, placement, _filter_of(inner), body | inner)
         command = Passthrough.of(request).command_fields()
         command["explain"] = for_shards(inner) if len(shards) > 1 else inner
         parts = await run_on_shards(request, placement, command, shards)

@@ -63,7 +63,7 @@ async def open_stream(request: Request[Router]) -> Any:
             "The 'cursor' option is required, except for aggregate with the explain argument",
         )
     size = batch_size_of(body["cursor"])
-    context, env = router.contexts.for_command(body, request.op)
+    context, env = router.contexts.of(request).open(body.get("collation"))
     target = body["aggregate"]
     name = target if type(target) is str else None
     pipeline = EventPipeline(body["pipeline"], context, request.db, name)

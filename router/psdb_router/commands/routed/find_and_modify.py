@@ -66,9 +66,9 @@ async def _run(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Run the command on the shard of its key, or else with the two-phase protocol."""
     router, body = request.node, request.body
     spec = body.get("query", {})
-    shards = shards_for(router.contexts, chunk_map, spec, body)
+    shards = shards_for(router.contexts.of(request), chunk_map, spec, body)
     if Former.SINGLE_SHARD_WRITES.applies(router.contexts.version):
-        context = router.contexts.for_command(body)[0]
+        context = router.contexts.of(request).compiling(body.get("collation"))
         shards = shards_of_single_write("findAndModify", body, chunk_map, shards, context)
     upsert = bool(body.get("upsert")) and "update" in body and not body.get("remove")
     if len(shards) == 1:

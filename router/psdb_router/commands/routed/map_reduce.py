@@ -36,13 +36,13 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
         if args.get(option)
     }
     source = await with_default_collation(source, placement)
-    ports = router.pipeline_ports(Passthrough(request.connection, source, request.op))
+    ports = router.pipeline_ports(Passthrough.of(request.rewritten(source)))
     scripts = router.scripts()
     if scripts is None:
         raise MongoError(
             31264, "Cannot run server-side javascript without the javascript engine enabled"
         )
-    context, env = router.contexts.for_command(source, request.op)
+    context, env = ports.query.open(source.get("collation"))
     job = Job(scripts, request.op, args, context.collation)
     await job.take_all(run_pipeline(ports, source))
     if output.kind == "inline":

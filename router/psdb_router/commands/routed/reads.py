@@ -27,14 +27,14 @@ from psdb_server.sessions.transactions import not_supported
 async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Forward a `find` that targets one shard; otherwise open a merged cursor."""
     router, body = request.node, with_whole(request.body, "skip", "limit", "batchSize")
-    shards = shards_for(router.contexts, chunk_map, body.get("filter", {}), body)
+    shards = shards_for(router.contexts.of(request), chunk_map, body.get("filter", {}), body)
     is_partial = body.get("allowPartialResults") is True
     if (len(shards) == 1 and not is_partial) or not _well_formed(body):
         return await router.forwarder.forward_to(request, shards[0], chunk_map, opens_cursor=True)
     if body.get("tailable"):
         raise MongoError(Code.BAD_VALUE, "tailable cursor requested on a sharded collection")
     passthrough = Passthrough.of(replace(request, body=body))
-    key, shape, command = split_find(router.contexts, chunk_map, passthrough)
+    key, shape, command = split_find(chunk_map, passthrough)
     streams, missing = await open_shard_cursors(
         passthrough,
         request.db,
@@ -88,7 +88,7 @@ def _with_shard(body: Document, shard: str, reply: Document) -> Document:
 async def count(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Sum the shards' counts, then apply `skip` and `limit`."""
     router, body = request.node, with_whole(request.body, "skip")
-    shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
+    shards = shards_for(router.contexts.of(request), chunk_map, body.get("query", {}), body)
     if not _countable(body):
         return await router.forwarder.forward_to(request, shards[0], chunk_map)
     limit, skip = count_limit(body), int(body.get("skip", 0))
@@ -122,7 +122,7 @@ async def _on_each(
 async def distinct(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Return the union of the shards' distinct values."""
     router, body = request.node, request.body
-    shards = shards_for(router.contexts, chunk_map, body.get("query", {}), body)
+    shards = shards_for(router.contexts.of(request), chunk_map, body.get("query", {}), body)
     in_transaction = request.generic.autocommit is not None
     if len(shards) == 1 and not in_transaction:
         return await router.forwarder.forward_to(request, shards[0], chunk_map)
@@ -137,7 +137,7 @@ async def distinct(request: Request[Router], chunk_map: ChunkMap) -> Any:
             "see http://dochub.mongodb.org/core/transaction-distinct for a recommended alternative."
         )
     parts = await _on_each(passthrough, request, command, chunk_map, shards)
-    context, _env = router.contexts.for_command(body)
+    context = passthrough.query.compiling(body.get("collation"))
     values: dict[bytes, Any] = {}
     for part in parts:
         for value in part["values"]:

@@ -37,18 +37,19 @@ from psdb_server.sessions.cursors import batch_size_of
 async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> Any:
     """Run a pipeline on a sharded collection, or one that uses collections on other shards."""
     router, body = request.node, await with_default_collation(request.body, placement)
-    pipeline = body["pipeline"]
-    context, env = router.contexts.for_command(body, request.op)
+    pipeline, request = body["pipeline"], request.rewritten(body)
+    query = router.contexts.of(request)
+    context, env = query.open(body.get("collation"))
     name = body["aggregate"]
     ns = f"{request.db}.{name if type(name) is str else '$cmd.aggregate'}"
     compiled = compile_request(router.contexts, router.routing, context, body)
-    shards = target_shards(router.contexts, placement, compiled, body)
+    shards = target_shards(query, placement, compiled, body)
     is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
     if isinstance(placement, ChunkMap) and is_local:
         return await router.forwarder.forward_to(request, shards[0], placement, opens_cursor=True)
-    passthrough = Passthrough.of(replace(request, body=body))
+    passthrough = Passthrough.of(request)
     if body.get("explain"):
-        return await explain(router, passthrough, placement, "queryPlanner")
+        return await explain(request, placement, "queryPlanner")
     if "cursor" not in body:
         raise MongoError(
             Code.FAILED_TO_PARSE,
@@ -70,14 +71,16 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
 
 
 async def explain(
-    router: Router, passthrough: Passthrough, placement: ChunkMap | Target, verbosity: str
+    request: Request[Router], placement: ChunkMap | Target, verbosity: str
 ) -> Document:
     """Explain a split pipeline: the plan of each shard, and the work of the router's stages."""
-    body = passthrough.body = await with_default_collation(passthrough.body, placement)
-    context, env = router.contexts.for_command(body, passthrough.op)
+    router, body = request.node, await with_default_collation(request.body, placement)
+    passthrough = Passthrough.of(request.rewritten(body))
+    query = passthrough.query
+    context, env = query.open(body.get("collation"))
     compiled = compile_request(router.contexts, router.routing, context, body)
     split = split_for(placement, compiled)
-    shards = target_shards(router.contexts, placement, compiled, body)
+    shards = target_shards(query, placement, compiled, body)
     shape_hash = hash_of(shape_of_command(body, body["$db"]))
     inner, report = shard_command(body, split, shape_hash), Report(passthrough.op.elapsed_ms)
     parts: Document = {}

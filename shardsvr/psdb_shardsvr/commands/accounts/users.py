@@ -241,8 +241,10 @@ async def users_info(request: Request[Member]) -> Reply:
     rows = [await _shown(store, document, args) for document in found]
     if "filter" in args:
         member = request.node
-        chosen = compile_filter(args["filter"], member.contexts.context())
-        rows = [row for row in rows if chosen.matches(row, member.contexts.env())]
+        query = member.contexts.of(request)
+        context = query.compiling(None, scripts=False)
+        chosen, env = compile_filter(args["filter"], context), query.env(context)
+        rows = [row for row in rows if chosen.matches(row, env)]
     return {"users": rows}
 
 

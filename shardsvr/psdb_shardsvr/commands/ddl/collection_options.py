@@ -87,7 +87,7 @@ def checked_options(request: Request[Member]) -> Document:
             raise MongoError(
                 40414, "BSON field 'create.collation.locale' is missing but a required field"
             )
-        options["collation"] = full_collation(request.node.contexts, args["collation"])
+        options["collation"] = full_collation(args["collation"])
     options = _meaningful(options)
     if "idIndex" in args:
         check_id_index(args["idIndex"], options.get("collation"))
@@ -227,7 +227,7 @@ def check_validator(request: Request[Member]) -> None:
             f"Document validators not allowed on system collection {request.db}.{request.target}",
         )
     # Compile with scripts first, so that `$where` gets the error for a disallowed context.
-    compile_restricted(args["validator"], request.node.contexts.context(scripts=True))
+    compile_restricted(args["validator"], request.node.contexts.without_client(None, scripts=True))
     try:
         # Validators run without scripts, randomness or a clock.
         compile_filter(args["validator"], CompileContext())

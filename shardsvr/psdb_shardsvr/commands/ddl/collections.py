@@ -79,7 +79,7 @@ def _check_view(request: Request[Member], options: Document) -> None:
     member = request.node
     compile_pipeline(
         pipeline,
-        member.contexts.context(scripts=True),
+        member.contexts.without_client(None, scripts=True),
         database=request.db,
         collection=options["viewOn"],
         place="view",
@@ -352,10 +352,11 @@ async def list_collections(request: Request[Member]) -> Reply:
 
 def _listing_filter(request: Request[Member]) -> Callable[[Document], bool]:
     """Compile the `filter` of `listCollections` or `listDatabases`."""
-    spec, contexts = request.args.get("filter", {}), request.node.contexts
+    spec, query = request.args.get("filter", {}), request.node.contexts.of(request)
     if spec == {}:
         return lambda _row: True
-    chosen, env = compile_restricted(spec, contexts.context()), contexts.env()
+    context = query.compiling(None, scripts=False)
+    chosen, env = compile_restricted(spec, context), query.env(context)
     env.pop("CLUSTER_TIME", None)  # as in MongoDB
     return lambda row: chosen.matches(row, env)
 

@@ -44,11 +44,10 @@ async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Doc
     collection = member.collections.latest(request.op, request.db, name)
     if collection is None:
         return
-    context = replace(member.contexts.context(), table_scans=False)  # as in MongoDB
+    context, env = member.contexts.of(request).open(None)
+    context = replace(context, table_scans=False)  # as in MongoDB
     order = compile_sort(CHUNK_ORDER, context)
-    read = Read(
-        context, member.contexts.env(), {"files_id": request.target}, sort=order, is_live=True
-    )
+    read = Read(context, env, {"files_id": request.target}, sort=order, is_live=True)
     plan = plan_read(Source(request.op, collection), read).open()
     async for records in plan.batches(lambda: request.op):
         yield [record.document() for record in records]
@@ -129,7 +128,7 @@ async def validate_db_metadata(request: Request[Member]) -> Reply:
 
 def _metadata_errors(request: Request[Member], c: Collection, *, strict: bool) -> list[Document]:
     found: list[Document] = []
-    context = request.node.contexts.context(api_strict=strict)
+    context = replace(request.node.contexts.without_client(None, scripts=False), api_strict=strict)
     try:
         if c.is_view:
             compile_pipeline(

@@ -55,7 +55,7 @@ def _filter(request: Request[Member], spec: Any, was: Level) -> Level:
         return Level(was.level)
     if type(spec) is not dict:
         raise MongoError(Code.BAD_VALUE, "Expected an object, or the string 'unset'.")
-    compiled = compile_filter(spec, request.node.contexts.context())
+    compiled = compile_filter(spec, request.node.contexts.without_client(None, scripts=False))
     return Level(was.level, filter_document(compiled.tree), compiled)
 
 

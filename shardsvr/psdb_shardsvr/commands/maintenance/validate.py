@@ -130,7 +130,7 @@ class Validation:
     def __init__(self, request: Request[Member], collection: Collection) -> None:
         self._op = request.op
         self._member = request.node
-        self._env = self._member.contexts.env()
+        self._env = self._member.contexts.env_without_client()
         self.collection = collection
         self.indexes = dict(collection.indexes)
         self.problems: dict[str, list[str]] = {name: [] for name in self.indexes}

@@ -8,7 +8,7 @@ from typing import Any
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.context import Collation, Env
+from psdb_query.context import Collation
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import accepts_fragments, fragments_of
@@ -21,6 +21,7 @@ from psdb_query.stages.table import STAGES, row_of
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
+from psdb_server.query_contexts import parse_collation
 from psdb_server.sessions.cursors import BatchSource
 from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, check_no_text, view_collation_error
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
@@ -59,7 +60,7 @@ class Aggregation:
         request: The command, for its database, options and operation.
         name: The collection or view; None for `{aggregate: 1}`.
         spec: The pipeline as given.
-        args: Options: collation, let, hint, allowDiskUse.
+        args: Options: collation, hint, allowDiskUse.
 
     """
 
@@ -77,8 +78,7 @@ class Aggregation:
             of_view = collection
             name, prefix, view_collation = member.collections.resolve_view(request.op, of_view)
             if collation is not None and not same_collation(
-                member.contexts.context(collation).collation,
-                member.contexts.context(view_collation).collation,
+                parse_collation(collation), parse_collation(view_collation)
             ):
                 raise view_collation_error(of_view)
             collation = view_collation
@@ -105,10 +105,7 @@ class Aggregation:
         self.collection = collection
         self.args = args
         self.may_fragment = accepts_fragments(request.body)
-        self.env: Env = member.contexts.env(args.get("let"), request.op)
-        context = member.contexts.context(
-            collation, args.get("let"), api_strict=request.generic.api_strict, scripts=True
-        )
+        context, self.env = member.contexts.of(request).open(collation)
         # The router has already validated the pipeline that this is a part of.
         place = "internal" if args.get("fromRouter") else "top"
         compiler = compiler_for(member.optimizations, collection, context)
@@ -211,7 +208,7 @@ def _check_joined_collations(
         found = request.node.engine.collection(db, name)
         if found is None or not (found.is_timeseries or found.is_view):
             continue
-        own = request.node.contexts.context(found.options.get("collation")).collation
+        own = parse_collation(found.options.get("collation"))
         if not same_collation(own, collation):
             raise view_collation_error(found)
 

@@ -33,9 +33,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
     op, args = request.op, request.args
     check_stream_read_concern(request.generic.read_concern.get("level"))
     _check_place(member, request, name)
-    context = member.contexts.context(
-        args.get("collation"), args.get("let"), api_strict=request.generic.api_strict, scripts=True
-    )
+    context, env = member.contexts.of(request).open(args.get("collation"))
     pipeline = EventPipeline(args["pipeline"], context, request.db, name)
     prefilter = None
     if "routerStages" in args:
@@ -46,13 +44,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
         is_part = bool(args.get("fromRouter"))
         start = await member.change_streams.begin(op, pipeline.wanted, is_part=is_part)
         source = ChangeStreamSource(
-            member.change_streams,
-            pipeline,
-            ports,
-            member.contexts.env(args.get("let"), request.op),
-            start,
-            is_part=is_part,
-            prefilter=prefilter,
+            member.change_streams, pipeline, ports, env, start, is_part=is_part, prefilter=prefilter
         )
         opened, batch = await open_cursor(request, op.ns, source, size)
     except MongoError as error:

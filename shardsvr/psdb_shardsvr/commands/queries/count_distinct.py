@@ -46,8 +46,7 @@ def query_plan(request: Request[Member], collection: Collection) -> ReadPlan:
     """Plan the `query` of a count or distinct."""
     args, member = request.args, request.node
     collation = args.get("collation") or collection.options.get("collation")
-    context = member.contexts.context(collation, scripts=True)
-    env = member.contexts.env(op=request.op) if args.get("query") else {}
+    context, env = member.contexts.of(request).open(collation)
     if collection.is_timeseries:
         reject_near(args.get("query"))
     else:  # MongoDB provides these variables only on views and time series
@@ -75,7 +74,7 @@ async def count(request: Request[Member]) -> Reply:
     natural_direction(args.get("hint"))  # reject an invalid hint even if no plan is made
     limit, skip = count_limit(args), args.get("skip", 0)
     if collection is None:
-        compile_filter(args.get("query", {}), request.node.contexts.context(scripts=True))
+        compile_filter(args.get("query", {}), request.node.contexts.of(request).compiling(None))
         return {"n": 0}
     if collection.is_view or is_log(collection):
         return await _on_view(request, collection)
@@ -110,7 +109,7 @@ async def distinct(request: Request[Member]) -> Reply:
     apply_query_settings(request.node.settings, request)
     collection = find_collection(request)
     if collection is None:
-        context = request.node.contexts.context(scripts=True)
+        context = request.node.contexts.of(request).compiling(None)
         check_no_text(compile_filter(args.get("query", {}), context), request.op.ns)
         return {"values": []}
     if collection.is_view or is_log(collection):

@@ -69,7 +69,7 @@ async def _explain_plan(
     if collection is None:
         compile_filter(
             request.args.get("filter", request.args.get("query")) or {},
-            request.node.contexts.context(scripts=True),
+            request.node.contexts.of(request).compiling(None),
         )
         document = _nothing(request, verbosity)
     elif collection.is_view:

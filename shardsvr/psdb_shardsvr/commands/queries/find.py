@@ -9,12 +9,12 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.context import CompileContext
 from psdb_query.filters.restricted import reject_near
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import open_cursor
 from psdb_server.dispatch.operations import Operation
+from psdb_server.query_contexts import parse_collation
 from psdb_shardsvr.catalog.collections import check_no_text
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import views
@@ -166,9 +166,7 @@ def _prepared(request: Request[Member], collection: Collection | None) -> list[b
         return None
     state = source.state
     spec = args.get("collation")
-    collation = (
-        request.node.contexts.context(spec).collation if spec else state.collection.collation
-    )
+    collation = parse_collation(spec) if spec else state.collection.collation
     read = prepare_find(request.node.contexts, state.collection, args, collation)
     return None if read is None else read.run(source, args.get("filter", {}))
 
@@ -177,14 +175,10 @@ def _prepared(request: Request[Member], collection: Collection | None) -> list[b
 def compile_find(request: Request[Member], collection: Collection | None) -> Read:
     args = request.args
     member = request.node
-    let = args.get("let")
     collation = args.get("collation")
     if not collation and collection is not None:
         collation = collection.options.get("collation")
-    context: CompileContext = member.contexts.context(
-        collation, let, api_strict=request.generic.api_strict, scripts=True
-    )
-    env = member.contexts.env(let, request.op)
+    context, env = member.contexts.of(request).open(collation)
     if collection is not None and collection.is_timeseries:
         reject_near(args.get("filter"))
     compiler = compiler_for(member.optimizations, collection, context)

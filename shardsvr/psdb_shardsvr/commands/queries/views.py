@@ -17,7 +17,7 @@ def open_find(request: Request[Member], view: Collection) -> PipelineSource:
     args, translated = request.args, as_aggregate("find", request.args, view.ns)
     if "collation" in args:
         # A mistake in the query is reported before a collation that the view rejects.
-        context = request.node.contexts.context(None, args.get("let"), scripts=True)
+        context = request.node.contexts.of(request).compiling(None)
         compile_filter(args.get("filter", {}), context)
         if args.get("projection"):
             parse_projection(args["projection"], context, find=True, has_filter=True)

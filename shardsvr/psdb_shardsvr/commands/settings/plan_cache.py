@@ -60,7 +60,7 @@ def _shape(request: Request[Member], collection: Collection) -> Shape | None:
                 )
         return None
     collation = args.get("collation") or collection.options.get("collation")
-    context = request.node.contexts.context(collation)
+    context = request.node.contexts.without_client(collation, scripts=False)
     chosen = compile_filter(args["query"], context)
     sorter = compile_sort(args["sort"], context) if args.get("sort") else None
     projection = None
