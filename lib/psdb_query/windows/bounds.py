@@ -301,7 +301,7 @@ def _parse_range(spec: Document, sorter: Sorter | None, ctx: CompileContext) -> 
 
 
 def _bound(value: Any, ctx: CompileContext, check: Callable[[Any], Any]) -> Any:
-    if type(value) is str and not value.startswith("$"):
+    if type(value) is str:
         if value not in (UNBOUNDED, CURRENT):
             raise parse_error("Window bounds must be 'unbounded', 'current', or a number.")
         return value

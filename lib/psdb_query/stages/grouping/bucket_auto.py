@@ -10,10 +10,10 @@ from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Accumulator, compile_accumulator, null_if_missing
-from psdb_query.context import Env
+from psdb_query.context import CompileContext, Env
 from psdb_query.dependencies import META
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.expressions.core import Expr, compile_constant, compile_expression
 from psdb_query.numeric import as_int32, is_number
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.grouping.bucket import check_group_by
@@ -216,8 +216,19 @@ def _parse_bucket_auto(spec: Any, context: StageContext) -> list[Stage]:
     accumulators = {
         name: compile_accumulator(name, operand, ctx) for name, operand in paced(output.items(), 5)
     }
+    for accumulator in paced(accumulators.values()):
+        _check_initializer(accumulator, ctx)
     group_by = compile_expression(spec["groupBy"], ctx)
     return [BucketAutoStage(spec, group_by, buckets, accumulators, rounder, ctx.collation)]
+
+
+def _check_initializer(accumulator: Accumulator, ctx: CompileContext) -> None:
+    """Reject the variable of a join in the argument from which a bucket's state is created."""
+    name = accumulator.name
+    if name == "$accumulator" or name.endswith("N"):
+        spec = accumulator.argument.get("initArgs" if name == "$accumulator" else "n")
+        if not compile_constant(spec, ctx).variables.isdisjoint(ctx.variables):
+            raise MongoError(4544714, f"The initializer of {name} must be constant in $bucketAuto")
 
 
 def _buckets(value: Any) -> int:
