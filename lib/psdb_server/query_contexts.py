@@ -172,6 +172,12 @@ class QueryContext(Struct):
         """Return the context of a router's subquery, which has these values in place of `let`."""
         return replace(self, let=variables, _values=variables, _collation_of_values=self.collation)
 
+    @property
+    def runtime_constants(self) -> Document:
+        """The field of a subrequest that gives a shard this operation's time."""
+        now, time = self.moment
+        return {"runtimeConstants": {"localNow": now, "clusterTime": time}}
+
     @pausable
     def literal_let(self) -> Document | None:
         """Return the `let` for the shards, or None if they may receive the client's."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from msgspec.structs import replace
+
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import CHECK, pausable
@@ -35,14 +37,16 @@ def deliver(
 
 @pausable
 def _with_literal_let(request: Request) -> Message:
-    """Return the client's message with the router's values of `let`."""
+    """Return the client's message with the router's values of `let`, and their time."""
     CHECK.set(request.op.on_steps)
-    if (let := request.node.contexts.of(request).literal_let()) is None:
+    query = request.node.contexts.of(request)
+    if (let := query.literal_let()) is None:
         return request.message
     body = request.message.decoded or request.body
     if request.command.query_settings:
         body = body | {ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, request.db))}
-    return with_body(request.message, body | {"let": let})
+    body = body | {"let": let} | query.runtime_constants
+    return replace(with_body(request.message, body), internal=True)
 
 
 class Forwarder:

@@ -9,7 +9,7 @@ collections. These must carry the client's session, time limit, read concern and
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import chain, starmap
+from itertools import starmap
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -33,6 +33,10 @@ from psdb_world.futures import gather
 
 _DESTRUCTIVE: Final = names_where(lambda row: row.statements and row.op != "insert")
 """The subrequests whose log entries name the client's command, for `psdb journal`."""
+_EVALUATING: Final = names_where(
+    lambda row: row.is_query or any(field.name == "let" for field in row.fields)
+)
+"""The subrequests that evaluate expressions, and so need the operation's time."""
 _READ: Final = frozenset({"read"})
 _WRITE: Final = frozenset({"write"})
 _ALL: Final = frozenset({"getMore", "read", "write"})
@@ -61,10 +65,6 @@ _ARGUMENTS: Final = {
     kind: tuple(name for name, kinds in _REQUEST_KINDS.items() if kind in kinds)
     for kind in _ALL | _INTERNAL
 }
-
-
-def _uses_current_time(raw: bytes) -> bool:
-    return b"$$NOW" in raw or b"$$CLUSTER_TIME" in raw
 
 
 class Passthrough:
@@ -158,12 +158,9 @@ class Passthrough:
         command, name = {**command, "$db": db}, next(iter(command))
         if self._name and name in _DESTRUCTIVE and self.op.transaction is None:
             command["$client"] = {"command": self._name}  # a field that older shards ignore
+        if name in _EVALUATING:  # a view can read the time even if the command does not
+            command |= self.query.runtime_constants
         body = bson_codec.encode(command)
-        statements = () if name == "insert" else chain(*[rows for _, rows in sequences])
-        if any(map(_uses_current_time, chain((body,), statements))):
-            now, time = self.query.moment  # all shards must see the same time
-            command["runtimeConstants"] = {"localNow": now, "clusterTime": time}
-            body = bson_codec.encode(command)
         raw, grants = build_op_msg(1, 0, body, sequences=sequences), self.op.grants
         return Message(
             raw, 1, 0, OP_MSG, 0, body, [*sequences], decoded=command, grants=grants, internal=True

@@ -23,6 +23,7 @@ from itertools import takewhile
 from typing import Any, Final, TypeAlias
 
 from bson.binary import UUID_SUBTYPE, Binary
+from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.documents.order import identical
@@ -32,6 +33,7 @@ from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.mongodb_versions import LATEST
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.context import Moment
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server import dispatch
 from psdb_server.arguments.generic import REQUEST_FIELDS, parse_request_fields, parse_statement_ids
@@ -51,7 +53,7 @@ _GENERIC: Final = frozenset(
         "$clusterTime", "$db", "$readPreference", "apiDeprecationErrors", "apiStrict", "apiVersion",
         "autocommit", "comment", "databaseVersion", "lsid", "maxTimeMS", "readConcern",
         "shardVersion", "startTransaction", "txnNumber", "writeConcern",
-        AUDIT_FIELD, ORIGINAL_SHAPE_HASH, "fromRouter", *REQUEST_FIELDS,
+        AUDIT_FIELD, ORIGINAL_SHAPE_HASH, "fromRouter", "runtimeConstants", *REQUEST_FIELDS,
     )
 )  # fmt: skip
 _FIND_OPTIONS: Final = (
@@ -84,6 +86,7 @@ _PLACEHOLDERS: Final = {
         ("proof", b"\x03signature\0\x33\0\0\0\x05hash\0\x14\0\0\0\0", "20s"),
     ),
     "lsid": (("session", b"\x05id\0\x10\0\0\0\x04", "16s"),),
+    "runtimeConstants": (("now", b"\x09localNow\0", "q"), ("", b"\x11clusterTime\0", "Q")),
 }
 """The consecutive placeholders in each field: name, preceding bytes and `struct` format."""
 _AFTER: Final = b"\x11afterClusterTime\0"
@@ -149,6 +152,7 @@ class RequestTemplate:
         "_is_bound",
         "_is_from_server",
         "_leading",
+        "_now",
         "_number",
         "_page",
         "_parts",
@@ -274,7 +278,7 @@ class RequestTemplate:
             for name, kind, start, _ in fields
             if name in REQUEST_FIELDS
         }
-        self._proof = places.get("proof", 0)
+        self._proof, self._now = places.get("proof", 0), places.get("now", 0)
         self._page = {name: places[name] for name in _PAGE if name in places}
         self.page: list[int] = []
 
@@ -367,6 +371,9 @@ class RequestTemplate:
             generic.max_time_ms = body["maxTimeMS"]
         if self._after:
             body["readConcern"] = generic.read_concern = self.read_concern
+        if (moment := self.moment) is not None:
+            generic.moment = moment
+            body["runtimeConstants"] = {"localNow": moment[0], "clusterTime": moment[1]}
         if self._is_bound:
             message.overrides, message.has_session = {"lsid": body["lsid"]}, bool(self._session)
         message.generic = generic
@@ -459,6 +466,14 @@ class RequestTemplate:
         if self.after is None:
             return concern
         return {**concern, "afterClusterTime": int_to_timestamp(self.after)}
+
+    @property
+    def moment(self) -> Moment | None:
+        """The time that a router has sent with the latest request."""
+        if not self._now:
+            return None
+        now, _, time = self._parts[self._now : self._now + 3]
+        return DatetimeMS(now), int_to_timestamp(time)
 
     def _adopt_time(self, time: int) -> bool:
         """Adopt a newer cluster time if a server sent it, and return whether the clock has it."""

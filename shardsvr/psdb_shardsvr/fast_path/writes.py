@@ -97,7 +97,7 @@ class _Write(CollectionCommand):
 
     def _source(self, c: Collection, template: RequestTemplate) -> Any:
         """Begin a request, and return its statement. Return None if it needs the general path."""
-        self.result, self.op.moment = _NOTHING, None
+        self.result, self.op.moment = _NOTHING, template.moment
         try:
             if template.attempt is not None:
                 self.check_attempt(template.attempt)
