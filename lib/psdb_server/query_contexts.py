@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -30,14 +30,22 @@ from psdb_query.collation import spec as collations
 from psdb_query.context import LOCAL_TIME, Collation, CompileContext, Env, Moment, make_env
 from psdb_query.dependencies import Dependencies
 from psdb_query.expressions.variables import evaluate_let
+from psdb_server.arguments.generic_values import Generic
 from psdb_server.dispatch.operations import Operation
 from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import Parameters
 from psdb_world.ports import DiskFile, Random
 
 if TYPE_CHECKING:
-    from psdb_server.dispatch.command import Request
     from psdb_server.execution.scripting import Scripts
+
+
+class _Request(Protocol):
+    """The part of a `Request` that a context needs. That class imports the node's modules."""
+
+    op: Operation
+    args: Document
+    generic: Generic
 
 
 class QueryContexts(Struct):
@@ -61,10 +69,11 @@ class QueryContexts(Struct):
     def version(self) -> Version:
         return self.parameters.version
 
-    def of(self, request: Request[Any]) -> QueryContext:
+    def of(self, request: _Request) -> QueryContext:
         """Return the context of a request's operation."""
         op, args = request.op, request.args
-        query, let, collation = op.query_context, args.get("let"), args.get("collation")
+        query: QueryContext | None = op.query_context
+        let, collation = args.get("let"), args.get("collation")
         # A rewritten request, such as that for a view, can have another collation.
         if query is None or query.let is not let or query.collation is not collation:
             query = self.of_command(op, args, api_strict=request.generic.api_strict)

@@ -15,7 +15,8 @@ from psdb_query.accumulators.core import Accumulator, Column, Values, values_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.dependencies import JAVASCRIPT
 from psdb_query.describe import type_name, value_text
-from psdb_query.expressions.core import Expr, compile_constant, compile_expression, constant
+from psdb_query.expressions.core import Expr, compile_expression, constant
+from psdb_query.expressions.variables import compile_constant
 from psdb_query.sizes import size_of
 
 _FUNCTIONS: Final = ("accumulate", "finalize", "init", "merge")

@@ -16,7 +16,8 @@ from psdb_base.errors import Code, MongoError
 from psdb_query.accumulators.core import Accumulator, State, StateColumn, values_of
 from psdb_query.context import CompileContext
 from psdb_query.describe import text_of, value_text
-from psdb_query.expressions.core import compile_constant, compile_expression
+from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.variables import compile_constant
 from psdb_query.numeric import is_number, to_double
 
 

@@ -147,17 +147,6 @@ def compile_expression(spec: Any, ctx: CompileContext) -> Expr:
     return constant(spec)
 
 
-def compile_constant(spec: Any, ctx: CompileContext) -> Expr:
-    """Compile an argument that must be constant, which the caller checks with `is_constant`.
-
-    As in MongoDB, the variables of a command's `let` are constants, and those of a join are not.
-    """
-    expr = compile_expression(spec, ctx)
-    if ctx.constants and not expr.paths and expr.variables - {SCRIPT} <= ctx.constants.keys():
-        return constant(expr.evaluate({}, dict(ctx.constants)))
-    return expr
-
-
 def constant(value: Any) -> Expr:
     """Return an expression that always evaluates to `value`, which may be MISSING."""
     if type(value) is str:

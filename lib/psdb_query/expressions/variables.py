@@ -10,7 +10,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import paced
-from psdb_query.context import CompileContext, Env
+from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.expressions.core import (
     EMPTY,
     Expr,
@@ -98,6 +98,17 @@ def _with_current(bound: dict[str, Expr], body: Expr) -> Any:
         return result(current(doc, env), scope)
 
     return evaluate
+
+
+def compile_constant(spec: Any, ctx: CompileContext) -> Expr:
+    """Compile an argument that must be constant, which the caller checks with `is_constant`.
+
+    As in MongoDB, the variables of a command's `let` are constants, and those of a join are not.
+    """
+    expr = compile_expression(spec, ctx)
+    if ctx.constants and not expr.paths and expr.variables - {SCRIPT} <= ctx.constants.keys():
+        return constant(expr.evaluate({}, dict(ctx.constants)))
+    return expr
 
 
 def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any]:

@@ -22,8 +22,8 @@ from psdb_query.context import CompileContext
 from psdb_query.dates.calendar import MS_DAY, MS_HOUR, MS_MINUTE, MS_SECOND
 from psdb_query.dates.timezones import find_zone
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions.core import compile_constant
 from psdb_query.expressions.dates import date_arithmetic
+from psdb_query.expressions.variables import compile_constant
 from psdb_query.sorting import Sorter
 from psdb_query.stages.series.time_units import check_unit
 

@@ -14,7 +14,8 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import values_of
 from psdb_query.context import Collation
 from psdb_query.describe import text_of
-from psdb_query.expressions.core import compile_constant, compile_expression
+from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.variables import compile_constant
 from psdb_query.numeric import as_int32, bson_integer
 from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Compute, Partition, WindowContext, WindowFunction

@@ -12,7 +12,8 @@ from psdb_base.errors import MongoError
 from psdb_query import numeric
 from psdb_query.accumulators.core import values_of
 from psdb_query.describe import type_name
-from psdb_query.expressions.core import compile_constant, compile_expression
+from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.variables import compile_constant
 from psdb_query.stages.specs import check_object, wrong_type
 from psdb_query.windows.bounds import parse_error
 from psdb_query.windows.core import Partition, WindowContext, WindowFunction

@@ -46,7 +46,6 @@ if TYPE_CHECKING:
 
     from psdb_server.auth.grants import Grants
     from psdb_server.optimizations import Optimizations
-    from psdb_server.query_contexts import QueryContext
     from psdb_wire.budget import Ticket
     from psdb_wire.connection import Connection
     from psdb_world.ports import Clock
@@ -174,7 +173,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     report: Callable[[], Document] | None = None
     on_kill: Callable[[], None] | None = None
     moment: tuple[DatetimeMS, Timestamp] | None = None
-    query_context: QueryContext | None = None
+    query_context: Any = None
     idle_seconds = 0.0
     yields = 0
     off_loop = False

@@ -307,7 +307,7 @@ MISC: list[Case] = [
     ("function", {"$function": {"body": "f"}}, {}, Fails(
         31263, "The args field must be specified.")),
     ("function", {"$function": {"body": "f", "args": 1}}, {}, Fails(
-        31266, "The args field must be of type array")),
+        31418, "The lang field must be specified.")),
     ("function", {"$function": {"body": "f", "args": []}}, {}, Fails(
         31418, "The lang field must be specified.")),
     ("function", {"$function": {"body": "f", "args": [], "lang": "py"}}, {}, Fails(

@@ -21,7 +21,7 @@ COUNT = 60
 async def validated(engine, c):
     member = SimpleNamespace(
         engine=engine,
-        contexts=SimpleNamespace(env=dict),
+        contexts=SimpleNamespace(env_without_client=dict),
         validators=SimpleNamespace(filter_of=lambda _: None),
     )
     op = SimpleNamespace(yield_point=lambda _: asyncio.sleep(0))

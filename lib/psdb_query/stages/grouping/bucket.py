@@ -16,7 +16,8 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import compile_accumulator, values_of
 from psdb_query.context import CompileContext, Env
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions.core import compile_constant, compile_expression
+from psdb_query.expressions.core import compile_expression
+from psdb_query.expressions.variables import compile_constant
 from psdb_query.stages.grouping.group import GroupKey, GroupStage
 from psdb_query.stages.model import Stage, StageContext
 from psdb_query.stages.ports import Batch

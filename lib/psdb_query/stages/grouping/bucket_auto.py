@@ -13,7 +13,8 @@ from psdb_query.accumulators.core import Accumulator, compile_accumulator, null_
 from psdb_query.context import CompileContext, Env
 from psdb_query.dependencies import META
 from psdb_query.describe import text_of, type_name
-from psdb_query.expressions.core import Expr, compile_constant, compile_expression
+from psdb_query.expressions.core import Expr, compile_expression
+from psdb_query.expressions.variables import compile_constant
 from psdb_query.numeric import as_int32, is_number
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.grouping.bucket import check_group_by
