@@ -23,6 +23,7 @@ from bson.objectid import ObjectId
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.paths import PathSet, array_index, overlaps
+from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
@@ -180,7 +181,7 @@ def conjuncts(spec: Document) -> list[Document]:
             for part in paced(value, 2):
                 found += conjuncts(part)
         elif name != "$comment":
-            found.append({name: value})
+            found.append({str(name): value})
     return found
 
 
@@ -297,6 +298,8 @@ def _renamed(spec: Document, renames: Mapping[str, str], context: StageContext) 
     """Rename the paths of a filter. Return None if that is impossible, as when two collide."""
     result: Document = {}
     for name, value in spec.items():
+        if type(name) is RepeatedName:
+            return None
         if name in ("$and", "$nor", "$or"):
             parts = [_renamed(part, renames, context) for part in value]
             if any(part is None for part in parts):

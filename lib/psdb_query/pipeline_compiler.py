@@ -19,6 +19,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query import older_versions
 from psdb_query.context import CompileContext
 from psdb_query.dependencies import SEARCH_META, Dependencies
+from psdb_query.repeated_arguments import combine_arguments
 from psdb_query.sizes import GUARDED_STAGES
 from psdb_query.stages.model import (
     SELECTING_STAGES,
@@ -193,7 +194,7 @@ def _parse_stages(
 
 def _parse_stage(element: Document, context: StageContext) -> list[Stage]:
     name = stage_name(element)
-    spec = element[name]
+    spec = combine_arguments(name, element[name])
     row = find_stage(name)
     unknown = row.disabled_code if context.expressions.syntax > OLDEST else UNKNOWN
     context.expressions.require(row.since, f"stage {name}", unknown, api_v1=row.api_v1)

@@ -24,6 +24,7 @@ from msgspec import Struct
 from psdb_base.documents import order
 from psdb_base.documents.native_order import compare_natively, is_native
 from psdb_base.documents.paths import array_index
+from psdb_base.documents.repeated_names import from_pairs, repeated_name
 from psdb_base.documents.values import MISSING, SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import INDEX_FIELDS_MAX
@@ -86,7 +87,10 @@ def compile_sort(spec: Any, ctx: CompileContext) -> Sorter:
         raise MongoError(15973, "the $sort key specification must be an object")
     if sum(type(value) is not dict for value in spec.values()) > INDEX_FIELDS_MAX:
         raise MongoError(13103, "too many compound keys")
-    parts = tuple(_compile_part(name, value, ctx) for name, value in spec.items())
+    parts = tuple(_compile_part(str(name), value, ctx) for name, value in spec.items())
+    paths = from_pairs((part.path, None) for part in parts if part.meta is None)
+    if (repeated := repeated_name(paths)) is not None:
+        raise MongoError(7472500, f"$sort key must not contain duplicates, duplicate: '{repeated}'")
     return Sorter(spec, parts, ctx.collation)
 
 

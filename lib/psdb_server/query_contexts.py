@@ -212,7 +212,10 @@ def _is_expression(value: Any) -> bool:
 
 def as_literals(names: Iterable[str], env: Env) -> Document:
     """Return a `let` with the router's values of some variables."""
-    return {name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]} for name in names}
+    return {
+        name: "$$REMOVE" if env[name] is MISSING else {"$literal": env[name]}
+        for name in map(str, names)
+    }
 
 
 def parse_collation(spec: Document | None) -> Collation | None:

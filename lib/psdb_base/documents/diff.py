@@ -15,6 +15,9 @@ A field that moved to the end is deleted and appended. An array diff also contai
 `apply` copies the containers that it changes and shares the rest with the old version.
 
 Field names are literal: `.`, `$` and the empty name have no special meaning.
+
+A diff cannot address one occurrence of a repeated name. In the log, it therefore applies to the
+`collapsed` document, and an update that involves such a name is logged as a `rewrite`.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from psdb_base.documents import order
+from psdb_base.documents.repeated_names import SECOND_ID, collapsed
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.scheduling.paced_sort import paced_sorted
@@ -91,6 +95,14 @@ def diff(old: Document, new: Document, along: WrittenPathsGetter | None = None) 
             Without it, a value is replaced whole if that is shorter than its diff.
     """
     return _diff_objects(old, new, _LEVELS_MAX, along)
+
+
+def rewrite(old: Document, new: Document) -> Document:
+    """Return a diff from `collapsed(old)` that deletes the fields and appends those of `new`."""
+    old = collapsed(old)
+    leading = [dict(islice(each.items(), 1)) for each in (old, new)]
+    kept = int("_id" in leading[0] and SECOND_ID not in new and order.identical(*leading))
+    return {"d": list(old)[kept:], "i": dict(islice(new.items(), kept, None))}
 
 
 def apply(old: Document, delta: Document) -> Document:
@@ -237,7 +249,7 @@ def _align(old: Document, new: Document) -> tuple[list[str], list[str]]:
     remaining = iter(new.items())
     expected, value = next(remaining, (None, None))
     for name, old_value in paced(old.items()):
-        if name != expected:
+        if name != expected or hash(name) != hash(expected):  # see `RepeatedName`
             removed.append(name)
             continue
         if value is not old_value:

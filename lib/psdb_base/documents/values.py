@@ -17,6 +17,8 @@ A decoded document is an insertion-ordered `dict` with these value types:
 | int, long | `int`, `bson.Int64`; a plain `int` beyond 32 bits is encoded as a long |
 | minKey, maxKey | `bson.MinKey()`, `bson.MaxKey()` |
 
+An object can repeat a field name; see `psdb_base.documents.repeated_names`.
+
 `bool` and `Int64` are subclasses of `int`. Code that distinguishes types must use `type(v) is ...`
 and must not compare values with Python's `==`, under which `1 == True == 1.0`. See
 `psdb_base.documents.order`.

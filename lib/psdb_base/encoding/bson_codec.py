@@ -1,10 +1,9 @@
 """BSON encoding and decoding, with PyMongo's C codec as the fast path.
 
 The C decoder is fast but lossy: it turns symbol into str and undefined into None, reorders the
-fields of a DBRef, and drops unknown regex flags. Its result is therefore re-encoded and compared
-with the input. Documents that do not round-trip go to `psdb_base.encoding.exact_codec`, which is
-slower but lossless. In the decoded `dict`, a duplicate field name keeps its first position and its
-last value.
+fields of a DBRef, drops unknown regex flags, and keeps one value of a repeated field name. Its
+result is therefore re-encoded and compared with the input. Documents that do not round-trip go to
+`psdb_base.encoding.exact_codec`, which is slower but lossless (see `documents.repeated_names`).
 """
 
 from __future__ import annotations
@@ -22,6 +21,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion, TypeDecoder, Ty
 from bson.dbref import DBRef
 from bson.errors import InvalidBSON, InvalidDocument
 
+from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import Document
 from psdb_base.encoding import exact_codec
 from psdb_base.encoding.exact_codec import (
@@ -179,24 +179,26 @@ def encode(doc: Mapping[str, Any]) -> bytes:
 
 
 def is_plain(
-    raw: bytes, doc: Document | None = None, *, is_finite: bool = False, round_trips: bool = False
+    raw: bytes, doc: Document | None = None, *, fits_json: bool = False, round_trips: bool = False
 ) -> bool:
     """Return whether a valid document is plain: lossless in the C codec and in Extended JSON.
 
-    A plain document re-encodes to the same bytes and has no `RESERVED_NAME`, and no NaN with a
-    sign or a payload.
+    A plain document re-encodes to the same bytes and has no repeated name, no `RESERVED_NAME`, and
+    no NaN with a sign or a payload.
 
     Args:
         raw: A valid BSON document.
         doc: The decoded document, if the caller already has it.
-        is_finite: The caller has checked its doubles.
+        fits_json: The caller has checked its doubles, and that it repeats no name.
         round_trips: The caller knows that the C codec encodes `doc` as `raw`.
     """
     needs_scan = (0x24 in raw and RESERVED_NAME.search(raw) is not None) or (
-        not is_finite and may_be_non_finite(raw)
+        not fits_json and may_be_non_finite(raw)
     )
     if doc is None:
         doc = decode(raw)
+    if not fits_json and has_repeated_names(doc):
+        return False
     if len(raw) >= LARGE_BYTES:
         pace_bytes(len(raw))
     try:

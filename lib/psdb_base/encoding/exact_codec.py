@@ -25,6 +25,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.repeated_names import field_appender
 from psdb_base.documents.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 from psdb_base.encoding.short_elements import SHORT_VALUE_BYTES, skip_short_elements
 from psdb_base.errors import Code as ErrorCode
@@ -237,7 +238,7 @@ def decode(raw: bytes, depth_max: int) -> Document:
     if _open_document(raw, 0, len(raw), None) != len(raw):
         raise _invalid_bson("invalid BSON object size")
     root: Document = {}
-    stack = [_DecodeFrame(root.__setitem__, len(raw) - 1)]
+    stack = [_DecodeFrame(field_appender(root), len(raw) - 1)]
     position = 4
     while True:
         pace(1)
@@ -279,12 +280,12 @@ def _enter(
             raise _invalid_bson("incorrect BSON length of code with scope", name)
         scope: Document = {}
         add(name, Code(text, scope))
-        return _DecodeFrame(scope.__setitem__, start + size - 1), start + 4
+        return _DecodeFrame(field_appender(scope), start + size - 1), start + 4
     if kind == _OBJECT:
         size = _open_document(raw, start, end, name)
         fields: Document = {}
         add(name, fields)
-        return _DecodeFrame(fields.__setitem__, start + size - 1), start + 4
+        return _DecodeFrame(field_appender(fields), start + size - 1), start + 4
     if kind == _ARRAY:
         size = _open_document(raw, start, end, name)
         values: list[Any] = []
@@ -534,7 +535,7 @@ def encode(doc: Mapping[str, Any], depth_max: int) -> bytes:
 
 def _write(out: bytearray, name: str, value: Any) -> _EncodeFrame | None:
     """Append one element. For a nested document, write only the header and return its frame."""
-    assert type(name) is str, f"a field name of type {type(name).__name__}"
+    assert isinstance(name, str), f"a field name of type {type(name).__name__}"
     encoder = _ENCODERS.get(type(value))
     if encoder is not None:
         kind, payload = encoder(value)

@@ -25,7 +25,7 @@ import math
 import re
 import struct
 from binascii import a2b_base64, b2a_base64
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Any, Final
@@ -44,6 +44,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.repeated_names import keep_last
 from psdb_base.documents.values import UNDEFINED, DBPointer, Document, RawRegex, Symbol, Undefined
 from psdb_base.encoding import bson_codec, decimal_bits
 from psdb_base.encoding.exact_codec import NAMED_DOUBLES, make_regex, regex_options
@@ -192,10 +193,10 @@ def _render_decimal(value: Decimal128) -> Any:
     return {"$numberDecimal": decimal_bits.text(decimal_bits.parts(value))}
 
 
-def _render_object(fields: Mapping[str, Any]) -> dict[str, Any]:
+def _render_object(fields: Document) -> dict[str, Any]:
     return {
         name: value if (render := _RENDERERS.get(type(value))) is None else render(value)
-        for name, value in paced(fields.items())
+        for name, value in paced(keep_last(fields).items())
     }
 
 
@@ -237,9 +238,9 @@ def document_line(raw: bytes, doc: Document, *, is_source: bool = False) -> byte
     try:
         line = _corrected(raw, doc, orjson.dumps(doc, _hook, _OPTIONS))
     except TypeError:
-        pass  # a deprecated type, a non-canonical decimal or an unusual NaN
+        pass  # a repeated name, a deprecated type, a non-canonical decimal or an unusual NaN
     else:
-        if bson_codec.is_plain(raw, doc, is_finite=True, round_trips=is_source):
+        if bson_codec.is_plain(raw, doc, fits_json=True, round_trips=is_source):
             # orjson over-allocates by a few KiB. Lines stay in memory, so copy to the exact size.
             return b"%b" % line
     return _exact_line(raw, doc)

@@ -19,6 +19,7 @@ from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
 from psdb_base.documents import order, paths
+from psdb_base.documents.repeated_names import repeated_name
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_hash import hash64, hashed_key, hashed_keys
@@ -271,6 +272,8 @@ def check_pattern(spec: Any) -> KeyPattern:
     """
     if type(spec) is not dict or not spec:
         raise MongoError(Code.BAD_VALUE, "Shard key is empty")
+    if (repeated := repeated_name(spec)) is not None:
+        raise MongoError(Code.BAD_VALUE, f"Field {repeated} appears twice in the shard key")
     hashed = 0
     for name, value in spec.items():
         if not name or any(not part or part.startswith("$") for part in name.split(".")):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from psdb_base.documents.repeated_names import keep_first
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
@@ -119,7 +120,7 @@ class MergeObjectsState(State):
     def add(self, value: Any) -> None:
         """Merge an object in. Nullish values are ignored; other types raise Location40400."""
         if type(value) is dict:
-            self._merged.update(value)
+            self._merged.update(keep_first(value))
         elif not is_nullish(value):
             raise MongoError(
                 40400,

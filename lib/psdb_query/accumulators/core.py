@@ -22,6 +22,7 @@ from psdb_base.mongodb_versions import OLDEST
 from psdb_query.accumulators.table import ACCUMULATORS, SINCE
 from psdb_query.context import CompileContext, Env, Evaluate
 from psdb_query.expressions.core import ARRAY_LITERAL, CONSTANT, FIELD_PATH, OBJECT_LITERAL, Expr
+from psdb_query.repeated_arguments import combine_arguments
 from psdb_query.sorting import Sorter, column_of
 
 Values: TypeAlias = Callable[[list[Document], Env], list[Any]]
@@ -262,7 +263,7 @@ def compile_named_accumulator(name: str, argument: Any, ctx: CompileContext) -> 
     if module_name is None:
         raise MongoError(Code.NOT_IMPLEMENTED, f"The accumulator '{name}' is not supported")
     module = importlib.import_module(f"psdb_query.accumulators.{module_name}")
-    compiled: Accumulator = module.ACCUMULATORS[name](argument, ctx)
+    compiled: Accumulator = module.ACCUMULATORS[name](combine_arguments(name, argument), ctx)
     return compiled
 
 

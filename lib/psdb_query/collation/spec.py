@@ -14,6 +14,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
+from psdb_base.documents.repeated_names import as_options
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.collation.tables import DEFAULTS, LOCALES, SEARCH_VARIANTS
@@ -61,7 +62,7 @@ class Collation(Struct, frozen=True, dict=True):
             return None
         values = {
             name: _read_field(name, value)
-            for name, value in spec.items()
+            for name, value in as_options(spec, "collation").items()
             if value is not None or name not in _FIELD_TYPES or name == "backwards"
         }
         if "locale" not in values:

@@ -6,7 +6,7 @@ fields and not on the number of documents. Consecutive elements of a fixed size 
 names and types in all documents, as is usual, are verified together.
 
 The input must be valid BSON. Unless it is plain (see `bson_codec.is_plain`), it may have duplicate
-field names and arbitrary array keys, so the search for a field cannot stop at its first match.
+field names and arbitrary array keys.
 """
 
 from __future__ import annotations
@@ -317,10 +317,12 @@ class BsonValues:
             for step in self.walk(BSON_OBJECT):
                 if not len(at := step.named(encoded, self.buffer)):
                     continue
+                if not self.buffer.is_plain:  # the first occurrence of a name counts
+                    at = at[found.types[step.rows[at]] == 0]
                 rows = step.rows[at]
                 found.types[rows], found.offsets[rows] = step.types[at], step.values[at]
                 remaining -= len(at)
-                if not remaining and self.buffer.is_plain:
+                if not remaining:
                     break
             self._fields[name] = found
         return self._fields[name]

@@ -7,7 +7,6 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Any, Final
 
-from psdb_base.documents import values as bson_values
 from psdb_base.documents.values import Document
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import (
@@ -23,6 +22,7 @@ from psdb_query.columnar.column import (
 )
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.segments import Array, Ints, factorize, offsets_of, owners_of, ranges
+from psdb_query.projections.execute import assign_field
 
 _COMPARED_ELEMENTS_MAX: Final = 6
 
@@ -110,12 +110,7 @@ class ObjectHeap(Heap):
 
 
 def _assign(documents: list[Document], name: str, column: Column) -> None:
-    absent = bson_values.MISSING
-    for document, value in zip(documents, column.values(), strict=True):
-        if value is not absent:
-            document[name] = value
-        elif name in document:
-            del document[name]
+    assign_field(documents, name, column.values())
 
 
 def arrays(lengths: Ints, elements: Column) -> Column:

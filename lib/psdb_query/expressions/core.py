@@ -23,6 +23,7 @@ from bson.decimal128 import Decimal128
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, UNDEFINED
 from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import LATEST, OLDEST, Version
@@ -40,6 +41,7 @@ from psdb_query.context import SCRIPT, SLOT_BASED, VOLATILE, CompileContext, Env
 from psdb_query.dependencies import RANDOM
 from psdb_query.describe import text_of, type_name
 from psdb_query.expressions import table
+from psdb_query.repeated_arguments import combine_arguments
 from psdb_query.sizes import check_expanded, checked_text, repeats
 
 T = TypeVar("T")
@@ -204,7 +206,7 @@ def _operator_of(spec: dict[str, Any], ctx: CompileContext) -> tuple[Operator, A
     if ctx.api_strict or ctx.syntax is not LATEST:
         ctx.require(operator.since, name, Code.INVALID_PIPELINE_OPERATOR, api_v1=operator.api_v1)
         older_versions.check_argument(name, argument, ctx)
-    return operator, argument
+    return operator, combine_arguments(name, argument)
 
 
 @cache
@@ -226,6 +228,9 @@ def find_operator(name: str) -> Operator:
 def _compile_object(spec: dict[str, Any], ctx: CompileContext) -> Expr:
     for name in paced(spec):
         check_field_name(name)
+        if type(name) is RepeatedName:
+            message = f"duplicate field name specified in object literal: {text_of(spec)}"
+            raise MongoError(16406, message)
     operands = {name: compile_expression(value, ctx) for name, value in spec.items()}
     evaluates = with_pause_points([operand.evaluate for operand in operands.values()])
     pairs = list(zip(operands, evaluates, strict=True))
@@ -695,7 +700,7 @@ class NamedOperands(Struct, frozen=True):
         for name, value in spec.items():
             if name not in self.required and name not in self.optional:
                 raise self.error(self.unknown, name, value)
-            yield name, value
+            yield str(name), value
         for name in self.required:
             if name not in spec:
                 raise self.error(self.missing.get(name) or self.missing[""], name)

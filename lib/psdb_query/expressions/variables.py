@@ -46,7 +46,7 @@ def _compile_let(spec: Any, ctx: CompileContext) -> Expr:
     bound: dict[str, Expr] = {}
     for name, value in variables.items():
         check_user_variable(name)
-        bound[name] = compile_expression(value, ctx)
+        bound[str(name)] = compile_expression(value, ctx)
     names = [name for name in paced(bound) if name != "CURRENT"]
     rebinds = "CURRENT" in bound
     inner = ctx.rebinding_current(*names) if rebinds else ctx.binding(*names)
@@ -139,7 +139,7 @@ def evaluate_let(spec: Document, ctx: CompileContext, env: Env) -> dict[str, Any
                 "Command let Expression tried to access a field, but this is not allowed because "
                 "Command let expressions run before the query examines any documents.",
             )
-        values[name] = env[name] = expr.evaluate({}, env)
+        values[str(name)] = env[str(name)] = expr.evaluate({}, env)
         scope.add(name)
     return values
 

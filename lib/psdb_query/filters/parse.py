@@ -94,7 +94,8 @@ def _matching_undefined(node: tree.Node) -> tree.Node:
 def parse_document(spec: Document, scope: Scope) -> tree.Node:
     """Parse a document of conditions that must all hold."""
     nodes: list[tree.Node] = []
-    for name, value in paced(spec.items(), 5):
+    for key, value in paced(spec.items(), 5):
+        name = str(key)  # every occurrence of a repeated name is a condition
         if name.startswith("$"):
             parser = PATHLESS.get(name)
             if parser is None:
@@ -147,7 +148,7 @@ def parse_operators(path: str, spec: Document, scope: Scope) -> list[tree.Node]:
         return [_parse_near(path, spec, scope)]
     nodes: list[tree.Node] = []
     for name, value in spec.items():
-        parser = FIELD.get(name)
+        parser = FIELD.get(str(name))
         if parser is None:
             if name == "$where":
                 raise bad_value("$where cannot be applied to a field")

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Any, Final, TypeAlias
 
 from psdb_base.documents import order
+from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_query.filters import tree
 
@@ -39,8 +40,9 @@ def id_key(spec: Any, collation: order.Collation | None) -> bytes | None:
 
 
 def parameterize(spec: Document) -> tuple[FilterShape, Document] | None:
-    """Return a filter's shape and an equivalent filter in normal form, or None if it is long.
+    """Return a filter's shape and an equivalent filter in normal form.
 
+    A filter that is long or repeats a name has no shape.
     The normal form has no `$comment`, no `$eq` with a scalar, and no `$and` that can be merged.
     """
     if len(spec) > _CONDITIONS_MAX:
@@ -49,6 +51,8 @@ def parameterize(spec: Document) -> tuple[FilterShape, Document] | None:
         spec = _merged(spec) or spec
     shape: list[tuple[str, Any]] = []
     for name, value in spec.items():
+        if type(name) is RepeatedName:
+            return None
         kind: Any = None
         if name[:1] == "$":
             if name == "$comment":
@@ -119,12 +123,13 @@ def _merged(spec: Document) -> Document | None:
     children = spec["$and"]
     if type(children) is not list or not 0 < len(children) <= _CONDITIONS_MAX:
         return None
-    merged = {name: value for name, value in spec.items() if name != "$and"}
+    merged = spec.copy()
+    del merged["$and"]
     for child in children:
         if type(child) is not dict or len(merged) + len(child) > _CONDITIONS_MAX:
             return None
         for name, value in child.items():
-            if name[:1] == "$":
+            if name[:1] == "$" or type(name) is RepeatedName:
                 return None
             if name not in merged:
                 merged[name] = value

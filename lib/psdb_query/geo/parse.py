@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 from typing import Any, Final
 
+from psdb_base.documents.repeated_names import keep_last, repeated_name
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_query.describe import text_of
@@ -124,6 +125,8 @@ def parse_near(spec: Document) -> NearPoint:
     operator, value = next(iter(spec.items()))
     if not is_legacy_syntax(value):
         return _parse_geometry_syntax(spec, value)
+    if repeated_name(spec) is not None and type(keep_last(spec)[operator]) in (dict, list):
+        return parse_near(keep_last(spec))
     min_distance, max_distance = _legacy_limits(spec)
     if value.__class__ is dict and "coordinates" in value:
         x, y = _geojson_point(value)

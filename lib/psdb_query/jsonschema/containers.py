@@ -47,7 +47,7 @@ def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
         name: _nested(value, keyword, name, parse)
         for name, value in operands.document(spec, keyword).items()
     }
-    plain = [(name, schema) for name, schema in schemas.items() if "." not in name]
+    plain = [(str(name), schema) for name, schema in schemas.items() if "." not in name]
     dotted = [(name, schema) for name, schema in schemas.items() if "." in name]
     # A document without a required field is invalid anyway, so these only add to the error details.
     required = spec["required"] if spec.get("required").__class__ is list else ()
@@ -69,7 +69,7 @@ def properties_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
         )
 
     def violations(value: Document, name: str) -> list[Document] | None:
-        found = _values(value, name)
+        found = _values(value, str(name))
         return schemas[name].violations_among(found) if found else when_missing.get(name)
 
     def explain(value: Any) -> Document:
@@ -150,7 +150,7 @@ class _Patterns:
         return [
             name
             for name in paced(value)
-            if name not in self.named and not any(found(name) for _, found, _ in self.patterns)
+            if str(name) not in self.named and not any(found(name) for _, found, _ in self.patterns)
         ]
 
 
@@ -223,9 +223,9 @@ def dependencies_rule(spec: Document, keyword: str, parse: Parse) -> Rule:
     needs: list[tuple[str, list[str] | Schema]] = []
     for name, value in paced(operands.document(spec, keyword).items(), 5):
         if value.__class__ is dict:
-            needs.append((name, parse(value)))
+            needs.append((str(name), parse(value)))
         elif value.__class__ is list:
-            needs.append((name, _dependency_names(name, value)))
+            needs.append((str(name), _dependency_names(name, value)))
         else:
             message = (
                 f"property '{name}' in $jsonSchema keyword 'dependencies' must be either an object "

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
+from psdb_base.documents.repeated_names import repeated_name
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pace
@@ -124,6 +125,8 @@ def _parse(spec: Document, depth: int) -> Schema:
     if depth > _DEPTH_MAX:
         message = f"Maximum depth of nested $jsonSchema exceeded: {_DEPTH_MAX}"
         raise MongoError(Code.FAILED_TO_PARSE, message)
+    if (repeated := repeated_name(spec)) is not None:
+        raise MongoError(Code.FAILED_TO_PARSE, f"Duplicate $jsonSchema keyword: {repeated}")
     for keyword in spec:
         if keyword not in KEYWORDS:
             raise MongoError(Code.FAILED_TO_PARSE, f"Unknown $jsonSchema keyword: {keyword}")

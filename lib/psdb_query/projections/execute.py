@@ -10,11 +10,12 @@ As in MongoDB, a projection runs in three steps, which determine the field order
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
 from msgspec import Struct
 
+from psdb_base.documents.repeated_names import RepeatedName, set_every_occurrence
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced, with_pause_points
@@ -182,14 +183,30 @@ def has_computed(fields: tree.Fields) -> bool:
 
 
 def _set_computed(name: str, evaluate: Callable[[Document, Env], Any]) -> Setter:
+    second = RepeatedName(name)
+
     def set_field(root: Document, out: Document, env: Env) -> None:
         value = evaluate(root, env)
         if value is MISSING:
             out.pop(name, None)
+        elif name in out and second in out:
+            set_every_occurrence(out, name, value)
         else:
             out[name] = value
 
     return set_field
+
+
+def assign_field(documents: list[Document], name: str, values: Iterable[Any]) -> None:
+    """Set a field of each document in place, or remove it where the value is missing."""
+    second = RepeatedName(name)
+    for document, value in zip(documents, values, strict=True):
+        if value is MISSING:
+            document.pop(name, None)
+        elif name in document and second in document:
+            set_every_occurrence(document, name, value)
+        else:
+            document[name] = value
 
 
 def _set_nested(name: str, inner: Setter) -> Setter:

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from psdb_base.documents.paths import PathSet
 from psdb_base.documents.values import Document
@@ -63,7 +64,7 @@ class _Parser(Struct):
     def parse(self, spec: Document) -> tree.Parsed:
         for name, value in paced(spec.items(), 5):
             self.id_named = self.id_named or name == "_id" or name.startswith("_id.")
-            self.element(name, value, self.root)
+            self.element(str(name), value, self.root)
         kind = self.kind or self.ambiguous_kind()
         if kind == "inclusion" and not self.id_named:
             add_at(self.root, ("_id",), tree.Keep())
@@ -168,7 +169,7 @@ class _Parser(Struct):
             inner = tree.Fields()
             add_at(parent, parts, inner)
         for inner_name, inner_value in paced(value.items(), 5):
-            self.element(inner_name, inner_value, inner)
+            self.element(str(inner_name), inner_value, inner)
 
     def operator(
         self, name: str, parts: Parts, operator: str, value: Document, parent: tree.Fields
@@ -208,6 +209,8 @@ class _Parser(Struct):
             add_at(parent, parts, leaf)
             self.slice = True
         except MongoError as failure:
+            if failure.code in (31249, 31250):  # a path collision precedes constant folding
+                self.ctx = replace(self.ctx, fold_raises=False)
             try:
                 self.compute(parts, value, parent)
             except MongoError as error:

@@ -24,6 +24,7 @@ from bson.objectid import ObjectId
 from bson.regex import Regex
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.repeated_names import keep_first
 from psdb_base.documents.values import UNDEFINED, DBPointer, Missing, RawRegex, Symbol, Undefined
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.exact_codec import regex_options
@@ -40,6 +41,7 @@ def to_script(value: Any) -> Any:
     if kind is str or kind is bool or value is None:
         return value
     if kind is dict:
+        value = keep_first(value)
         if "$" in value or "__proto__" in value:
             return {"$": "m", "k": list(value), "v": [to_script(v) for v in value.values()]}
         return {name: to_script(field) for name, field in value.items()}

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from psdb_base.documents.repeated_names import as_options
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of, type_name
@@ -65,7 +66,8 @@ def _parse_coll_stats(spec: Any, context: StageContext) -> list[Stage]:
         if name == "latencyStats":
             check_object("$collStats.latencyStats", value, {"histograms": _BOOL})
         elif name == "storageStats":
-            options[name] = _without_nulls(value, "scale", "freeStorage")
+            given = as_options(value, "$collStats.storageStats")
+            options[name] = _without_nulls(given, "scale", "freeStorage")
             # MongoDB accepts unknown fields here.
             known = {field: item for field, item in options[name].items() if field in _STORAGE}
             check_object("$collStats.storageStats", known, _STORAGE)

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.repeated_names import repeated_name
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query import numeric
@@ -149,6 +150,9 @@ def _weights(kind: FusionKind, searches: Document, given: Document) -> dict[str,
     for name, search in searches.items():
         check_field_name(name)
         _check_search(kind, search)
+    for names, what, code in ((searches, "pipeline", 9921000), (given, "weight", 9967401)):
+        if (repeated := repeated_name(names)) is not None:
+            raise MongoError(code, f"{kind.name} has more than one {what} named '{repeated}'.")
     if len(given) > len(searches):
         raise MongoError(9460301, f"{kind.name} input has more weights than pipelines.")
     for name, weight in given.items():

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from psdb_base.documents.values import Document
+from psdb_base.documents.repeated_names import single_valued
+from psdb_base.documents.values import UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import type_name
 
@@ -22,9 +23,10 @@ def check_object(
         required: The names of the required fields.
 
     Raises:
-        MongoError: IDLUnknownField (40415), TypeMismatch (14), or IDLFailedToParse (40414) for a
-            missing field.
+        MongoError: IDLUnknownField (40415), TypeMismatch (14), IDLDuplicateField (40413), or
+            IDLFailedToParse (40414) for a missing field.
     """
+    single_valued(spec, stage)
     for name, value in spec.items():
         if name not in fields:
             raise MongoError(40415, f"BSON field '{stage}.{name}' is an unknown field.")
@@ -41,9 +43,11 @@ def check_object(
 def read_object(
     stage: str, spec: Any, fields: Mapping[str, tuple[str, ...]], required: tuple[str, ...] = ()
 ) -> Document:
-    """Like `check_object`, but first drop typed fields that are null, as if not specified."""
+    """Like `check_object`, but first drop typed fields that are null or undefined."""
     given = {
-        name: value for name, value in spec.items() if value is not None or not fields.get(name)
+        name: value
+        for name, value in single_valued(spec, stage).items()
+        if (value is not None and value is not UNDEFINED) or not fields.get(name)
     }
     return check_object(stage, given, fields, required)
 
@@ -63,9 +67,9 @@ def wrong_type(field: str, value: Any, allowed: tuple[str, ...]) -> MongoError:
 def check_strings(field: str, values: Any) -> list[str]:
     """Validate an array of strings and return it without its null elements."""
     for at, value in enumerate(values):
-        if type(value) is not str and value is not None:
+        if type(value) is not str and value not in (None, UNDEFINED):
             raise wrong_type(f"{field}.{at}", value, ("string",))
-    return [value for value in values if value is not None]
+    return [value for value in values if type(value) is str]
 
 
 def without_nulls(spec: Document, *names: str) -> Document:
@@ -73,5 +77,5 @@ def without_nulls(spec: Document, *names: str) -> Document:
     return {
         name: value
         for name, value in spec.items()
-        if value is not None or (names and name not in names)
+        if (value is not None and value is not UNDEFINED) or (names and name not in names)
     }

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeAlias
 
 from psdb_base.documents import order
 from psdb_base.documents.diff import Appended, Rewritten
+from psdb_base.documents.repeated_names import repeated_name
 from psdb_base.documents.values import MISSING, Symbol
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
@@ -156,6 +157,8 @@ def make_push(_name: str, operand: Any, context: ParseContext) -> Leaf:
     """Parse a `$push` operand: a value, or `{$each, $position, $slice, $sort}`."""
     if operand.__class__ is not dict or "$each" not in operand:
         return Push([operand], None, None, None)
+    if (repeated := repeated_name(operand)) is not None:
+        raise MongoError(Code.BAD_VALUE, f"Only one {repeated} is supported.")
     for clause in operand:
         if clause not in ("$each", "$position", "$slice", "$sort"):
             raise MongoError(Code.BAD_VALUE, f"Unrecognized clause in $push: {clause}")

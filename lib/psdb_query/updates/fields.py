@@ -385,7 +385,7 @@ def make_bit(_name: str, operand: Any, _build: ParseContext) -> Leaf:
         )
     steps: list[tuple[Callable[[int, int], int], int]] = []
     for step, value in operand.items():
-        if step not in _BIT_STEPS:
+        if str(step) not in _BIT_STEPS:
             raise MongoError(
                 Code.BAD_VALUE,
                 f"The $bit modifier only supports 'and', 'or', and 'xor', not '{step}' which is "
@@ -397,7 +397,7 @@ def make_bit(_name: str, operand: Any, _build: ParseContext) -> Leaf:
                 "The $bit modifier field must be an Integer(32/64 bit); a "
                 f"'{type_name(value)}' is not supported here: {{{element_text(step, value)}}}",
             )
-        steps.append((_BIT_STEPS[step], value))
+        steps.append((_BIT_STEPS[str(step)], value))
     if not steps:
         raise MongoError(
             Code.BAD_VALUE,

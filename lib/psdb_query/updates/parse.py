@@ -34,9 +34,9 @@ def parse_operators(
     context = ParseContext(ctx, parse_array_filters(array_filters or [], ctx))
     root = ObjectNode()
     for name, operand in spec.items():
-        modifier = _modifier(name, operand)
+        modifier = _modifier(str(name), operand)
         for field, value in paced(operand.items(), 4):
-            _add(root, modifier, field, value, context)
+            _add(root, modifier, str(field), value, context)
     for identifier in context.tests:
         if identifier not in context.used:
             raise MongoError(

@@ -187,6 +187,7 @@ class Replacement(Update):
     ) -> Document:
         if self._dollar_name is not None:
             raise upserts.dollar_error(self._dollar_name, self._dollar_name)
+        upserts.check_single_id(self._spec)
         return apply_replacement(doc, self._spec)
 
     def upsert(
@@ -215,7 +216,7 @@ class PipelineUpdate(Update):
         supplied: Document | None = None,
     ) -> None:
         super().__init__(ctx)
-        self._constants = dict(constants)
+        self._constants = {str(name): value for name, value in constants.items()}
         self._supplied = None if supplied is None else Replacement(supplied, ctx)
         self._stages, self._fields = compile_stages(spec, ctx.binding(*constants))
         self._multiplies = may_multiply(spec)

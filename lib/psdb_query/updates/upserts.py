@@ -8,6 +8,7 @@ from typing import Any
 from bson.objectid import ObjectId
 
 from psdb_base.documents import order
+from psdb_base.documents.repeated_names import SECOND_ID
 from psdb_base.documents.values import SCALAR_TYPES, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced
@@ -74,7 +75,7 @@ def equalities(filter_: Document | tree.Node, ctx: CompileContext) -> Iterator[t
     """Yield `(path, value)` for each equality that every matching document satisfies."""
     if isinstance(filter_, dict) and SCALAR_TYPES.issuperset(map(type, filter_.values())):
         if not any(path.startswith("$") for path in filter_):
-            return iter(filter_.items())
+            return zip(map(str, filter_), filter_.values(), strict=True)
     node = compile_filter(filter_, ctx).tree if isinstance(filter_, dict) else filter_
     return _equalities(normalize_filter(fold_constants(node, ctx.version)), ctx)
 
@@ -121,6 +122,12 @@ def with_id_first(doc: Document, new_id: Callable[[], ObjectId]) -> Document:
     if next(iter(doc)) == "_id":
         return doc
     return {"_id": doc["_id"], **doc}
+
+
+def check_single_id(doc: Document) -> None:
+    """Raise BadValue (2) if a new document or a replacement repeats `_id`."""
+    if SECOND_ID in doc:
+        raise MongoError(Code.BAD_VALUE, "can't have multiple _id fields in one document")
 
 
 def check_id(value: Any) -> None:

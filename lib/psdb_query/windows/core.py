@@ -19,10 +19,12 @@ from psdb_query.accumulators.core import Values
 from psdb_query.context import CompileContext, Env
 from psdb_query.expressions.core import Expr
 from psdb_query.older_versions import check_stable_api
+from psdb_query.repeated_arguments import combine_arguments
 from psdb_query.sorting import Sorter
 from psdb_query.windows.bounds import WHOLE_PARTITION, Bounds, Window, parse_bounds, parse_error
 from psdb_query.windows.table import FUNCTIONS, OUTSIDE_API_V1, SINCE
 
+_REPEATABLE: Final = ("$derivative", "$first", "$integral", "$last", "window")
 _UNKNOWN: Final = "Window function found an unknown argument: {field}"
 
 
@@ -102,7 +104,7 @@ class WindowContext(Struct, frozen=True):
         for name in self.others:
             if name in allowed:
                 continue
-            if name in FUNCTIONS:
+            if str(name) in FUNCTIONS:
                 raise parse_error("Cannot specify two functions in window function spec")
             raise parse_error(unexpected.format(name=self.name, field=name))
 
@@ -111,6 +113,19 @@ class WindowContext(Struct, frozen=True):
         self.check_no_others(_UNKNOWN, allowed=("window",))
         if "window" in self.others:
             raise parse_error(f"'window' field is not allowed in {self.name}")
+
+
+def without_repetitions(spec: Any) -> Any:
+    """Return an output field's specification with one `window`, and each argument once.
+
+    Only a few functions may themselves be repeated. The parsers of the others reject that.
+    """
+    if type(spec) is not dict:
+        return spec
+    return {
+        str(name) if name in _REPEATABLE else name: combine_arguments(str(name), value)
+        for name, value in spec.items()
+    }
 
 
 def compile_window_function(
@@ -134,7 +149,8 @@ def compile_window_function(
         )
         check_stable_api(function, ctx)
         module = importlib.import_module(f"psdb_query.windows.{FUNCTIONS[function]}")
-        others = {key: value for key, value in spec.items() if key != function}
+        others = spec.copy()
+        del others[function]
         context = WindowContext(function, others, sorter, sort_path, ctx)
         compiled: WindowFunction = module.FUNCTIONS[function](spec[function], context)
         return compiled

@@ -1,7 +1,7 @@
 """Declarative validation of command fields, equivalent to MongoDB's IDL parser.
 
 A command declares a tuple of `Field`, and `FieldSet.parse` validates a document against it. As in
-MongoDB, a null value counts as an absent field, except for the kinds in `TAKES_NULL`.
+MongoDB, null or undefined counts as an absent field, except for the kinds in `TAKES_NULL`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from bson.int64 import Int64
 from bson.timestamp import Timestamp
 from msgspec import Struct
 
-from psdb_base.documents.values import Document
+from psdb_base.documents.repeated_names import single_valued
+from psdb_base.documents.values import UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import truthy
@@ -79,9 +80,9 @@ def _array(value: Any, path: str) -> list[Any]:
 def _objects(value: Any, path: str) -> list[Document]:
     """Accept an array of documents, dropping null elements."""
     for index, item in enumerate(_array(value, path)):
-        if type(item) is not dict and item is not None:
+        if type(item) is not dict and item not in (None, UNDEFINED):
             raise _wrong_type(item, f"{path}.{index}", "object")
-    return [item for item in value if item is not None]
+    return [item for item in value if type(item) is dict]
 
 
 def _date(value: Any, path: str) -> DatetimeMS:
@@ -179,7 +180,9 @@ def _long(value: Any, path: str) -> Int64:
 def _longs(value: Any, path: str) -> list[Int64]:
     """Accept an array of 64-bit integers, dropping null elements."""
     items = enumerate(_array(value, path))
-    return [_long(item, f"{path}.{index}") for index, item in items if item is not None]
+    return [
+        _long(item, f"{path}.{index}") for index, item in items if item not in (None, UNDEFINED)
+    ]
 
 
 def _update(value: Any, _path: str) -> Document | list[Any]:
@@ -324,19 +327,19 @@ class FieldSet:
         `skip` names fields that are validated elsewhere, such as the generic arguments.
 
         Raises:
-            MongoError: IDLUnknownField (40415), IDLFailedToParse (40414) for a missing field, or
-                TypeMismatch (14).
+            MongoError: IDLUnknownField (40415), IDLFailedToParse (40414) for a missing field,
+                IDLDuplicateField (40413), or TypeMismatch (14).
         """
-        names = tuple(document)
-        rows = self._shapes.get(names)
+        rows = self._shapes.get(tuple(document))
         if rows is None:
-            rows = self._rows(names, skip)
+            document = single_valued(document, self.owner)
+            rows = self._rows(tuple(document), skip)
         result: Document = {}
         for name, plain, check, takes_null, path in rows:
             value = document[name]
             if type(value) is plain:
                 result[name] = value
-            elif value is not None or takes_null:
+            elif takes_null or (value is not None and value is not UNDEFINED):
                 result[name] = check(value, path)
         for name in self.required:
             if name not in result:

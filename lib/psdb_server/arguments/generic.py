@@ -9,6 +9,7 @@ from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.repeated_names import as_options, single_valued
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
@@ -152,7 +153,7 @@ def parse_lsid(value: Any, path: str = "lsid") -> SessionId:
             f"'{type_name(identifier)}', expected type 'UUID'",
         )
     if len(value) > 1:
-        for name, part in value.items():
+        for name, part in single_valued(value, path).items():
             if name not in _LSID_PARTS:
                 raise MongoError(40415, f"BSON field '{path}.{name}' is an unknown field.")
             CHECKS[_LSID_PARTS[name]](part, f"{path}.{name}")
@@ -235,7 +236,7 @@ def _cluster_time(generic: Generic, value: Any, _command: Command) -> None:
 
 
 def _read_preference(generic: Generic, value: Any, _command: Command) -> None:
-    preference = CHECKS["object"](value, "$readPreference")
+    preference = as_options(CHECKS["object"](value, "$readPreference"), "$readPreference")
     mode = preference.get("mode")
     if mode not in ("nearest", "primary", "primaryPreferred", "secondary", "secondaryPreferred"):
         raise MongoError(
@@ -253,7 +254,8 @@ STALENESS_SECONDS_LEAST: Final = 90
 
 def _check_staleness(preference: Document, mode: str) -> None:
     """Validate the `tags` and `maxStalenessSeconds` of a read preference."""
-    tags = CHECKS["objects"](preference.get("tags", []), "$readPreference.tags")
+    given = preference.get("tags")
+    tags = [] if given is None else CHECKS["objects"](given, "$readPreference.tags")
     if mode == "primary" and any(tags):
         raise MongoError(Code.BAD_VALUE, "Only empty tags are allowed with primary read preference")
     staleness = preference.get("maxStalenessSeconds")
@@ -306,9 +308,10 @@ def _api_deprecation_errors(generic: Generic, value: Any, _command: Command) -> 
 
 
 def _read_concern(generic: Generic, value: Any, command: Command) -> None:
+    given = CHECKS["object"](value, "request.readConcern")
     concern = {
         name: item
-        for name, item in CHECKS["object"](value, "request.readConcern").items()
+        for name, item in as_options(given, "readConcern").items()
         if item is not None or name not in ("level", "provenance")
     }
     for name, item in concern.items():

@@ -97,7 +97,6 @@ _DELETE: Final = FieldSet(
         Field("collation", "object"),
     ),
 )
-_NULL: Final = 0x0A
 _OPERATIONS: Final = {"delete": _DELETE, "insert": _INSERT, "update": _UPDATE}
 
 
@@ -106,11 +105,11 @@ def raw_documents(message: Message, field: str) -> list[bytes]:
     for name, documents in message.sequences:
         if name == field:
             return documents
-    # Of a repeated field the last one counts, as in the decoded body.
-    array = {name: value for name, _kind, value in bson_codec.fields(message.body)}[field]
-    with suppress(MongoError):  # validation allows nulls, which MongoDB skips
+    # Null and undefined, which MongoDB skips, are the valid values that have no bytes.
+    array = {name: value for name, _, value in bson_codec.fields(message.body) if value}[field]
+    with suppress(MongoError):
         return bson_codec.documents_in(array)
-    return [value for _name, kind, value in bson_codec.fields(array) if kind != _NULL]
+    return [value for _, _, value in bson_codec.fields(array) if value]
 
 
 @pausable

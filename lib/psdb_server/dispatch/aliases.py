@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from psdb_base.documents.repeated_names import as_options
 from psdb_base.documents.values import Document, Symbol
+from psdb_base.errors import MongoError
 from psdb_server.declarations.table import ALIASES, declared
 
 
@@ -14,10 +16,12 @@ def canonical(body: Document) -> Document:
     given = next(iter(body), "")
     name = ALIASES.get(given, given)
     if name != given:
+        if name in body:
+            raise MongoError(40415, f"BSON field '{name}.{name}' is an unknown field.")
         body = {name if key == given else key: value for key, value in body.items()}
     target = body.get(name)
     if type(target) is Symbol and declared(name).names_collection:
         return body | {name: target.name}
     if name == "explain" and type(target) is dict and "explain" not in target:
-        return body | {name: canonical(target)}
+        return body | {name: canonical(as_options(target, next(iter(target), "")))}
     return body

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from psdb_base.documents.repeated_names import RepeatedName, as_options
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -117,6 +118,8 @@ class CommandParser:
         account = connection.account
         if is_authorized_here and account is None:
             check_authenticated(self._parameters, self._localhost, connection, command)
+        if (options := _options(command, body, from_server=from_server)) is not body:
+            message.decoded = body = options
         if name in ALIASES or type(body[name]) is not str:
             body = canonical(body)
         overrides = None
@@ -151,6 +154,20 @@ class CommandParser:
             if not command.forwarded:
                 body = whole
         return ParsedCommand(command, name, db, target, args, generic, body, sequences, overrides)
+
+
+def _options(command: Command, body: Document, *, from_server: bool) -> Document:
+    """Return a command with each field once, and with null in place of undefined.
+
+    A router appends generic arguments to its client's message, and those replace the client's.
+    """
+    try:
+        return as_options(body, command.name, GENERIC_FIELDS if from_server else ())
+    except MongoError:
+        if RepeatedName(command.name) in body and command.field_set.strict:
+            path = f"{command.name}.{command.name}"
+            raise MongoError(40415, f"BSON field '{path}' is an unknown field.") from None
+        raise
 
 
 def _validate(
@@ -217,7 +234,7 @@ def _take_sequences(command: Command, body: Document, message: Message) -> dict[
     for name, documents in message.sequences:
         if name in body:
             raise MongoError(
-                40413, f"Field '{name}' is given twice: in the body and as a document sequence"
+                40433, f"Field '{name}' is given twice: in the body and as a document sequence"
             )
         if name == "documents" and command.name == "insert":
             body[name], sequences[name] = [], documents

@@ -12,6 +12,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
+from psdb_base.documents.repeated_names import keep_last
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -170,4 +171,4 @@ def short_fields(body: bytes, count: int = _FIELDS_MAX) -> Document:
         elif start == 4:
             elements.append(b"\x0a" + body[start + 1 : value])  # the name, with a null value
         start = end
-    return bson_codec.decode(close_body(b"".join(elements)))
+    return keep_last(bson_codec.decode(close_body(b"".join(elements))))  # see `as_forwarded`

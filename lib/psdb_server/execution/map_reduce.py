@@ -15,6 +15,7 @@ from bson.code import Code as JavaScript
 from msgspec import Struct
 
 from psdb_base.documents import order
+from psdb_base.documents.repeated_names import repeated_name
 from psdb_base.documents.values import UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name
@@ -51,6 +52,8 @@ def parse_output(spec: Any, db: str) -> Output:
         return Output("replace", db, _output_name(db, spec))
     if type(spec) is not dict:
         raise MongoError(13606, "'out' has to be a string or an object")
+    if (repeated := repeated_name(spec)) is not None:
+        raise MongoError(Code.INVALID_OPTIONS, f"'out' specifies '{repeated}' more than once")
     kind = next((name for name in _KINDS if name in spec), None)
     if kind is None:
         raise MongoError(

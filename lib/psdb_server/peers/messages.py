@@ -35,7 +35,7 @@ def as_forwarded(message: Message) -> bytes:
     extra += _session_element(message.overrides["lsid"])
     body = message.body
     if not message.has_session or body.count(_SESSION) != 1:
-        return append_fields(message.raw, extra)  # of a repeated field the last one counts
+        return append_fields(message.raw, extra)  # it replaces the client's on a shard
     # The client's own field is removed, since a shard has no template for a repeated field.
     start = body.index(_SESSION)
     value = start + len(_SESSION)

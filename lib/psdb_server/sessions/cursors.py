@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol
 
 from msgspec import Struct, field
 
+from psdb_base.documents.repeated_names import as_options
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
@@ -264,6 +265,7 @@ class Cursor(Struct, eq=False):
 
 def batch_size_of(cursor: Document, default: int = FIRST_BATCH_COUNT) -> int:
     """Return the validated `batchSize` of a command's `cursor` option."""
+    cursor = as_options(cursor, "cursor")
     for name in cursor:
         if name != "batchSize":
             raise MongoError(40415, f"BSON field 'cursor.{name}' is an unknown field.")

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode_all, decode_all_plain, encode
 from psdb_base.numpy_import import np
@@ -168,11 +169,12 @@ class ColumnReader:
         return BsonValues.of_documents(raws, is_plain=NOT_PLAIN not in map(_DOC, listed))
 
     def _raws(self, records: list[Record]) -> list[bytes]:
-        """Return the records' BSON. Reencoding an unusual one removes duplicate field names."""
+        """Return the records' BSON. Reencoding an unusual one renumbers its array keys."""
         raws = self._collection.peek_raws(records)
         if NOT_PLAIN in map(_DOC, records):
             for at in [at for at, record in enumerate(records) if not record.is_plain]:
-                raws[at] = encode(records[at].peek())
+                require(not has_repeated_names(doc := records[at].peek()))
+                raws[at] = encode(doc)
         return raws
 
     def opened(self, chunk: Chunk, rows: Ints, bytes_max: int) -> BsonValues:

@@ -20,8 +20,9 @@ from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
 
 from psdb_base.documents import order, paths
+from psdb_base.documents.repeated_names import collapsed, has_repeated_names, repeated_name
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.scheduling.pausing import in_background, paced, pausable
 from psdb_query.bounds.ranges import PREFIX_END, is_point
 from psdb_query.describe import text_of
@@ -195,11 +196,6 @@ class Index:
         self.multikey, self._masks = state.is_multikey, state.masks
         self.array_paths = set(state.array_paths)
 
-    @property
-    def key_maker(self) -> KeyMaker:
-        """A faster equivalent of `keys_and_paths`, for bulk use."""
-        return self._make_keys if self.partial is None else self.keys_and_paths
-
     @pausable
     def keys_of(self, doc: Document) -> list[bytes]:
         """Return a document's distinct keys.
@@ -209,11 +205,22 @@ class Index:
         return self.keys_and_paths(doc)[0]
 
     @pausable
-    def keys_and_paths(self, doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
-        """Return a document's keys, and its multikey paths if it has any."""
+    def keys_and_paths(
+        self, doc: Document, *, is_new: bool = False
+    ) -> tuple[list[bytes], MultikeyPaths | None]:
+        """Return a document's keys, and its multikey paths if it has any.
+
+        Releases up to 0.6.0 indexed the last value of a repeated name. A stored document whose
+        first values cannot be indexed keeps those keys, so that its collection still opens.
+        """
         if self.partial is not None and not self.partial.matches(doc, {}):
             return [], None
-        return self._make_keys(doc)
+        try:
+            return self._make_keys(doc)
+        except MongoError as error:
+            if is_new or is_interruption(error) or not has_repeated_names(doc):
+                raise
+        return self.keys_and_paths(collapsed(doc))
 
     def entries_of(
         self, docs: list[Document], rids: list[int]
@@ -222,7 +229,7 @@ class Index:
         found = self.batch_entries(docs, rids)
         if found is not None:
             return found
-        generated = list(map(self.key_maker, docs))
+        generated = list(map(self.keys_and_paths, docs))
         return [
             key + _pack_rid(rid)
             for rid, (keys, _) in zip(rids, generated, strict=True)
@@ -249,7 +256,8 @@ class Index:
         for name in self.key_fields:
             if not order.identical(old.get(name, MISSING), new.get(name, MISSING)):
                 return False
-        return True
+        # A text index has the words of every occurrence of a name.
+        return self.kind != "text" or repeated_name([*old, *new]) is None
 
     def depends_on(self, names: frozenset[str] | None) -> bool:
         """Return whether a change to these top-level fields may change keys. None means all."""

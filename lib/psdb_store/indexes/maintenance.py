@@ -186,7 +186,7 @@ def checked_keys(
 
     A document that an earlier version stored in violation of a restriction may still be updated.
     """
-    keys, paths = index.keys_and_paths(doc)
+    keys, paths = index.keys_and_paths(doc, is_new=True)
     error = restriction_error(index, doc, paths)
     if error is None or (old and restriction_error(index, old, index.keys_and_paths(old)[1])):
         return keys, paths

@@ -14,6 +14,7 @@ from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
 from psdb_base.documents import order
+from psdb_base.documents.repeated_names import keep_first, repeated_name
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.index_options import IDENTIFYING, INDEX_OPTIONS
@@ -81,6 +82,7 @@ def check(
         MongoError: FailedToParse (9), TypeMismatch (14), CannotCreateIndex (67),
             InvalidIndexSpecificationOption (197) and others, as MongoDB does.
     """
+    spec = keep_first(spec)
     if ignore_unknown:
         spec = {name: value for name, value in spec.items() if name in INDEX_OPTIONS}
     for name in spec:
@@ -100,6 +102,11 @@ def check(
     key = spec["key"]
     if not key:
         raise _error("Index keys cannot be empty.")
+    if (repeated := repeated_name(key)) is not None:
+        raise _error(
+            f"The field '{repeated}' appears twice in the index key pattern {text_of(key)}",
+            Code.BAD_VALUE,
+        )
     kind = index_kind(key)
     _check_kind(spec, kind)
     if is_id_pattern(key):

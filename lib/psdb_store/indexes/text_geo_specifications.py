@@ -8,6 +8,7 @@ from typing import Any, Final
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 
+from psdb_base.documents.repeated_names import keep_last
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import text_of
@@ -156,7 +157,7 @@ def _weights(spec: Document) -> Document:
     given = spec.get("weights", {})
     if type(given) is str:
         given = {given: 1}
-    found: dict[str, Any] = dict(given)
+    found: dict[str, Any] = keep_last(dict(given))
     for name, value in spec["key"].items():
         if value == "text" and name != "_fts":
             found.setdefault(name, 1)

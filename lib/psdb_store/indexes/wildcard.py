@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from psdb_base.documents.order import Collation, descending, key
 from psdb_base.documents.paths import PathSet, split, values_along
+from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import CHUNK, declare_pure, pace, paced
@@ -127,6 +128,8 @@ class _Coverage:
         return leaves, arrays
 
     def _child(self, parent: _Path, name: str) -> _Path | None:
+        if type(name) is RepeatedName:  # no path reaches it
+            return None
         text, child = f"{parent.text}.{name}" if parent.text else name, None
         if self._leads_to(text):
             child = _Path(text, key(text) if self.covers(text) else b"")

@@ -12,6 +12,7 @@ from typing import Final
 from bson.objectid import ObjectId
 
 from psdb_base.documents import diff as differences
+from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.extjson import (
@@ -89,7 +90,7 @@ def _id_line(doc: Document) -> bytes:
 
 def _updated_format_1(rows: Rows, at: int, key: bytes) -> bytes:
     head, rid, raw, doc = rows.collection.log_update, rows.rids[at], rows.raws[at], rows.docs[at]
-    if len(raw) > _DIFF_WORTHWHILE_BYTES:
+    if len(raw) > _DIFF_WORTHWHILE_BYTES and not has_repeated_names([rows.old_docs[at], doc]):
         delta = differences.diff(rows.old_docs[at], doc)
         delta_raw = bson_codec.encode(delta)
         if 2 * len(delta_raw) <= len(raw):

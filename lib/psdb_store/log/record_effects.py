@@ -8,6 +8,7 @@ from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from psdb_base.documents import diff as differences
+from psdb_base.documents.repeated_names import collapsed
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode, encode_plain
 from psdb_base.encoding.extjson import EXACT, from_json
@@ -113,5 +114,6 @@ def _updated(
     """Return what `read_document` does for the result of an update."""
     if "diff" not in effect:
         return read_document(effect["o"])
-    doc = differences.apply(old_doc, from_json(effect["diff"]))
+    base = old_doc if old.is_plain else collapsed(old_doc)
+    doc = differences.apply(base, from_json(effect["diff"]))
     return encode(doc), doc, old.is_plain and EXACT not in effect["diff"]

@@ -87,8 +87,12 @@ class Changes:
         if rows.fields is not None:
             logs_whole = is_format_1 or (c.keeps_pre_images and writer is not None)
             rows.decode(None if logs_whole else key_fields(self.indexes, rows, self._shard_key))
-        is_update = rows.olds and rows.raws
-        id_keys = [] if is_update else c.keys_of(rows.docs or rows.old_docs, rows.rids)
+        id_keys: list[bytes] = []
+        if is_insert:
+            id_keys = c.keys_of(rows.docs, rows.rids, are_plain=all(rows.plain))
+        elif not rows.raws:
+            are_plain = NOT_PLAIN not in [old.doc for old in rows.olds]
+            id_keys = c.keys_of(rows.old_docs, rows.rids, are_plain=are_plain)
         if by is not None and (is_insert or c.intents is not None):
             self._check_records(rows, id_keys, by)
         if self.indexes:

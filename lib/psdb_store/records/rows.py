@@ -14,6 +14,7 @@ from typing import Final, Literal, cast
 from msgspec import Struct
 
 from psdb_base.documents import diff as differences
+from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, is_plain
 from psdb_base.encoding.extjson import EXACT_PREFIX, document_line, document_lines
@@ -125,12 +126,21 @@ def updates(
     if deltas and None not in deltas:
         diffs = document_lines(cast("list[Document]", deltas))
         plain = list(map(_stays_plain, diffs, olds, raws, docs))
+        if not all(plain) or NOT_PLAIN in [old.doc for old in olds]:
+            diffs = list(map(_replayable, diffs, olds, raws, docs, old_docs))
         return Rows(c, "diff", rids, olds, raws, plain, diffs, docs, old_docs)
     if lines is None:
         pairs = zip(raws, docs, strict=True)
         lines = [document_line(raw, doc, is_source=is_source) for raw, doc in pairs]
     plain = [not line.startswith(EXACT_PREFIX) for line in lines]
     return Rows(c, "replacement", rids, olds, raws, plain, lines, docs, old_docs)
+
+
+def _replayable(diff: bytes, old: Record, raw: bytes, doc: Document, old_doc: Document) -> bytes:
+    """Return the line of a diff, or that of a rewrite if either version repeats a name."""
+    if not has_repeated_names([doc, old_doc]):
+        return diff
+    return document_lines([differences.rewrite(old.peek(), decode(raw))])[0]
 
 
 def _stays_plain(diff: bytes, old: Record, raw: bytes, doc: Document) -> bool:

@@ -22,6 +22,7 @@ from typing import Any, Final
 import msgspec
 
 from psdb_base.documents import diff
+from psdb_base.documents.repeated_names import collapsed
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import decode, encode
 from psdb_base.encoding.extjson import from_json
@@ -286,7 +287,7 @@ class Salvage:
         elif (raw := records.get(rid)) is None:
             self._doubts[uuid].add_change(effect, index)
         else:
-            old, delta = decode(raw), from_json(effect["diff"])
+            old, delta = collapsed(decode(raw)), from_json(effect["diff"])
             records[rid] = encode(diff.reapply(old, delta))
             if index > self._first_lost and not _fits(old, delta):
                 self._doubts[uuid].add_change(effect, index)

@@ -25,6 +25,7 @@ from psdb.dashboard.sessions import Session
 from psdb.tools.transfer.importing.rejections import describe_rejection
 from psdb.tools.transfer.raw_documents import encode_document, raw_document
 from psdb.tools.transfer.tables.field_paths import value_at
+from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 
@@ -88,7 +89,7 @@ def set_value(session: Session, request: Document) -> Document:
     collection, value = collection_of(session, request), parse_any(str(request["text"]))
     stored = _stored(collection, request)
     document = bson_codec.decode(stored)
-    if bson_codec.encode(document) != stored:
+    if has_repeated_names(document) or bson_codec.encode(document) != stored:
         raise BadRequestError("this document repeats a field name; use an update command")
     parent, name = _locate(document, request)
     if _version(bson_codec.encode({"": parent[name]})) != request["version"]:

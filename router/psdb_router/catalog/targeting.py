@@ -12,7 +12,7 @@ from typing import Any, Final
 from bson.regex import Regex
 
 from psdb_base.documents import order, paths
-from psdb_base.documents.values import MISSING, Document, RawRegex
+from psdb_base.documents.values import MISSING, Document, RawRegex, Symbol
 from psdb_base.sharding.shard_hash import hashed_key
 from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_query.bounds.index import IndexField, Predicates, index_bounds
@@ -28,7 +28,7 @@ from psdb_server.query_contexts import QueryContext
 
 _COMBINATIONS_MAX: Final = 4096
 _NOT_POINTS: Final = (dict, list, type(None), Regex, RawRegex)
-_BY_COLLATION: Final = (str, dict, list)
+_BY_COLLATION: Final = (str, Symbol, dict, list)
 EVERYTHING: Final[list[Range]] = [(b"", b"\xff" * 8)]
 
 
@@ -86,7 +86,7 @@ def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | No
             value = value["$eq"]
         if value is MISSING or type(value) in _NOT_POINTS:
             return None
-        if type(value) is str and collation not in (None, _SIMPLE):
+        if type(value) in _BY_COLLATION and collation not in (None, _SIMPLE):
             return None
         values[name] = value
     return b"".join(

@@ -16,8 +16,10 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.documents import diff, order
+from psdb_base.documents.repeated_names import collapsed
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.extjson import EXACT
 from psdb_base.identifiers import resume_tokens
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.stages.events.change_stream import ChangeStreamOptions
@@ -168,8 +170,10 @@ class Change:
         before, effect = self.effect.before, self.effect
         if self.kind == "update":
             delta = effect.diff
-            after = None if before is None or delta is None else diff.apply(before, delta)
-            return before, after
+            if before is None or delta is None:
+                return before, None
+            base = collapsed(before) if EXACT in effect.body["before"] else before
+            return before, diff.apply(base, delta)
         return before, effect.document if self.kind == "replace" else None
 
     def invalidation(self) -> Document:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents import diff
 from psdb_base.documents.diff import WrittenPathsGetter
+from psdb_base.documents.repeated_names import has_repeated_names
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.patches import PATCHED_BYTES_MIN, patched
@@ -21,7 +22,7 @@ from psdb_base.errors import MongoError, is_interruption
 from psdb_base.scheduling.pausing import LARGE_BYTES, declare_pure, paced
 from psdb_store.records import rows
 from psdb_store.records.collection import Collection
-from psdb_store.records.record import Record
+from psdb_store.records.record import NOT_PLAIN, Record
 
 declare_pure(__name__)
 
@@ -88,7 +89,9 @@ class Batch(Struct):
             raw = self._encoded(record, old, new)
         else:
             raw, self.is_patched = bson_codec.encode(new), False
-        if raw and self.kind in ("pipeline", "upsert"):
+        if raw and record is not None and record.doc is NOT_PLAIN and has_repeated_names(new):
+            new = bson_codec.decode(raw)  # a later occurrence of a name may have become the first
+        elif raw and self.kind in ("pipeline", "upsert"):
             is_new = old is None or (len(raw) >= LARGE_BYTES and not self.is_patched)
             new = bson_codec.decode(raw) if is_new else _with_stored_types(new, old or {})
         if record is not None and old is not None:

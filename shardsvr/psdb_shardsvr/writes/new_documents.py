@@ -18,6 +18,7 @@ from psdb_base.encoding.wide_documents import WideDocument, try_wide_document
 from psdb_base.errors import MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
+from psdb_query.updates.upserts import check_single_id
 from psdb_server.arguments.empty_timestamps import with_current_time
 from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.catalog.timeseries import prepare_measurement
@@ -141,6 +142,7 @@ class NewDocuments(Struct):
     @pausable
     def _completed(self, target: Target, raw: bytes, *, fills: bool) -> tuple[bytes, Document]:
         document = bson_codec.decode(raw)
+        check_single_id(document)
         if next(iter(document), None) != "_id":
             raw = self._with_id_first(raw, document)
             document = bson_codec.decode(raw)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
+from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.wide_documents import WideDocument
@@ -15,7 +16,7 @@ from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import CompileContext
 from psdb_query.filters.shapes import id_key, parameterize_simple
-from psdb_query.stages.table import find_stage
+from psdb_query.stages.table import find_stage, stage_name
 from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.generic_values import Generic
@@ -206,8 +207,8 @@ def check_stages(update: Any) -> None:
     if type(update) is not list:
         return
     for stage in update:
-        if type(stage) is dict and len(stage) == 1:
-            find_stage(next(iter(stage)))
+        if type(stage) is dict:
+            find_stage(stage_name(stage))
 
 
 def check_retryable(source: Document) -> None:
@@ -228,6 +229,8 @@ def _has_cheap_conditions(spec: Document, filters: list[Any] | None) -> bool:
     if filters and (
         len(filters) > _ARRAY_FILTERS_MAX or not all(map(parameterize_simple, filters))
     ):
+        return False
+    if "$pull" in spec and RepeatedName("$pull") in spec:
         return False
     for operand in spec["$pull"].values() if "$pull" in spec else ():
         if type(operand) not in SCALAR_TYPES:

@@ -206,9 +206,9 @@ def test_the_inserts_of_a_bulk_write(client):
     operations += [bson.encode({"insert": 0, "document": {"_id": "next"}})]
     body = bson.encode({"bulkWrite": 1, "nsInfo": [{"ns": "bulk.c"}], "$db": "admin"})
     raw = RawClient(client.address)
-    assert raw.exchange(build_op_msg(1, 0, body, sequences=[("ops", operations)]))["nInserted"] == 2
+    assert raw.exchange(build_op_msg(1, 0, body, sequences=[("ops", operations)]))["code"] == 40413
     raw.close()
-    assert things.distinct("_id", {"_id": {"$type": "string"}}) == ["last", "next"]
+    assert things.distinct("_id", {"_id": {"$type": "string"}}) == []
 
 
 def test_a_shorter_template_does_not_hide_a_longer_one(client):

@@ -117,12 +117,14 @@ def test_reference_is_an_object(fields: tuple[bytes, ...]) -> None:
     assert bson_codec.encode(doc) == raw
 
 
-def test_duplicate_name_keeps_first_position_and_last_value() -> None:
+def test_a_repeated_name_keeps_every_value() -> None:
     raw = document(
         element(0x08, b"a", b"\1"), element(0x0A, b"b"), element(0x10, b"a", b"\1\0\0\0")
     )
     for doc in (bson_codec.decode(raw), exact_codec.decode(raw, 200)):
-        assert list(doc.items()) == [("a", 1), ("b", None)]
+        assert list(doc.items()) == [("a", True), ("b", None), ("a", 1)]
+        assert doc["a"] is True
+        assert bson_codec.encode(doc) == exact_codec.encode(doc, 200) == raw
     assert not bson_codec.is_plain(raw)
 
 

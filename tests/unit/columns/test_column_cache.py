@@ -404,7 +404,8 @@ def test_unusual_records_are_read_as_they_decode(seed, monkeypatch):
     assert batch.field("a").field("a").values() == [one["a"]["a"] for one in expected]
     for name in "al":
         assert batch.field(name).values() == [one[name] for one in expected]
-        assert peek_all(records, [name]) == [{name: one[name]} for one in expected]
+        selected = [{key: one[key] for key in one if key == name} for one in expected]
+        assert peek_all(records, [name]) == selected
 
 
 def test_a_duplicate_field_does_not_hide_that_of_another_record(monkeypatch):
@@ -417,11 +418,11 @@ def test_a_duplicate_field_does_not_hide_that_of_another_record(monkeypatch):
     assert batch.field("a").values() == [{}, {"n": 1}]
 
 
-def test_the_last_of_duplicate_fields_counts(monkeypatch):
+def test_the_first_of_duplicate_fields_counts(monkeypatch):
     monkeypatch.setattr(reader, "_ENCODED_ROWS_MIN", 0)
     raw = encode({"a": 1, "b": 2}).replace(b"b\0", b"a\0")
     columns = ColumnReader(Collection("db", "c", bytes(16), {}))
-    assert columns.batch_of([Record(1, raw, 0, doc=NOT_PLAIN)]).field("a").values() == [2]
+    assert columns.batch_of([Record(1, raw, 0, doc=NOT_PLAIN)]).field("a").values() == [1]
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 import pytest
 from bson.binary import Binary
 
+from psdb_base.documents.repeated_names import keep_last
 from psdb_base.encoding.bson_codec import decode, encode, iterate
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -26,7 +27,7 @@ def test_the_owned_session_replaces_that_of_the_client(spec, has_session, flags)
     message = parse(build_op_msg(7, 0, encode(body), sequences=sequences, flags=flags))
     message.overrides, message.has_session = {"lsid": OWNED}, has_session
     sent = parse(as_forwarded(message))
-    assert (decode(sent.body), sent.sequences) == (body | {"lsid": OWNED}, sequences)
+    assert (keep_last(decode(sent.body)), sent.sequences) == (body | {"lsid": OWNED}, sequences)
     if "lsid" not in spec:
         assert [name for name, *_ in iterate(sent.body)].count("lsid") == 1
 

@@ -5,6 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
+from psdb_base.documents.repeated_names import (
+    RepeatedName,
+    keep_first,
+    repeated_name,
+    set_every_occurrence,
+)
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
@@ -40,7 +46,7 @@ def _compile_merge(spec: Any, ctx: CompileContext) -> Expr:
             values = paced(only) if type(only) is list else (only,)
         for value in values:
             if type(value) is dict:
-                result.update(value)
+                result.update(keep_first(value))
             elif not is_nullish(value):
                 raise MongoError(
                     40400,
@@ -181,7 +187,7 @@ def _set_operator(name: str, *required: str) -> Operator:
         source, value = operands["input"], operands["value"]
         key = _constant_name(spec["field"], operands["field"])
         read, read_value = source.evaluate, value.evaluate
-        literal = spec["input"]
+        literal, second = spec["input"], RepeatedName(key)
         keeps_position = type(literal) is dict and key in literal and not key.startswith("$")
 
         def evaluate(doc: Any, env: Env) -> Any:
@@ -192,7 +198,9 @@ def _set_operator(name: str, *required: str) -> Operator:
                 raise MongoError(4161105, "$setField requires 'input' to evaluate to type Object")
             new = read_value(doc, env)
             result = dict(document)
-            if new is MISSING:
+            if second in result:
+                set_every_occurrence(result, key, new)
+            elif new is MISSING:
                 result.pop(key, None)
             else:
                 result[key] = new
@@ -215,6 +223,9 @@ def _to_array(value: Any) -> Any:
         raise MongoError(
             40390, f"$objectToArray requires a document input, found: {type_name(value)}"
         )
+    if repeated_name(value) is not None:  # MongoDB shows the first value each time
+        names = [name for name in map(str, paced(value)) if name in value]
+        return [{"k": name, "v": value[name]} for name in paced(names)]
     return [{"k": name, "v": part} for name, part in paced(value.items())]
 
 

@@ -105,7 +105,7 @@ class PreFilter:
         if not spec:
             raise self._invalid("cannot contain an empty clause")
         parts = [
-            self._logical(name, value) if name.startswith("$") else self._field(name, value)
+            self._logical(name, value) if name.startswith("$") else self._field(str(name), value)
             for name, value in spec.items()
         ]
         return _combined(operator.and_, parts)
@@ -122,7 +122,7 @@ class PreFilter:
     def _field(self, path: str, condition: Any) -> Predicate:
         self.paths[path] = None
         operators = condition if type(condition) is dict and condition else {"$eq": condition}
-        parts = [self._operator(path, name, operand) for name, operand in operators.items()]
+        parts = [self._operator(path, str(name), operand) for name, operand in operators.items()]
         return _combined(operator.and_, parts)
 
     def _operator(self, path: str, name: str, operand: Any) -> Predicate:

@@ -442,6 +442,8 @@ def make_group(spec: Document, context: StageContext) -> GroupStage:
     ctx = context.expressions
     for name, value in paced(spec.items(), 20):
         if name == "_id":
+            if key is not None:
+                raise MongoError(15948, "a group's _id may only be specified once")
             key = GroupKey(value, ctx)
         elif name in marks and context.place == "internal":
             marks[name] = value is True

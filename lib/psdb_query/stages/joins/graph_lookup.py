@@ -9,6 +9,7 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents import paths
+from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pace, paced
@@ -232,6 +233,8 @@ def _parse_graph_lookup(spec: Any, context: StageContext) -> list[Stage]:
 
 
 def _check_field(name: str, value: Any) -> None:
+    if type(name) is RepeatedName:
+        raise MongoError(12735700, f"Duplicate argument to $graphLookup: {name}")
     if name in ("from", "startWith"):
         return
     if name == "maxDepth":

@@ -346,7 +346,7 @@ def compile_let(let: Document, ctx: CompileContext) -> dict[str, Expr]:
     """Compile the variables of a sub-pipeline."""
     for name in paced(let, 2):
         check_user_variable(name)
-    return {name: compile_expression(value, ctx) for name, value in let.items()}
+    return {str(name): compile_expression(value, ctx) for name, value in let.items()}
 
 
 PARSERS: Final = {"$lookup": _parse_lookup}

@@ -25,7 +25,12 @@ from psdb_query.stages.ports import Batch
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.specs import read_object
 from psdb_query.stages.spilling import DocumentBuffer
-from psdb_query.windows.core import Partition, WindowFunction, compile_window_function
+from psdb_query.windows.core import (
+    Partition,
+    WindowFunction,
+    compile_window_function,
+    without_repetitions,
+)
 
 _FILLS: Final = ("$linearFill", "$locf")
 
@@ -270,6 +275,7 @@ def _parse(spec: Any, context: StageContext) -> list[Stage]:
     sorter = compile_sort(spec["sortBy"], ctx) if "sortBy" in spec else None
     sort_path = _sort_path(sorter, ctx)
     _check_conflicts(list(spec["output"]))
+    spec["output"] = {path: without_repetitions(each) for path, each in spec["output"].items()}
     output = {
         path: compile_window_function(operand, sorter, sort_path, ctx, path)
         for path, operand in paced(spec["output"].items(), 20)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any, Final
 
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import Values, cannot_fail, values_of
@@ -15,6 +15,7 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import OBJECT_LITERAL, Expr, compile_expression
 from psdb_query.projection import Projection, compile_add_fields, compile_project, compile_unset
 from psdb_query.projections import tree
+from psdb_query.projections.execute import assign_field
 from psdb_query.projections.placeholders import in_order, with_placeholders
 from psdb_query.stages.batch_sizes import builds_values
 from psdb_query.stages.model import (
@@ -138,11 +139,7 @@ def _top_level_projection(projection: Projection) -> Callable[[Batch, Env], Batc
         else:
             result = list(map(dict, docs))
         for name, values in paced(found, len(batch)):
-            for doc, value in zip(result, values, strict=True):
-                if value is not MISSING:
-                    doc[name] = value
-                elif name in doc:
-                    del doc[name]
+            assign_field(result, name, values)
         return result
 
     return project

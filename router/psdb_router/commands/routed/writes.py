@@ -6,9 +6,10 @@ import asyncio
 from itertools import count, repeat
 from typing import Any, Final
 
+from psdb_base.documents.repeated_names import as_options
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -17,6 +18,7 @@ from psdb_router.server import Router
 from psdb_router.writes.document_moves import MOVED_FIELD, MOVED_FIELD_BYTES
 from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_router.writes.statements import REROUTE_WRITE_CODES, Result, Write, reply_of
+from psdb_server.arguments.fields import CHECKS
 from psdb_server.arguments.writes import raw_documents
 from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import STATEMENT_FIELDS
@@ -67,7 +69,16 @@ def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
     documents = body.get(field)
     if field in dict(message.sequences):
         documents = bson_codec.decode_all(raw_documents(message, field))
-    elif type(documents) is not list or set(map(type, documents)) - {dict}:
+    try:
+        if field in body:
+            documents = CHECKS["objects"](documents, field)
+        if documents and kind != "insert":
+            documents = [as_options(statement, field) for statement in paced(documents)]
+    except MongoError as error:
+        if is_interruption(error):
+            raise
+        return None
+    if documents is None:
         return None
     return list(map(Write, count(), repeat(kind), paced(documents), raw_documents(message, field)))
 
