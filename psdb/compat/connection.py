@@ -40,11 +40,14 @@ class Connection:
 
     def command(self, command: Document, database: str = DATABASE, session: str = "") -> Document:
         """Run a command and return its reply, even if that is an error."""
-        if session and session not in self._sessions:
-            self._sessions[session] = self._client.start_session(causal_consistency=False)
         return self._databases[database].command(
-            command, check=False, codec_options=CODEC, session=self._sessions.get(session)
+            command, check=False, codec_options=CODEC, session=self._session(session)
         )
+
+    def _session(self, name: str) -> ClientSession | None:
+        if name and name not in self._sessions:
+            self._sessions[name] = self._client.start_session(causal_consistency=False)
+        return self._sessions.get(name)
 
     def run(self, case: Case) -> Answers:
         """Run a case, and then end the transactions and cursors that it left open."""

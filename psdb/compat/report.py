@@ -11,6 +11,7 @@ from psdb.cli.columns import columns
 from psdb.compat.cases import Case
 from psdb.compat.comparison import Difference
 from psdb.compat.replay import Score
+from psdb_base.documents.values import UNDEFINED, Symbol
 
 _LINE_LENGTH_MAX: Final = 1200
 
@@ -75,12 +76,16 @@ def as_text(value: Any) -> str:
 
 
 def _json(value: Any) -> str:
-    return json_util.dumps(_with_explicit_longs(value), ensure_ascii=False)
+    return json_util.dumps(with_explicit_types(value), ensure_ascii=False)
 
 
-def _with_explicit_longs(value: Any) -> Any:
+def with_explicit_types(value: Any) -> Any:
+    if value is UNDEFINED:
+        return {"$undefined": True}
+    if isinstance(value, Symbol):
+        return {"$symbol": value.name}
     if isinstance(value, dict):
-        return {name: _with_explicit_longs(field) for name, field in value.items()}
+        return {name: with_explicit_types(field) for name, field in value.items()}
     if isinstance(value, list):
-        return [_with_explicit_longs(item) for item in value]
+        return [with_explicit_types(item) for item in value]
     return {"$numberLong": str(int(value))} if isinstance(value, Int64) else value

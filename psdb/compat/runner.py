@@ -10,7 +10,7 @@ from pymongo import MongoClient
 
 from psdb.compat.cases import DATABASE, Answers, Case, Collection, Effect, Topology
 from psdb.compat.connection import Connection
-from psdb_base.documents.values import Document
+from psdb_base.documents.values import Document, Symbol
 from psdb_server.declarations.model import Kind
 from psdb_server.declarations.table import declared
 
@@ -28,8 +28,8 @@ class Runner:
     has loaded and changes only what differs.
     """
 
-    def __init__(self, client: MongoClient[Document]) -> None:
-        self._connection = Connection(client)
+    def __init__(self, client: MongoClient[Document], connection: Connection | None = None) -> None:
+        self._connection = connection or Connection(client)
         self.topology = self._connection.topology
         self.shards: list[str] = []
         if self.topology is Topology.SHARDED:
@@ -156,4 +156,6 @@ def _collections_written(command: Document) -> list[str]:
         stages = command.get("pipeline") or [{}]
         merge = stages[-1].get("$merge")
         return [str(merge.get("into") if isinstance(merge, dict) else merge)]
+    if isinstance(target, Symbol):
+        target = target.name
     return [target] if declared(name).kind is Kind.WRITE else []

@@ -14,6 +14,7 @@ from pathlib import Path
 from parity import cliffs, operations, saved
 from parity.campaign import Campaign
 from parity.generators.areas import AREAS, generate, generate_collections
+from parity.generators.respelling import respelled
 from parity.judge import Judge
 from parity.reads import tester
 from parity.record import record, record_older
@@ -49,6 +50,7 @@ def parse(arguments):
     add("--topology", action="append", type=Topology, choices=Topology, help="may be repeated")
     add(FLAG, choices=list(CHOICES), default=VERSION, help="the version that both servers have")
     add("--brief", action="store_true", help="run one batch of each area in a round")
+    add("--respell", type=float, default=0.3, metavar="SHARE", help="cases to send as raw BSON")
     add("--shrink", type=int, default=2, metavar="N", help="differences to shrink of each kind")
     add("--output", type=Path, default=OUTPUT, help="file that receives the differences")
     add("--replay", type=Path, metavar="FILE", help="run the cases of an earlier --output")
@@ -71,7 +73,8 @@ def generated_batches(options, topology):
             if topology in area.topologies:
                 numbers = range(1 if options.brief else area.share)
                 serials = [each * area.share + number for each in rounds for number in numbers]
-                yield from _batches_by_definition(name, options.seed, topology, serials)
+                for batch in _batches_by_definition(name, options.seed, topology, serials):
+                    yield respelled(batch, options.respell) if area.is_respelled else batch
 
 
 def _batches_by_definition(name, seed, topology, serials):

@@ -7,6 +7,7 @@ from contextlib import ExitStack, suppress
 from pymongo import MongoClient
 from pymongo.errors import ConnectionFailure
 
+from parity.raw_connection import RawConnection
 from psdb.compat.cases import Topology
 from psdb.compat.runner import Runner, SetupError
 from psdb.testing import ReplicaSet, ShardedCluster, Standalone
@@ -30,7 +31,9 @@ class Server:
     def __enter__(self):
         try:
             self._client = self._connect(self._start())
-            self.runner = Runner(self._client)
+            self._connection = RawConnection(self._client)
+            self._resources.callback(self._connection.close_sockets)
+            self.runner = Runner(self._client, self._connection)
         except BaseException:
             self._resources.close()
             raise
@@ -140,5 +143,6 @@ class PSDB(Server):
             members = [member for shard in self._deployment.shards.values() for member in shard]
         for member in members:
             self._deployment.restart(member)
+        self._connection.close_sockets()
         # A driver retries this read, which replaces the connections that the restart has closed.
         wait_until(lambda: self._client.psdb_compat.c.find_one() or True)

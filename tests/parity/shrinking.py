@@ -11,6 +11,8 @@ from itertools import islice
 from msgspec.structs import replace
 
 from parity.judge import Verdict
+from parity.raw_connection import SEQUENCES
+from psdb_base.documents.repeated_names import from_pairs
 
 ATTEMPTS_MAX = 250
 PROTOCOL_FIELDS = frozenset(
@@ -62,7 +64,7 @@ def _simpler_commands(collections, case):
             # Without their filters, these would list what earlier cases have left behind.
             continue
         name, *others = step.command
-        fixed = {name, *PROTOCOL_FIELDS}
+        fixed = {name, SEQUENCES, *PROTOCOL_FIELDS}
         arguments = {key: step.command[key] for key in others if key not in fixed}
         for simpler in _simpler(arguments):
             command = {key: value for key, value in step.command.items() if key in fixed} | simpler
@@ -106,9 +108,9 @@ def _simpler(value):
             for simpler in (*_operands(item), *_simpler(item)):
                 yield _with(value, position, simpler)
     elif isinstance(value, dict) and "$saved" not in value:
-        names = [name for name in value if name not in ORDER_FIELDS]
+        names = [name for name in value if str(name) not in ORDER_FIELDS]
         for name in names:
-            yield {key: field for key, field in value.items() if key != name}
+            yield from_pairs(pair for pair in value.items() if pair[0] is not name)
         for name in names:
             for simpler in (*_operands(value[name]), *_simpler(value[name])):
                 yield value | {name: simpler}

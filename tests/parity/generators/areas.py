@@ -8,6 +8,7 @@ from random import Random
 
 from parity.generators import (
     administration,
+    current_time,
     expressions,
     filters,
     pipelines,
@@ -48,6 +49,11 @@ class Area:
     recorded: int
     topologies: tuple[Topology, ...] = EVERYWHERE
 
+    @property
+    def is_respelled(self):
+        """Whether its cases are single reads or writes, which `respelling` can change safely."""
+        return self.topologies == EVERYWHERE and self.collections is not administration.collections
+
 
 AREAS = {
     "queries": Area(queries.collections, queries.query, 100, 6, 800),
@@ -61,6 +67,7 @@ AREAS = {
     "transactions": Area(transactions.collections, transactions.history, 30, 1, 90, REPLICATED),
     "change-streams": Area(streams.collections, streams.change_stream, 20, 1, 40, REPLICATED),
     "oplog": Area(streams.collections, streams.oplog, 20, 1, 40, (Topology.REPLICA_SET,)),
+    "current-time": Area(current_time.collections, current_time.case, 20, 1, 0),
     "explain": Area(plans.collections, plans.explain, 15, 4, 150),
     "catalog": Area(administration.collections, administration.catalog, 20, 1, 80),
     "status": Area(administration.collections, administration.status, 20, 1, 100),
