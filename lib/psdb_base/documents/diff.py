@@ -28,6 +28,7 @@ from operator import is_not
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from psdb_base.documents import order
+from psdb_base.documents.paths import updated_index
 from psdb_base.documents.repeated_names import SECOND_ID, collapsed
 from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
@@ -265,6 +266,9 @@ def _diff_arrays(
     updated: Document = {}
     inner: Document = {}
     written = {} if along is None else along()
+    if any(name[0] == "0" and name != "0" for name in written):
+        written = {str(updated_index(name)): paths for name, paths in written.items()}
+        along = written.copy
     positions: Iterable[int] = paced(range(min(len(old), len(new))), 2)
     if not written:
         positions = compress(positions, map(is_not, old, new))

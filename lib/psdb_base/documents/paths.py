@@ -73,6 +73,11 @@ def array_index(part: str) -> int | None:
     return None
 
 
+def updated_index(part: str) -> int | None:
+    """Like `array_index`, for the path of an update, in which a position may have leading zeros."""
+    return array_index(part.lstrip("0") or part[:1])
+
+
 def get(doc: Document, parts: tuple[str, ...]) -> Any:
     """Return the value at a path without traversing arrays, or `MISSING`."""
     value: Any = doc

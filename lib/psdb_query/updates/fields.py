@@ -14,7 +14,7 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents import order
 from psdb_base.documents.diff import Rewritten
-from psdb_base.documents.paths import array_index
+from psdb_base.documents.paths import updated_index
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
 from psdb_query import numeric
@@ -206,7 +206,7 @@ class RenameTarget(Leaf):
         for at, name in enumerate(self.source):
             if value.__class__ is dict:
                 value = value.get(name, MISSING)
-            elif value.__class__ is list and (index := array_index(name)) is not None:
+            elif value.__class__ is list and (index := updated_index(name)) is not None:
                 array = self.source[at - 1]
                 is_padding = index < state.padded.get(self.source[:at], 0)
                 value = value[index] if index < len(value) else None if is_padding else MISSING

@@ -24,7 +24,7 @@ from psdb_base.documents.diff import (
     Written,
     WrittenPaths,
 )
-from psdb_base.documents.paths import array_index
+from psdb_base.documents.paths import updated_index
 from psdb_base.documents.values import MISSING
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
@@ -170,12 +170,14 @@ class ObjectNode:
     def _apply_elements(self, old: list[Any], state: UpdateState, path: Path) -> list[Any]:
         new: list[Any] | None = None
         for name, node in paced(self.items(state, path), 3):
-            index = array_index(name)
+            index = updated_index(name)
             if index is None:
                 node.block(old, state, path, (name,))
                 continue
-            size = len(old if new is None else new)
-            before = old[index] if index < len(old) else MISSING
+            # "05" precedes "3", so an earlier path may have written or padded this position.
+            current = old if new is None else new
+            size = len(current)
+            before = current[index] if index < size else MISSING
             after = node.apply(before, state, (*path, name))
             if after is before:
                 continue

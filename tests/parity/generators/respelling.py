@@ -110,6 +110,7 @@ class Respeller:
             self.other_numbers: 3,
             self.reorder: 2,
             self.undefined_option: 1,
+            self.leading_zero: 1,
             self.deprecated_operand: 1,
             self.symbol_as_collection: 0.3,
         }
@@ -173,6 +174,11 @@ class Respeller:
         if place.owner in ORDERED or len(pairs) - fixed < 2:
             return None
         return dict(pairs[:fixed] + self._random.sample(pairs[fixed:], len(pairs) - fixed))
+
+    def leading_zero(self, place):
+        """Write `a.1` as `a.01`, which only an update reads as a position."""
+        fields = {re.sub(r"\.(?=\d)", ".0", name): value for name, value in place.fields.items()}
+        return fields if list(fields) != list(place.fields) else None
 
     def undefined_option(self, place):
         absent = [name for name in OPTIONS.get(place.owner, ()) if name not in place.fields]
