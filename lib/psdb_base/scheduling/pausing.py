@@ -144,11 +144,22 @@ async def yield_point(documents: int | None = None) -> bool:
 
     Without a count, the caller has done a whole slice of work.
     """
-    steps = PAUSE_STEPS if documents is None else -(-documents * PAUSE_STEPS // YIELD_DOCUMENTS)
-    if not is_slice_over(steps):
+    if not is_slice_over(PAUSE_STEPS if documents is None else _steps_of(documents)):
         return False
     await asyncio.sleep(0)
     return True
+
+
+def count_work(documents: int, size: int) -> None:
+    """Count documents and bytes toward the next yield point, if the operation reaches another.
+
+    A loop does not yield after its last part, but its caller may run the next loop at once.
+    """
+    _pending[0] += _steps_of(documents) + size // BYTES_PER_STEP
+
+
+def _steps_of(documents: int) -> int:
+    return -(-documents * PAUSE_STEPS // YIELD_DOCUMENTS)
 
 
 def in_background(work: Callable[[], object], context: Context | None = None) -> None:

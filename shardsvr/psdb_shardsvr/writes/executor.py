@@ -17,7 +17,14 @@ from msgspec import Struct
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, without_traceback
-from psdb_base.scheduling.pausing import LARGE_BYTES, Pause, TooLongError, pausable, within_slice
+from psdb_base.scheduling.pausing import (
+    LARGE_BYTES,
+    Pause,
+    TooLongError,
+    count_work,
+    pausable,
+    within_slice,
+)
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES, Operation
@@ -123,6 +130,7 @@ class StatementRun:
         self._compiler, self._writer, self._first = compiler, writer, first
         self._is_bulk_write = request.command.name == "bulkWrite"
         self._sources: list[Document] = []
+        self._written = 0  # the bytes of the latest `execute`
         self.results: list[Result] = []
 
     @pausable
@@ -182,14 +190,20 @@ class StatementRun:
         """Execute the next statement, and perhaps others. An error belongs to the next result."""
         self._op.write_time = None  # the statement reads what is newer than the earlier ones
         unfinished: Statement | None = statement
-        if (c := self._ready(statement)) is not None:
-            unfinished = self._share_unit(statement, c)
-        if unfinished is not None:
-            self._op.write_time = None
-            await self._complete(unfinished)
-            self._finish(unfinished.result)
+        examined, self._written = max(self._op.examined()), 0
+        try:
+            if (c := self._ready(statement)) is not None:
+                unfinished = self._share_unit(statement, c)
+            if unfinished is not None:
+                self._op.write_time = None
+                await self._complete(unfinished)
+                self._finish(unfinished.result, unfinished.size)
+        finally:  # a statement that fails or matches nothing has worked too
+            if self._is_bulk_write or len(self.results) < len(self._sources):
+                count_work(max(self._op.examined()) - examined, self._written)
 
-    def _finish(self, result: Document) -> None:
+    def _finish(self, result: Document, size: int) -> None:
+        self._written += size
         count_result(self._request.node.operations.counters, result)
         self.results.append(result)
 
@@ -250,7 +264,7 @@ class StatementRun:
             writer.commit(unit)
         for each, result in zip(shared.done, results, strict=True):
             each.charge()
-            self._finish(result)
+            self._finish(result, each.size)
         if results:
             self._op.optimizations.count("statementBatches")
         if failure is None:

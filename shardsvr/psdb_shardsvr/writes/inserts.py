@@ -14,7 +14,7 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.batching import cache_sized
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import count_work, pausable
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import write_error
@@ -170,7 +170,8 @@ class InsertRun(Struct):
         fills = not request.args.get("bypassEmptyTsReplacement")
         batches = executor.batches(target, raws, decoded, self.done, end, fills=fills)
         ordered = self.ordered or self.writer.all_or_nothing
-        await store(self.writer, target, batches, resume, self._note, ordered=ordered)
+        outcome = await store(self.writer, target, batches, resume, self._note, ordered=ordered)
+        count_work(0, outcome.size)  # `bulkWrite` may continue with another collection
 
     def _skip_executed(self, end: int) -> int:
         """Pass over the statements that an earlier attempt has run; return where the next begin."""

@@ -27,10 +27,35 @@ def test_a_batch_yields_between_statements(name: str, monkeypatch: pytest.Monkey
 
     async def scenario(server: Deployment) -> None:
         await server.run({"insert": "c", "documents": [{"_id": n} for n in range(100)]})
+        await server.run({name: "none", **BATCHES[name]})  # imports the modules
         work = await server.work_of({name: "c", **BATCHES[name]})
         assert work.longest < work.total / 2
 
     on_deployment(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.sweep
+@pytest.mark.parametrize("shards", [2, 1])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        {"q": {"g": 1}, "u": {"$inc": {"n": 1}}, "multi": True},
+        {"q": {"k": {"$gte": 0, "$mod": [200, 119]}}, "u": {"$inc": {"n": 1}}},
+        {"q": {"k": {"$mod": [200, 199]}}, "u": {"$inc": {"n": 1}}, "multi": True},
+    ],
+    ids=["many matches", "a late match", "no match"],
+)
+def test_a_batch_yields_by_the_work_of_its_statements(statement: Doc, shards: int) -> None:
+    async def scenario(server: Deployment) -> None:
+        if shards > 1:
+            await server.spread("k")
+        await server.run({"insert": "c", "documents": [{"k": n, "g": n % 2} for n in range(120)]})
+        await server.run({"update": "c", "updates": [statement]})  # imports the modules
+        work = await server.work_of({"update": "c", "updates": [statement] * 40})
+        assert work.longest < work.total / 3
+
+    on_deployment(scenario, shards)
 
 
 def test_an_oversized_batch_is_neither_split_nor_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
