@@ -323,7 +323,8 @@ _BY_MODULE = {
     "psdb_store.log.applier": {"LARGE_ENTRY_BYTES": LARGE},
     "psdb_store.log.lines": {"LONG_LINE_BYTES": (600, 2000)},
     "psdb_store.records.collection": {"_LOOKAHEAD_RECORDS": FEW, "_ORDER_SLACK": FEW},
-    "psdb_store.records.mvcc": {"COLLECT_VERSIONS": FEW},
+    "psdb_store.records.mvcc": {"COLLECT_VERSIONS": FEW, "PRUNED_BYTES_MIN": SIZES},
+    "psdb_store.records.stubs": {"STUBBED_BYTES_MIN": SIZES},
     "psdb_store.records.record": {
         "_EXCERPT_DIVISOR": (1, 2),
         "_EXCERPT_FIELDS_MAX": FEW,

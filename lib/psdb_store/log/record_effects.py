@@ -20,6 +20,7 @@ from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record, pieces_of
 from psdb_store.records.rows import Rows, deletes, inserts
+from psdb_store.records.stubs import IntermediateVersions
 
 Effects: TypeAlias = list[dict[str, Any]]
 """Log effects as parsed JSON."""
@@ -42,6 +43,7 @@ def _rows(catalog: Catalog, effects: Effects, check: Callable[[], None] | None) 
     created: dict[str, Collection] = {}
     # The changes are not published yet, so an effect may need the result of an earlier one.
     written: dict[tuple[Collection, int], Record] = {}
+    intermediate = IntermediateVersions()
     are_batched = check is None and len({each.get("rid") for each in effects}) == len(effects)
     for (op, uuid), group in groupby(effects, _OP_AND_UUID):
         for some in [list(group)] if are_batched else ([effect] for effect in group):
@@ -62,6 +64,8 @@ def _rows(catalog: Catalog, effects: Effects, check: Callable[[], None] | None) 
                 if rows.raws and not are_batched:
                     (written[c, rids[0]],) = rows.records(0)
                 yield rows
+                if not are_batched:
+                    intermediate.add(rows)
 
 
 def _create_private(created: dict[str, Collection], effect: dict[str, Any]) -> None:

@@ -4,8 +4,9 @@ Every effect is applied to memory immediately. The uncommitted entries form the 
 step-down undoes in reverse order. A version superseded by an update or delete is kept until its
 entry is committed, no view reads at an earlier time, and it has left the history window.
 
-Writers never wait for readers. Once the superseded versions exceed `pinned_bytes`, the oldest ones
-are discarded regardless, and the views that needed them expire.
+Writers never wait for readers. While a view holds versions back, those that no view can read are
+pruned. If the others exceed `pinned_bytes`, the oldest ones are discarded regardless, and the views
+that needed them expire.
 
 Versions and views are identified by cluster time, so a timestamp means the same moment on every
 shard. The tail, the superseded versions and `PastEntries` are kept in log order.
@@ -15,6 +16,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
 from math import inf
 from typing import Final, TypeAlias
 
@@ -22,12 +25,13 @@ from bson.timestamp import Timestamp
 from msgspec import Struct, field
 
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import in_background, uninterrupted
+from psdb_base.scheduling.pausing import PAUSE_STEPS, in_background, uninterrupted
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import Index
 from psdb_store.log.segments import Position
 from psdb_store.records.collection import Collection
 from psdb_store.records.past_entries import PastEntries, version_keys
+from psdb_store.records.pruning import VERSION_OVERHEAD_BYTES, Pruning, Superseded
 from psdb_store.records.read_view import ReadView, snapshot_too_old
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.records.sessions import SessionRecord, SessionTable
@@ -35,15 +39,11 @@ from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
 Applied: TypeAlias = tuple[Collection, Record | None, Record | None]
 """An applied effect: (collection, new version or None if deleted, old version or None if new)."""
-Superseded: TypeAlias = tuple[int, int, int, Collection | None, Record | None, Record]
-"""A committed effect: (log index, cluster time, wall time, collection, new, old version).
-
-The collection is None after `MvccStore.release`.
-"""
 COLLECT_VERSIONS: Final = 2048
 """The most superseded versions that one call of `MvccStore.collect` discards."""
-_VERSION_OVERHEAD_BYTES: Final = 350
-"""Memory per retained version in addition to its document: record, tombstone and queue slot."""
+PRUNED_BYTES_MIN: Final = 16 * 1024 * 1024
+_GROWTH_DIVISOR: Final = 8
+"""The next pruning pass waits for this much growth, so that its cost is amortized over writes."""
 
 
 class ReversibleEffects(list[Applied]):
@@ -149,7 +149,10 @@ class MvccStore:
         self.superseded_at: dict[int, int] = {}
         self._kept_bytes = 0
         self.discarded = 0
-        self._is_deferred = False
+        self._is_deferred = self._is_over_limit = False
+        self._pruning: Iterator[bool] | None = None
+        self._pruned_at = 0  # only the times of open views can be read before this one
+        self._pruned_bytes = 0  # the least `_kept_bytes` since the last pass
         self.commit_index = 0
         self.past = PastEntries(self)
 
@@ -188,7 +191,7 @@ class MvccStore:
             if entry.on_commit is not None:
                 uninterrupted(entry.on_commit)
             self._supersede(entry.index, entry.applied)
-        if self.history_ms or self._kept_bytes > self.pinned_bytes:
+        if self.history_ms or (self._views and self._needs_pruning()):
             self.collect()
         elif not self._views:
             self.horizon = self.committed_at
@@ -203,11 +206,11 @@ class MvccStore:
             if old is not None:
                 self._superseded.append((index, at, wall, c, new, old))
                 self.superseded_at[id(c)] = at
-                self._kept_bytes += len(old.raw) + _VERSION_OVERHEAD_BYTES
+                self._kept_bytes += len(old.raw) + VERSION_OVERHEAD_BYTES
 
     def open_view(self, at: int) -> ReadView:
-        """Open a read view. Raises SnapshotTooOld (239) if `at` is older than the horizon."""
-        if at < self.horizon:
+        """Open a read view. Raises SnapshotTooOld (239) if its versions may be gone."""
+        if at < self.horizon or (at < self._pruned_at and at not in self._view_times()):
             raise snapshot_too_old(at)
         view = ReadView(self, at)
         self._views[id(view)] = view
@@ -256,41 +259,87 @@ class MvccStore:
         expires on an idle server.
         A large backlog is discarded in slices, between which other requests run.
         """
+        if self._pruning is not None:
+            return  # the pass ends with another call
         limit = self.oldest_viewed()
         latest_ms = max(self.committed_wall, now_ms)
-        window_start_ms, held_ms = latest_ms - self.history_ms, latest_ms - self.held_ms
         superseded, end = self._superseded, self.discarded + COLLECT_VERSIONS
         while superseded and superseded[0][1] <= limit:
             _, at, wall, c, new, old = superseded[0]
-            if (
-                self.history_ms
-                and wall > window_start_ms
-                and (wall > held_ms or self._kept_bytes <= self.history_bytes)
-                and self._kept_bytes <= self.pinned_bytes
-            ):
+            if self.history_ms and self._is_in_window(latest_ms - wall, self._kept_bytes):
+                self._is_over_limit = False
                 return
             if self.discarded == end:
                 self._collect_later(now_ms)
                 return
             superseded.popleft()
-            self._kept_bytes -= len(old.raw) + _VERSION_OVERHEAD_BYTES
+            self._kept_bytes -= len(old.raw) + VERSION_OVERHEAD_BYTES
             self.past.dropped(self.discarded)
             self.discarded += 1
             if c is not None:
                 _purge(c, new, old)
             self.horizon = max(self.horizon, at)
-        if self._kept_bytes > self.pinned_bytes:
+        if self._is_over_limit:
             self._collect_later(now_ms)
+        elif self._needs_pruning():
+            self._pruning = self._prune(latest_ms)
+            in_background(partial(next, self._pruning, False))
         if not superseded:
             self.past.clear()
             self.superseded_at.clear()
         if not self.history_ms:
             self.horizon = max(self.horizon, limit)
 
+    def _is_in_window(self, age_ms: int, kept_bytes: float) -> bool:
+        """Return whether a version is retained for the views that may be opened at a past time."""
+        return (
+            age_ms < self.history_ms
+            and (age_ms < self.held_ms or kept_bytes <= self.history_bytes)
+            and kept_bytes <= self.pinned_bytes
+        )
+
+    def _view_times(self) -> list[int]:
+        return sorted(view.at for view in self._views.values())
+
+    def _needs_pruning(self) -> bool:
+        least = self._pruned_bytes = min(self._pruned_bytes, self._kept_bytes)
+        growth = self._kept_bytes - least
+        if growth * _GROWTH_DIVISOR <= least:
+            return False
+        return growth > PRUNED_BYTES_MIN or self._kept_bytes > self.pinned_bytes
+
+    def _prune(self, latest_ms: int) -> Iterator[bool]:
+        """Prune the versions that have left the history window, and yield after each slice."""
+        pruning, size, times = Pruning(), self._kept_bytes, self._view_times()
+        rows, steps = list(self._superseded), 0
+        try:
+            for row in rows:
+                _, at, wall, *_ = row
+                if self._is_in_window(max(0, latest_ms - wall), size - pruning.freed_bytes):
+                    break
+                self._pruned_at = max(self._pruned_at, at)
+                steps += pruning.visit(row, times)
+                # The pass must stay ahead of the writers, or the versions would grow without limit.
+                if steps >= PAUSE_STEPS and pruning.count > 2 * (len(self._superseded) - len(rows)):
+                    yield True
+                    times, steps = self._view_times(), 0
+        finally:
+            if pruning.freed_bytes:
+                later = list(islice(self._superseded, pruning.count, None))
+                self._superseded.clear()
+                self._superseded += pruning.kept + later
+                self._kept_bytes -= pruning.freed_bytes
+                self.past.clear()
+            self._pruning, self._pruned_bytes = None, size - pruning.freed_bytes
+        self._is_over_limit = self._pruned_bytes > self.pinned_bytes
+        self._collect_later(latest_ms)
+
     def _collect_later(self, now_ms: int) -> None:
         def resume() -> None:
             self._is_deferred = False
-            self._expire_views()
+            self._is_over_limit = self._is_over_limit and self._kept_bytes > self.pinned_bytes
+            if self._is_over_limit:
+                self._expire_views()
             self.collect(now_ms)
 
         if not self._is_deferred:
@@ -315,6 +364,7 @@ class MvccStore:
         A single one would keep all its records and indexes in memory. The versions keep their
         places, by which `PastEntries` identifies the others.
         """
+        deque(self._pruning or (), maxlen=0)  # a pass has a copy of the rows
         superseded, latest = self._superseded, self.superseded_at.get(id(dropped), 0)
         if superseded and latest >= superseded[0][1]:
             rows = [

@@ -109,7 +109,7 @@ class PastEntries:
             for at in range(start, end):
                 _, _, _, collection, new, old = superseded[at]
                 if collection is c:
-                    for entry in _removed_entries(index, new, old):
+                    for entry in removed_entries(index, new, old):
                         tree[entry] = tree.get(entry, 0) + 1
                         self._added.setdefault(first + at, []).append((tree, entry))
             kept.counted = first + end
@@ -133,7 +133,7 @@ class PastEntries:
                 entry
                 for _, new, old in self._versions.tail_of(c)
                 if old is not None
-                for entry in _removed_entries(index, new, old)
+                for entry in removed_entries(index, new, old)
             )
         return known[id(index)]
 
@@ -151,14 +151,14 @@ class PastEntries:
             self._kept.pop(id(index), None)
 
     def clear(self) -> None:
-        """Remove all entries, because no old versions remain."""
+        """Remove all entries, because no old versions remain or their places have changed."""
         self._kept.clear()
         self._added.clear()
         if not self._versions.tail:
             self._tail_cache = None
 
 
-def _removed_entries(index: Index, new: Record | None, old: Record) -> list[bytes]:
+def removed_entries(index: Index, new: Record | None, old: Record) -> list[bytes]:
     """Return the entries of a version that its successor lacks."""
     if new is not None and uninterrupted(
         lambda: index.has_same_keys(old.document(), new.document())

@@ -10,7 +10,7 @@ large commit first computes its `ChangeSet` in slices (`compute_commit`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from itertools import repeat
 from typing import Any, Final, Self
@@ -31,6 +31,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 from psdb_store.records.rows import Rows, RowWriter
+from psdb_store.records.stubs import IntermediateVersions
 from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
 from psdb_store.transactions.prepared import (
@@ -42,6 +43,7 @@ from psdb_store.transactions.prepared import (
 )
 from psdb_store.transactions.quota import StagingQuota
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
+from psdb_store.transactions.write_intents import write_conflict
 from psdb_store.write_unit import WriteUnit, check_writable
 from psdb_world.collector import release_later
 
@@ -123,6 +125,8 @@ class Transaction(RowWriter):
         # The cost of the commit, as that of so many single writes with so many bytes.
         self._commit_writes, self._commit_bytes = 0.0, 0
         self._computed: Writes | None = None
+        self._intermediate, self._settled = IntermediateVersions(), 0
+        self._stubbed: dict[Collection, object] = {}  # the `_logged_fields` that its stubs have
 
     def check(self) -> None:
         """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
@@ -230,8 +234,31 @@ class Transaction(RowWriter):
         self.steps.append(rows)
         self._times += repeat(at, count)
 
+    def _settle(self) -> None:
+        """Free the staged versions that the latest steps superseded, which prevents their undo."""
+        steps, first, self._settled = self.steps, self._settled, len(self.steps)
+        for at in range(first, len(steps)):
+            step, c = steps[at], steps[at].collection
+            if (fields := self._logged_fields(c)) is None:
+                continue
+            # The statement that has written the step still reads its lists.
+            steps[at] = replace(step, olds=step.olds[:], raws=step.raws[:], plain=step.plain[:])
+            freed = self._intermediate.add(steps[at], self._writer.shard_key(c))
+            if steps[at].olds != step.olds:
+                self._stubbed.setdefault(c, fields)
+                if self.quota is not None:
+                    self.quota.add(self, -freed)
+
+    def _logged_fields(self, c: Collection) -> Sequence[str] | None:
+        """Return the fields besides `_id` that the log takes from an old version; None for all."""
+        if c.keeps_pre_images or self._writer.entry_format == 1:
+            return None
+        pattern = self._writer.shard_key(c)
+        return () if pattern is None else pattern.names
+
     def savepoint(self) -> int:
-        """Return a savepoint for `rollback_to`."""
+        """Return a savepoint for `rollback_to`. It lasts until the next one, or `__exit__`."""
+        self._settle()
         return len(self.steps)
 
     def rollback_to(self, mark: int) -> None:
@@ -280,7 +307,7 @@ class Transaction(RowWriter):
         return self
 
     def __exit__(self, *_: object) -> None:
-        pass
+        self._settle()
 
     # -- commit, prepare and abort ---------------------------------------------------------------
 
@@ -335,6 +362,8 @@ class Transaction(RowWriter):
     @pausable
     def _final_rows(self) -> Iterator[Rows]:
         """Yield copies of the steps, with the record ids that `Changes` gives to the inserts."""
+        if any(self._logged_fields(c) != fields for c, fields in self._stubbed.items()):
+            raise write_conflict()
         final: dict[int, int] = {}
         for step in self.steps:
             self.check()
@@ -450,9 +479,10 @@ class Transaction(RowWriter):
         self._release()
         # Free the staged data: the session refers to this object until its next transaction.
         if self._commit_writes > _SMALL_STEPS or self.has_large_steps:
-            release_later([self._states, self.steps, self._computed])
+            release_later([self._states, self.steps, self._computed, self._intermediate])
         self._states, self.steps, self.made, self._in_catalog = {}, [], {}, {}
         self._times, self._computed = [], None
+        self._intermediate, self._stubbed = IntermediateVersions(), {}
         if self.quota is not None:
             self.quota.release(self)
             self.quota = None

@@ -30,7 +30,7 @@ async def begin(cluster):
 @scripted
 async def test_idle_readers_fail_and_delay_no_writer(cluster):
     await fill(cluster)
-    cluster.primary(A).member.engine.versions.pinned_bytes = 20_000
+    cluster.primary(A).member.engine.versions.pinned_bytes = 3000
     reply = await cluster.data(
         find="c", filter={"k": {"$lt": 9}}, batchSize=0, readConcern={"level": "snapshot"}
     )
@@ -108,3 +108,17 @@ async def test_open_transactions_share_the_limit(cluster):
     assert await write(4, 10, startTransaction=True) == await write(1, 10) == refused
     assert (await cluster.reply("admin", commitTransaction=1, **session(0)))["ok"]
     assert await write(2, 10) == 1
+
+
+@scripted
+async def test_a_transaction_pays_for_its_latest_versions_and_its_diffs(cluster):
+    await cluster.shard([{"_id": k, "k": k, "n": 0, "t": "x" * 5000} for k in (0, 10)], [10])
+    await cluster.move(10, B)
+    limit = {"setParameter": 1, "transactionTooLargeForCacheThreshold": 20_000 / 2**28}
+    await cluster.direct(cluster.primary(A)).command("admin", limit)
+    transaction = await begin(cluster)
+    for _ in range(50):
+        assert (await cluster.data(**INCREMENT, **transaction))["nModified"] == 4
+    assert (await cluster.reply("admin", commitTransaction=1, **transaction))["ok"]
+    found = (await cluster.data(find="c", filter={"t": "x" * 5000}))["cursor"]["firstBatch"]
+    assert [document["n"] for document in found] == [50, 50]

@@ -16,10 +16,10 @@ from support.simdisk import SimDisk
 from support.store_kit import open_engine, put, run
 
 
-async def rewrite(engine, c, values, size=1000):
+async def rewrite(engine, c, values, size=1000, documents=1):
     for value in values:
         with engine.unit() as unit:
-            unit.put(c, {"_id": 0, "v": value, "pad": str(value % 10) * size})
+            unit.put(c, {"_id": value % documents, "v": value, "pad": str(value % 10) * size})
             unit.commit()
         await engine.committed(engine.log_end)
         await asyncio.sleep(0)
@@ -32,17 +32,18 @@ def test_the_oldest_snapshots_expire_at_the_limit(history_ms):
         engine.versions.pinned_bytes, engine.versions.held_ms = 20_000, 60_000
         c, emptied = [await engine.create_collection("d", name, {}) for name in "ab"]
         await put(engine, emptied, {"_id": 1})
+        await rewrite(engine, c, range(20), documents=20)
         old, transaction = Snapshot(emptied, engine.view()), engine.transactions.begin()
         with engine.unit() as unit:
             unit.remove(emptied, 1)
             unit.commit()
-        await rewrite(engine, c, range(10))
+        await rewrite(engine, c, range(20, 30), documents=20)
         assert (old.count, transaction.is_open) == (1, True)
         recent = engine.view()
-        await rewrite(engine, c, range(10, 20))
+        await rewrite(engine, c, range(30, 40), documents=20)
 
         assert engine.versions.kept_bytes <= 20_000
-        assert recent.by_id(c, key(0)).document()["v"] == 9
+        assert recent.by_id(c, key(19)).document()["v"] == 19
         assert (transaction.is_open, engine.stats()["viewsExpired"]) == (False, 2)
         for read in (
             lambda: old.count,
