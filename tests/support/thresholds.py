@@ -218,11 +218,8 @@ _BY_MODULE = {
     },
     "psdb_shardsvr.planning.cheap_filters": {"_VALUES_MAX": FEW},
     "psdb_server.prepared.parts": {"_MEMORY_BYTES_MAX": (2000, 10_000, 50_000)},
-    "psdb_server.prepared.compiler": {
-        "_PROJECTED_FIELDS_MAX": FEW,
-        "_STAGES_MAX": FEW,
-        "_TEMPLATE_BYTES_MAX": SIZES,
-    },
+    "psdb_server.prepared.field_lists": {"_PROJECTED_FIELDS_MAX": FEW},
+    "psdb_server.prepared.compiler": {"_STAGES_MAX": FEW, "_TEMPLATE_BYTES_MAX": SIZES},
     "psdb_shardsvr.reads.prepared_stages": {
         "SOURCE_BYTES_MAX": SIZES,
         "_INPUT_BYTES_MAX": SIZES,

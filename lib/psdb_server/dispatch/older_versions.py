@@ -29,7 +29,7 @@ from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.declarations.model import Declaration
 from psdb_server.declarations.table import DECLARATIONS, declaration_of
 from psdb_server.dispatch.command import Handler, Request
-from psdb_server.prepared.compiler import has_only_fields
+from psdb_server.prepared.field_lists import has_only_fields
 from psdb_wire.channel import LocalChannel
 from psdb_wire.states import PeerKind
 

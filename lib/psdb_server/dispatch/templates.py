@@ -3,10 +3,10 @@
 A small request spends most of its time decoding and validating fields that never change. After a
 command has succeeded on the general path, its connection may keep a template: the message's bytes,
 with placeholders for the documents, session, cluster times, time limit and comment, and for the
-skip and limit of a `find`. A later message whose other bytes are identical would pass the same
-validation, so it is offered to the node's fast path (`Node.open_fast_path`). If there is none, as
-for a request that a router sends to another process, or if it declines, the template decodes the
-message for the general path, which then authorizes and runs it like any other.
+skip, limit and projection of a `find`. A later message whose other bytes are identical would pass
+the same validation, so it is offered to the node's fast path (`Node.open_fast_path`). If there
+is none, as for a request that a router sends to another process, or if it declines, the template
+decodes the message for the general path, which then authorizes and runs it like any other.
 
 Invariants: a template establishes only what the bytes mean and that this account may run them. The
 fast path is responsible for every other condition that the middleware checks. It either replies
@@ -43,6 +43,7 @@ from psdb_server.dispatch import replies
 from psdb_server.dispatch.dispatcher import CommandNode
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import OK_ELEMENT, close_body
+from psdb_server.prepared.field_lists import has_only_fields
 from psdb_wire.connection import SENT, Connection, Result, Send
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, parse
 from psdb_wire.states import PeerKind
@@ -156,6 +157,8 @@ class RequestTemplate:
         "_number",
         "_page",
         "_parts",
+        "_projected",
+        "_projection",
         "_proof",
         "_request_fields",
         "_sequence",
@@ -252,6 +255,8 @@ class RequestTemplate:
         """Compile the bytes after the varying fields to alternating constants and placeholders."""
         if self.body.get("singleBatch"):  # `findOne` always has the same limit
             fields = [field for field in fields if field[0] not in _PAGE]
+        if not has_only_fields(self.body.get("projection")):
+            fields = [field for field in fields if field[0] != "projection"]
         placeholders = [each for field in fields for each in _placeholders_of(raw, *field)]
         layout = "<"
         for _, start, form in placeholders:
@@ -279,6 +284,8 @@ class RequestTemplate:
             if name in REQUEST_FIELDS
         }
         self._proof, self._now = places.get("proof", 0), places.get("now", 0)
+        self._projection = places.get("projection", 0)
+        self._projected = self._tail.unpack(tail)[self._projection]
         self._page = {name: places[name] for name in _PAGE if name in places}
         self.page: list[int] = []
 
@@ -300,6 +307,9 @@ class RequestTemplate:
         parts = self._tail.unpack_from(raw, end)
         if parts[::2] != self._constants:
             return False
+        if self._projection and parts[self._projection] != self._projected:
+            if not self._has_same_fields(parts[self._projection]):
+                return False
         if self._time and parts[self._time] > self.node.clock.number:
             if not self._adopt_time(parts[self._time]):
                 return False
@@ -327,6 +337,15 @@ class RequestTemplate:
             self.txn_number = number = parts[self._number]
             return bool(number >= 0)
         return True
+
+    def _has_same_fields(self, projection: bytes) -> bool:
+        """Return whether a projection is that of the template in another order."""
+        try:
+            spec = bson_codec.decode(projection)
+        except MongoError as error:
+            without_traceback(error)
+            return False
+        return bool(spec == self.body["projection"])
 
     def _take_options(self, parts: tuple[Any, ...]) -> bool:
         """Put the latest request's page, time limit and comment into `body`, if they are valid."""
@@ -501,6 +520,8 @@ def _placeholders_of(
         yield name, start, _INTEGERS[kind]
     elif name == "comment" and kind == _STRING and raw[start + 4 : end].isascii():
         yield "comment", start + 4, f"{end - start - 5}s"
+    elif name == "projection":
+        yield name, start, f"{end - start}s"
     elif name in REQUEST_FIELDS:
         if kind not in _CONTAINERS or end - start > _REQUEST_FIELD_BYTES_MAX:
             raise ValueError

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
-from bson.int64 import Int64
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
@@ -32,6 +31,7 @@ from psdb_query.updates import Update, compile_update
 from psdb_query.updates.templates import UpdateTemplate, shape_of_update
 from psdb_query.updates.update import PipelineUpdate
 from psdb_server.optimizations import Optimizations
+from psdb_server.prepared.field_lists import has_only_fields
 from psdb_server.prepared.parts import PreparedParts
 
 T = TypeVar("T")
@@ -44,8 +44,6 @@ _SHARED_STAGES: Final = frozenset(
     )
 )  # fmt: skip
 """The stages that are compiled in full before they run."""
-_FLAG_TYPES: Final = frozenset((bool, float, int, Int64))
-_PROJECTED_FIELDS_MAX: Final = 256
 _TEMPLATE_BYTES_MAX: Final = 16 * 1024
 """Parameterizing a pipeline update has no pause points."""
 _STAGES_MAX: Final = 32
@@ -126,11 +124,12 @@ class Compiler:
 
     @pausable
     def projection(self, spec: Document, chosen: Filter | None) -> Projection:
+        is_plain = has_only_fields(spec)
         return self._part(
             "projection",
-            spec,
+            dict(sorted(spec.items())) if is_plain else spec,
             lambda: compile_projection(spec, self.context, chosen),
-            has_constants=not has_only_fields(spec),
+            has_constants=not is_plain,
         )
 
     @pausable
@@ -297,21 +296,11 @@ def _is_reusable(part: Any) -> bool:
     return not (isinstance(part, Projection) and part.needs_position)
 
 
-def has_only_fields(spec: Any) -> bool:
-    """Return whether a projection only includes or excludes a moderate number of fields."""
-    return (
-        type(spec) is dict
-        and len(spec) <= _PROJECTED_FIELDS_MAX
-        and _FLAG_TYPES.issuperset(map(type, spec.values()))
-        and "$" not in "".join(spec)
-    )
-
-
 def plain_projection(cache: PreparedParts, spec: Any) -> Projection:
     """Return a projection that needs no context. Raises ValueError unless it `has_only_fields`."""
     if not has_only_fields(spec):
         raise ValueError
-    key = "fields", *spec.items()
+    key = "fields", frozenset(spec.items())
     projection: Projection | None = cache.get(key)
     if projection is None:
         projection = compile_projection(spec, DEFAULT_CONTEXT)

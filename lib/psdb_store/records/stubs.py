@@ -31,8 +31,8 @@ def stub_of(c: Collection, record: Record, shard_key: KeyPattern | None = None) 
             names += index.key_fields
 
     def key_fields() -> bytes:
-        doc = record.excerpt(names)
-        return encode({name: doc[name] for name in names if name in doc})
+        fields = record.excerpt(names).items()
+        return encode({name: value for name, value in fields if name in names})
 
     if len(raw := uninterrupted(key_fields)) >= len(record.raw):
         return record

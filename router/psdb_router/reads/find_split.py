@@ -20,7 +20,8 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.merged_cursors import Key
 from psdb_server.arguments.numbers import sum_of
-from psdb_server.prepared.compiler import Compiler, has_only_fields
+from psdb_server.prepared.compiler import Compiler
+from psdb_server.prepared.field_lists import has_only_fields
 
 if TYPE_CHECKING:
     from psdb_query.filters.filter import Near

@@ -25,7 +25,8 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.stages.emulation.sbe import supports_filter
 from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_server.dispatch.operations import Operation
-from psdb_server.prepared.compiler import has_only_fields, plain_projection
+from psdb_server.prepared.compiler import plain_projection
+from psdb_server.prepared.field_lists import has_only_fields
 from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, Order, hint_key, sort_order
 from psdb_shardsvr.planning.lookups import Lookup, order_of

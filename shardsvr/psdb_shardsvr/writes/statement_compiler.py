@@ -21,7 +21,7 @@ from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.arguments.natural_order import split_natural
-from psdb_server.prepared.compiler import has_only_fields
+from psdb_server.prepared.field_lists import has_only_fields
 from psdb_server.query_contexts import QueryContext, runs_quickly
 from psdb_shardsvr.reads.metadata import check_available
 from psdb_shardsvr.sharding.scope import Scope

@@ -427,3 +427,14 @@ def test_a_connection_keeps_templates_for_many_collections(client):
     assert express_count(client) == before + len(names)
     raw.close()
     client.drop_database("many")
+
+
+def test_the_order_of_projected_fields_needs_no_new_template(client):
+    c, rng, document = client.shuffled.c, random.Random(1), dict.fromkeys("abcdefgh", 1)
+    c.insert_one({"_id": 1, **document})
+    before = express_count(client)
+    for _ in range(10 * LEARN_EVERY):
+        names, flag = rng.choice([("abcdef", 1), ("abcdeg", 1), ("abcdef", 0)])
+        found = c.find_one(1, dict.fromkeys(rng.sample(names, len(names)), flag))
+        assert list(found) == ["_id", *(name for name in document if (name in names) == flag)]
+    assert express_count(client) - before >= 6 * LEARN_EVERY
