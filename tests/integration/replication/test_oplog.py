@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bson import SON, Timestamp
+from bson import SON, Timestamp, encode
 from pymongo import CursorType, ReplaceOne
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
@@ -231,6 +231,32 @@ def test_a_dump_with_oplog_is_restored_as_of_its_end(
     for entry in oplog(source).find({"ts": {"$gt": end}}):  # written after the dump
         apply(entry, target)
     assert contents(target.dumped) == contents(db)
+
+
+def large_transaction(db: Db) -> list[dict[str, Any]]:
+    """Insert 20 MB in one transaction, and return the oplog's entries since the collection's."""
+    start = newest(db.client)
+    db.create_collection("c")
+    with db.client.start_session() as session, session.start_transaction():
+        db.c.insert_many([{"_id": n, "pad": "x" * 2_000_000} for n in range(10)], session=session)
+    return list(oplog(db.client).find({"ts": {"$gt": start}, "op": "c"}))
+
+
+@pytest.mark.workload
+def test_a_large_transaction_has_linked_entries(source: Client) -> None:
+    *_, first, last = large_transaction(source.linked)
+    assert [len(entry["o"].pop("applyOps")) for entry in (first, last)] == [8, 2]
+    assert (first["o"], last["o"]) == ({"partialTxn": True}, {"count": 10})
+    assert first["prevOpTime"] == {"ts": Timestamp(0, 0), "t": -1}
+    assert last["prevOpTime"] == {"ts": first["ts"], "t": first["t"]}
+
+
+@pytest.mark.external
+def test_a_large_transaction_is_restored(source: Client, target: Client, tmp_path: Path) -> None:
+    restore = [tool("mongorestore"), "--uri", uri(target), "--oplogReplay", str(tmp_path)]
+    (tmp_path / "oplog.bson").write_bytes(b"".join(map(encode, large_transaction(source.large))))
+    subprocess.run(restore, check=True)
+    assert target.large.c.distinct("_id") == list(range(10))
 
 
 def newest_in(path: Path) -> Timestamp:

@@ -1,13 +1,14 @@
 """Conversion of log entries to documents in MongoDB's oplog format.
 
 A transaction becomes one `applyOps` document, as does each batch of an insert or a multi-delete.
+A transaction that exceeds the size of a document becomes several, which `prevOpTime` links.
 Any other entry becomes one document per effect, with consecutive timestamps that `LogWriter`
 reserved for this purpose.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
@@ -16,9 +17,11 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents import diff
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.former_behavior import Former
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.mongodb_versions import Version
+from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.replication.oplog import catalog_entries
@@ -27,6 +30,8 @@ from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.transactions.prepared import OUTCOME
 from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
+declare_pure(__name__)
+
 _MOVES: Final = ("migration", "rangeDeletion")
 """The writers whose effects only move documents between shards, shown as `fromMigrate`."""
 _BATCHED: Final = [
@@ -34,6 +39,9 @@ _BATCHED: Final = [
 ]
 _BATCH_COUNT: Final = 500
 _BATCH_BYTES: Final = 256 * 1024
+_ELEMENT_BYTES: Final = 8
+"""The type and the index that precede an operation in an array."""
+_STEPS_PER_EFFECT: Final = 20
 _NO_TIME: Final[Document] = {"ts": Timestamp(0, 0), "t": Int64(-1)}
 _NOTES: Final = {
     "abort": "abortTransaction",
@@ -62,15 +70,7 @@ def _operations(entry: LogEntry, version: Version) -> list[Document]:
     session = _session(entry)
     if session and (entry.kind == "commit" or OUTCOME in entry.statements):
         shown = [operation for operation in _shown(effects) if operation["op"] != "n"]
-        return [
-            {
-                **session,
-                "op": "c",
-                "ns": "admin.$cmd",
-                "o": {"applyOps": shown},
-                "prevOpTime": _NO_TIME,
-            }
-        ]
+        return [session | part for part in _transaction(entry, shown)]
     operations, statements = _shown(effects), entry.statements
     if len(statements) == len(operations):
         for operation, (number, result) in zip(operations, statements.items(), strict=True):
@@ -89,6 +89,30 @@ def _operations(entry: LogEntry, version: Version) -> list[Document]:
         {**session, **operation, "prevOpTime": _NO_TIME} if session else operation
         for operation in operations
     ]
+
+
+def _transaction(entry: LogEntry, operations: list[Document]) -> list[Document]:
+    """Return the `applyOps` documents of a transaction. All but the last have `partialTxn`."""
+    groups: list[list[Document]] = [[]]
+    size = 0
+    for operation in paced(operations, _STEPS_PER_EFFECT):
+        added = len(bson_codec.encode(operation)) + _ELEMENT_BYTES
+        if groups[-1] and size + added > DOCUMENT_BYTES_MAX:
+            groups.append([])
+            size = 0
+        groups[-1].append(operation)
+        size += added
+    parts: list[Document] = []
+    previous = _NO_TIME
+    for time, group in enumerate(groups, timestamp_to_int(entry.time)):
+        change: Document = {"applyOps": group}
+        if group is not groups[-1]:
+            change["partialTxn"] = True
+        elif parts:
+            change["count"] = Int64(len(operations))
+        parts.append({"op": "c", "ns": "admin.$cmd", "o": change, "prevOpTime": previous})
+        previous = {"ts": int_to_timestamp(time), "t": Int64(entry.term)}
+    return parts
 
 
 def _is_batch(entry: LogEntry) -> bool:
@@ -120,10 +144,10 @@ def _session(entry: LogEntry) -> Document:
 def _shown(effects: list[Effect]) -> list[Document]:
     """Convert effects to operations, folding a rename's drop into its `dropTarget`."""
     found: list[Document] = []
-    for at, effect in enumerate(effects):
-        following: Any = effects[at + 1].document if at + 1 < len(effects) else None
-        if effect.op == "c" and following is not None and "renameCollection" in following:
-            continue
+    for at, effect in enumerate(paced(effects, _STEPS_PER_EFFECT)):
+        if effect.op == "c" and at + 1 < len(effects):
+            if "renameCollection" in (effects[at + 1].document or ()):
+                continue
         operation = _operation(effect)
         if at and operation["op"] == "c" and "renameCollection" in operation["o"]:
             operation["o"]["dropTarget"] = Binary(effects[at - 1].uuid, UUID_SUBTYPE)
