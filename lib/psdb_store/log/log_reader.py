@@ -8,9 +8,9 @@ from collections.abc import Callable
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
 from psdb_store.log.entry import LogEntry
+from psdb_store.log.history import entry_times
 from psdb_store.log.journal import Journal
 from psdb_store.records.mvcc import MvccStore
-from psdb_world.hybrid_clock import timestamp_to_int
 
 
 class LogReader:
@@ -65,8 +65,8 @@ class LogReader:
             return high - 1
         while low < high:
             middle = (low + high) // 2
-            (entry,) = await self.read(middle - 1, 1)
-            if timestamp_to_int(entry.time) >= time:
+            (line,) = await self.read_lines(middle - 1, 1)
+            if entry_times(line)[0] >= time:
                 high = middle
             else:
                 low = middle + 1

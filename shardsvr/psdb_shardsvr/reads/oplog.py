@@ -15,8 +15,9 @@ from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
-from psdb_base.limits import YIELD_DOCUMENTS
+from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.mongodb_versions import Version
+from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
@@ -24,6 +25,7 @@ from psdb_query.stages.ports import Batch
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.reads.await_data import wait_for_next_commit
 from psdb_shardsvr.replication.oplog.entries import documents_of
+from psdb_store.log.entry import LogEntry
 from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
@@ -62,6 +64,7 @@ class LogScan:
         self._low, self._high = _bounds(chosen, 0, _LAST)
         self._backwards = backwards
         self._at: int | None = None
+        self._count = 1
         self.done = False
 
     @property
@@ -69,27 +72,16 @@ class LogScan:
         """Whether a forward scan has read all committed entries."""
         return self._at is not None and self._at >= self._engine.commit_index
 
+    @pausable
     async def next(self) -> list[Document]:
         """Return the next documents, which may be none.
 
         Raises CappedPositionLost (136) if the log no longer contains the scan's position.
         """
-        engine = self._engine
-        if self._at is None:
-            self._at = await self._begin()
-        first, end = engine.journal.first_index, engine.commit_index
-        if self._backwards:
-            after = max(first - 1, self._at - YIELD_DOCUMENTS)
-            entries = await engine.log_reader.read(after, self._at - after) if self._at else []
-            self._at = after
-            self.done = after < first or not entries
-        else:
-            entries = (
-                await engine.log_reader.read(self._at, YIELD_DOCUMENTS) if self._at < end else []
-            )
-            self._at += len(entries)
-            self.done = self._ends and self._at >= end
-        shown = [document for entry in entries for document in documents_of(entry, self._version)]
+        shown: list[Document] = []
+        for line in await self._next_lines():
+            pace(len(line) // BYTES_PER_STEP)
+            shown += documents_of(LogEntry.parse(line), self._version)
         times = [timestamp_to_int(document["ts"]) for document in shown]
         if times and (times[0] <= self._low if self._backwards else times[-1] >= self._high):
             self.done = True
@@ -99,6 +91,26 @@ class LogScan:
             if self._low <= time <= self._high
         ]
         return found[::-1] if self._backwards else found
+
+    async def _next_lines(self) -> list[bytes]:
+        """Read twice as many entries as last time, so that a scan pays for what it has needed."""
+        engine, count = self._engine, self._count
+        if self._at is None:
+            self._at = await self._begin()
+        first, end = engine.journal.first_index, engine.commit_index
+        after = max(first - 1, self._at - count) if self._backwards else self._at
+        count = self._at - after if self._backwards else min(count, end - after)
+        lines = await engine.log_reader.read_lines(after, count, YIELD_BYTES) if count > 0 else []
+        if not self._backwards:
+            self._at += len(lines)
+            self.done = self._ends and self._at >= end
+        elif 0 < len(lines) < count:  # the limit on bytes has cut off the entries that come first
+            self._count = len(lines)
+            return []
+        else:
+            self._at, self.done = after, after < first or not lines
+        self._count = min(2 * self._count, YIELD_DOCUMENTS)
+        return lines
 
     async def _begin(self) -> int:
         """Return the index after which the scan starts, or its last index if it runs backward."""
@@ -136,6 +148,7 @@ class OplogSource:
         self._held: deque[bytes] = deque()
         self.exhausted = False
 
+    @pausable
     async def fetch(self, op: Operation, count: int) -> list[bytes]:
         """Return up to `count` documents, or none if none is available yet."""
         wanted = min(
@@ -161,6 +174,7 @@ class OplogSource:
         self.exhausted = self._left == 0 or (not held and self._scan.done)
         return found
 
+    @pausable
     def _shown(self, document: Document) -> bytes:
         number = timestamp_to_int(document["ts"])
         if self._projection is not None:

@@ -1,0 +1,30 @@
+"""A scan of the oplog converts few entries beyond those that its reader needs."""
+
+from __future__ import annotations
+
+import pytest
+
+from psdb_base.mongodb_versions import LATEST
+from psdb_shardsvr.reads.oplog import LogScan
+from support.simdisk import SimDisk
+from support.store_kit import open_engine, put, run
+
+
+@pytest.mark.parametrize("backwards", [False, True])
+def test_batches_begin_small_and_are_limited_by_size(backwards, monkeypatch):
+    monkeypatch.setattr("psdb_shardsvr.reads.oplog.YIELD_BYTES", 5000)
+
+    async def main(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("d", "c", {})
+        for n in range(60):
+            await put(engine, c, {"_id": n, "pad": "x" * 3000 * (25 < n < 35)})
+        scan, batches = LogScan(engine, LATEST, {}, backwards=backwards), []
+        while not scan.done:
+            batches.append([entry["o"] for entry in await scan.next()])
+        assert list(map(len, batches[:3])) == [1, 2, 4]
+        assert max(sum(len(o.get("pad", "")) for o in batch) for batch in batches) == 6000
+        inserted = [o["_id"] for batch in batches for o in batch if "pad" in o]
+        assert inserted == sorted(range(60), reverse=backwards)
+
+    run(main, SimDisk())
