@@ -221,13 +221,18 @@ async def member_rows(servers: Servers, rows: list[Document], silent: list[str])
         if is_up and row["name"] in silent:
             # The role stays, because the member may be reachable by its peers alone.
             member["reason"] = "(does not reply; last known role)"
-        elif is_up and primary is not None and "optimeDate" in row:
+        elif is_up and primary is not None and _has_log(row):
             member["lagSeconds"] = await _lag(servers, row, primary["optimeDate"])
-        if "uptime" in row:
+        if is_up and "uptime" in row:
             member["uptimeSeconds"] = int(row["uptime"])
         return member
 
     return await asyncio.gather(*map(reduce, rows))
+
+
+def _has_log(row: Document) -> bool:
+    """A member without entries reports the start of 1970 as the time of its last."""
+    return "optimeDate" in row and row["optimeDate"].year > 1970
 
 
 async def _lag(servers: Servers, row: Document, newest: datetime) -> float:

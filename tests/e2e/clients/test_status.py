@@ -7,7 +7,7 @@ import json
 import signal
 import subprocess
 import sys
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import pytest
 from pymongo import MongoClient
@@ -234,3 +234,13 @@ def test_shards_that_do_not_know_the_user_show_their_roles(tmp_path) -> None:
         done = psdb_status(cluster.uri.replace("//", "//root:secret@"))
         assert (done.returncode, done.stdout.count(" PRIMARY ")) == (0, 3), done.stdout
         assert done.stdout.endswith("balancer on, nothing to do\n")
+
+
+def test_no_lag_without_a_log_and_no_uptime_when_stopped() -> None:
+    rows = [
+        {"name": "127.0.0.1:1", "stateStr": "PRIMARY", "optimeDate": datetime(2026, 1, 1)},
+        {"name": "127.0.0.1:2", "stateStr": "STARTUP2", "optimeDate": datetime(1970, 1, 1)},
+        {"name": "127.0.0.1:3", "stateStr": "DOWN", "health": 0, "uptime": 0},
+    ]
+    _, empty, stopped = asyncio.run(displayed(rows))
+    assert empty.keys() == stopped.keys() == {"address", "role"}
