@@ -14,8 +14,8 @@ from psdb.tools.transfer.importing.reader import read_input
 from psdb.tools.transfer.options import ReadOptions, WriteOptions
 from psdb.tools.transfer.sources import uncompressed_name
 
-_NOT_DATA: Final = (".", "~$", "readme.", "thumbs.db", "desktop.ini")
-"""Hidden files, Excel's lock files, descriptions, and the files of Windows Explorer."""
+_NOT_DATA: Final = (".", "~$", "__init__.py", "readme.", "thumbs.db", "desktop.ini")
+"""Hidden files, Excel's lock files, package markers, descriptions, and Windows Explorer's files."""
 _BACKUPS: Final = ("~", "#", ".bak", ".orig", ".rej", ".swp", ".tmp")
 """The endings of the copies that editors and merge tools leave beside a file."""
 

@@ -12,8 +12,11 @@ from contextlib import ExitStack
 from pathlib import Path, PurePath
 from typing import IO, Any, BinaryIO, Final, NamedTuple
 
+import bson
+
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.spool import temporary_file
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 
 ZIP_SIGNATURE: Final = b"PK\x03\x04"
 ARCHIVE_ERRORS: Final = (EOFError, RuntimeError, lzma.LZMAError, zipfile.BadZipFile, zlib.error)
@@ -32,8 +35,8 @@ _UNSUPPORTED: Final = {
     b"PAR1\x15": "a Parquet file",
     b"SQLite format 3\0": "an SQLite database",
     b"\x28\xb5\x2f\xfd": "compressed with Zstandard",
-    b"\x6d\xe2\x99\x81": "a mongodump archive",
 }
+_DUMP_ARCHIVE: Final = b"\x6d\xe2\x99\x81"
 
 
 class Source(NamedTuple):
@@ -72,7 +75,17 @@ def open_source(
     for signature, description in _UNSUPPORTED.items():
         if first_bytes(file).startswith(signature):
             raise TransferError(f"the input is {description}; convert it to JSON or CSV")
+    if _is_dump(file):
+        raise TransferError("the input is BSON, as mongodump writes it; load it with mongorestore")
     return Source(file, uncompressed_name(name.lower()).suffix, compression)
+
+
+def _is_dump(file: BinaryIO) -> bool:
+    """Return whether a file is an archive of mongodump, or begins with a BSON document."""
+    start = first_bytes(file, 4)
+    size = int.from_bytes(start, "little")
+    is_plausible = 0 < size <= DOCUMENT_INTERNAL_BYTES_MAX
+    return start == _DUMP_ARCHIVE or (is_plausible and bson.is_valid(first_bytes(file, size)))
 
 
 def uncompressed_name(name: str) -> PurePath:

@@ -253,6 +253,7 @@ def test_a_server_of_another_version_is_reported(tmp_path, standalone, version, 
 def test_a_seeded_collection_can_have_dots(tmp_path, standalone):
     (tmp_path / "fs.files.json").write_text('{"_id": 1}')
     (tmp_path / "fs.chunks.json.gz").write_bytes(gzip.compress(b'{"_id": 1}'))
+    (tmp_path / "__init__.py").write_text("# A package\n")
     (tmp_path / "readme.md").write_text("GridFS files")
     seed(database := standalone.client().seeded, tmp_path)
     assert sorted(database.list_collection_names()) == ["fs.chunks", "fs.files"]

@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 import pytest
-from bson import Int64, MinKey, Regex, Timestamp
+from bson import Int64, MinKey, Regex, Timestamp, encode
 from bson.datetime_ms import DatetimeMS
 
 from psdb.tools.transfer.errors import TransferError, UsageError
@@ -128,3 +128,11 @@ def test_options_of_another_format_are_rejected() -> None:
         read(LINES, "", skip_lines=0)
     with pytest.raises(TransferError, match="omit --jsonArray"):
         read(LINES, "", json_array=True)
+
+
+@pytest.mark.parametrize(
+    "data", [encode({"a": 1}) * 2, gzip.compress(encode({}), mtime=0), b"m\xe2\x99\x81"]
+)
+def test_a_dump_is_referred_to_mongorestore(data: bytes) -> None:
+    with pytest.raises(TransferError, match="mongorestore"):
+        read(data, "")
