@@ -11,8 +11,8 @@ from bson import json_util
 
 from psdb.dashboard.data.display import display_text
 from psdb.dashboard.data.editing import document_key
-from psdb.dashboard.data.index_advice import advise, suggest_indexes
-from psdb.dashboard.data.index_review import review
+from psdb.dashboard.data.index_advice import advise
+from psdb.dashboard.data.index_review import buildable_keys, review
 from psdb.dashboard.data.plans import problem_of, summarize
 from psdb.dashboard.data.queries import QUERY_MS, Query, exact, query_of
 from psdb.dashboard.sessions import Session
@@ -111,5 +111,5 @@ def explain(session: Session, request: Document) -> Document:
         **summary,
         "advice": review(query.collection.database, advice),
         "plan": json_util.dumps(reply, json_options=json_util.RELAXED_JSON_OPTIONS),
-        "suggestedIndexes": suggest_indexes(command),
+        "suggestedIndexes": buildable_keys(query.collection.database, name, command),
     }

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
@@ -106,8 +106,12 @@ def patterns_of(query: Document) -> list[Pattern]:
 
 def suggest_indexes(query: Document) -> list[str]:
     """Return the patterns of a query as text."""
-    patterns = dict.fromkeys(format_value(pattern.key) for pattern in patterns_of(query))
-    return [pattern for pattern in patterns if pattern != "{ _id: 1 }"]
+    return keys_of(patterns_of(query))
+
+
+def keys_of(patterns: Iterable[Pattern]) -> list[str]:
+    keys = dict.fromkeys(format_value(pattern.key) for pattern in patterns if pattern.key)
+    return [key for key in keys if key != "{ _id: 1 }"]
 
 
 def filtered_fields(query: Document) -> frozenset[str]:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
+from itertools import accumulate
 from typing import Any, Final
 
+from pymongo.collection import Collection
 from pymongo.database import Database
-from pymongo.errors import PyMongoError
+from pymongo.errors import ExecutionTimeout, PyMongoError
 
 from psdb.dashboard.data.document_text import format_value
-from psdb.dashboard.data.index_advice import Advice, Pattern
+from psdb.dashboard.data.index_advice import Advice, Pattern, keys_of, patterns_of
 from psdb_base.documents.values import Document
 
 _SAMPLE_DOCUMENTS: Final = 100
+_SEARCH_MS: Final = 250
 
 
 def review(database: Database[Document], advice: Iterable[Advice]) -> list[Document]:
@@ -30,6 +34,11 @@ def review(database: Database[Document], advice: Iterable[Advice]) -> list[Docum
             keys = format_value(buildable.key)
             rows.setdefault((name, keys), {"collection": name, "keys": keys, "reason": reason})
     return list(rows.values())
+
+
+def buildable_keys(database: Database[Document], name: str, query: Document) -> list[str]:
+    """Like `suggest_indexes`, but without the fields that the collection's arrays rule out."""
+    return keys_of(_without_parallel_arrays(database, name, one) for one in patterns_of(query))
 
 
 def _exists(pattern: Pattern, indexes: list[Any]) -> bool:
@@ -60,12 +69,32 @@ def _without_parallel_arrays(database: Database[Document], name: str, pattern: P
     sample = list(database[name].find({}, projection, limit=_SAMPLE_DOCUMENTS))
     arrays = {path: max((_array_on(d, path) for d in sample), default="") for path in pattern.key}
     first = next(filter(None, arrays.values()), "") if pattern.allows_arrays else ""
-    kept = {path for path, array in arrays.items() if array in ("", first)}
+    kept: list[str] = []
+    for path, array in arrays.items():
+        if array in ("", first) and not _is_parallel(database[name], path, kept):
+            kept.append(path)
     equal, sort, ranges = (
         {path: part[path] for path in part if path in kept}
         for part in (pattern.equal, pattern.sort, pattern.ranges)
     )
     return Pattern(equal, sort, ranges)
+
+
+def _is_parallel(collection: Collection[Document], path: str, others: list[str]) -> bool:
+    """Search beyond the sample for a document with separate arrays on a path and on another."""
+    pairs = [
+        {one: {"$type": "array"}, another: {"$type": "array"}}
+        for other in others
+        for one in sorted(_prefixes(path) - _prefixes(other))
+        for another in sorted(_prefixes(other) - _prefixes(path))
+    ]
+    with suppress(ExecutionTimeout):
+        return bool(pairs and collection.find_one({"$or": pairs}, ["_id"], max_time_ms=_SEARCH_MS))
+    return False
+
+
+def _prefixes(path: str) -> set[str]:
+    return set(accumulate(path.split("."), "{}.{}".format))
 
 
 def _array_on(value: Any, path: str) -> str:

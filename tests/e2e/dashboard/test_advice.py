@@ -208,3 +208,13 @@ def test_a_router_lists_the_filters_of_slow_writes(db: Any) -> None:
     ]
     queries = {one["command"]: one["query"] for one in log if "planSummary" not in one}
     assert (queries["update"], queries["delete"]) == ({"q": {"absent": 1}}, {"q": {"absent": 2}})
+
+
+@pytest.mark.parametrize("prefix", ["", "rows."])
+def test_advice_has_one_of_two_arrays(db: Any, dashboard: Dashboard, prefix: str) -> None:
+    arrays = {"x": [1, 2], "y": [1, 2]}
+    db.late.drop()
+    db.late.insert_many([*({"x": 0} for _ in range(300)), {"rows": [arrays]} if prefix else arrays])
+    reply = explain(dashboard, "late", filter={f"{prefix}x": 1, f"{prefix}y": 2})
+    expected = ['{ "rows.x": 1 }' if prefix else "{ x: 1 }"]
+    assert [row["keys"] for row in reply["advice"]] == reply["suggestedIndexes"] == expected
