@@ -3,26 +3,20 @@
 from __future__ import annotations
 
 import base64
-import re
 import secrets
 import struct
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from email.utils import parsedate_to_datetime
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from bson import Binary, Code, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 from bson.datetime_ms import DatetimeMS
 
+from psdb.tools import dates
+
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_DAY_MS: Final = 86_400_000
-_CYCLE_MS: Final = 146_097 * _DAY_MS
-"""The Gregorian calendar repeats every 400 years."""
-_EXTENDED_YEAR: Final = re.compile(r"([-+]\d{6}|0000)(-.*)")
-_PARTIAL_DATE: Final = re.compile(r"\d{4}(-\d\d)?")
-_DATE_LAYOUTS: Final = ("%B %d, %Y", "%b %d, %Y", "%B %d, %Y %H:%M:%S", "%Y/%m/%d")
 
 
 class Constructor(NamedTuple):
@@ -50,43 +44,23 @@ def _now() -> int:
     return time.time_ns() // 10**6
 
 
-def _utc(year: int, month: int = 0, day: int = 1, *clock: int) -> int:
-    """Return the milliseconds of a date. As in JavaScript, months count from 0 and parts carry."""
-    if len(clock) > 4:
-        raise TypeError
-    years, month = divmod(month, 12)
-    cycles, year = divmod(year + years + 1900 * (0 <= year < 100), 400)
-    start = milliseconds(datetime(2000 + year, month + 1, 1, tzinfo=UTC)) + (cycles - 5) * _CYCLE_MS
-    units = zip((day - 1, *clock), (_DAY_MS, 3_600_000, 60_000, 1000, 1), strict=False)
-    return start + sum(int(float(count)) * unit for count, unit in units)
-
-
-def _parse_date(text: str) -> int:
-    """Return the milliseconds of a date. Without an offset, it is in UTC."""
-    if extended := _EXTENDED_YEAR.fullmatch(text):
-        cycles, year = divmod(int(extended[1]), 400)
-        return _parse_date(f"{2000 + year}{extended[2]}") + (cycles - 5) * _CYCLE_MS
-    if _PARTIAL_DATE.fullmatch(text):
-        text = f"{text}-01-01"[:10]
-    with suppress(ValueError):
-        return milliseconds(datetime.fromisoformat(text))
-    for layout in _DATE_LAYOUTS:
-        with suppress(ValueError):
-            return milliseconds(datetime.strptime(text, layout).replace(tzinfo=UTC))
-    return milliseconds(parsedate_to_datetime(text.replace("GMT+", "+").replace("GMT-", "-")))
-
-
-def _date(*parts: Any) -> datetime | DatetimeMS:
+def _date(parse: Callable[[str], int], *parts: Any) -> datetime | DatetimeMS:
     if len(parts) != 1:
-        count = _utc(*parts) if parts else _now()
+        count = dates.from_local(dates.utc(*parts)) if parts else _now()
     elif isinstance(parts[0], datetime | DatetimeMS):
         return parts[0]
     else:
-        count = _parse_date(parts[0]) if isinstance(parts[0], str) else int(parts[0])
+        count = parse(parts[0]) if isinstance(parts[0], str) else int(parts[0])
     try:
         return _EPOCH + timedelta(milliseconds=count)
     except OverflowError:
         return DatetimeMS(count)
+
+
+def _iso_date(*parts: Any) -> datetime | DatetimeMS:
+    if len(parts) > 1:
+        raise TypeError
+    return _date(dates.parse_iso, *parts)
 
 
 def _binary(data: bytes, subtype: int = 0) -> bytes:
@@ -144,7 +118,7 @@ def _object_id(value: Any = None) -> ObjectId:
     return ObjectId(value)
 
 
-_DATE: Final = Constructor(_date, '("2026-01-31T12:00:00Z")')
+_DATE_USAGE: Final = '("2026-01-31T12:00:00Z")'
 _DECIMAL: Final = Constructor(lambda text: Decimal128(str(text)), '("1.50")')
 _INT: Final = Constructor(lambda number=0: int(number), "(5)")
 _LONG: Final = Constructor(_long, '("5")')
@@ -171,17 +145,17 @@ CONSTRUCTORS: Final[dict[str, Constructor]] = {
     "Boolean": Constructor(bool, "(true)"),
     "Code": Constructor(lambda text, scope=None: Code(text, scope), '("f()")'),
     "DBRef": Constructor(_db_ref, '("users", 1)'),
-    "Date": _DATE,
-    "Date.UTC": Constructor(_utc, "(2026, 0, 31)"),
+    "Date": Constructor(partial(_date, dates.parse), _DATE_USAGE),
+    "Date.UTC": Constructor(dates.utc, "(2026, 0, 31)"),
     "Date.now": Constructor(_now, "()"),
-    "Date.parse": Constructor(_parse_date, '("2026-01-31")'),
+    "Date.parse": Constructor(dates.parse, '("2026-01-31")'),
     "Decimal128": _DECIMAL,
     "Double": Constructor(float, "(1.5)"),
     "Float32Array": _NUMBERS,
     "HexData": Constructor(
         lambda subtype, text: _binary(bytes.fromhex(text), subtype), '(0, "00ff")'
     ),
-    "ISODate": _DATE,
+    "ISODate": Constructor(_iso_date, _DATE_USAGE),
     "Int32": _INT,
     "Int8Array": _NUMBERS,
     "Long": _LONG,

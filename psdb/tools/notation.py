@@ -54,6 +54,7 @@ _OPERATIONS: Final[dict[str, Callable[[Any, Any], Any]]] = {
     "/": operator.truediv,
     "%": math.fmod,
 }
+_FLAGS: Final = frozenset("ilmsux")
 _OPERANDS: Final = frozenset({datetime, DatetimeMS, float, int, Int64, str})
 
 
@@ -66,9 +67,9 @@ class NotationError(ValueError):
         self.position = position
 
 
-def parse(text: str) -> Any:
+def parse(text: str, *, is_data: bool = False) -> Any:
     """Parse one value. Raises NotationError if the text is invalid."""
-    parser = Parser(text)
+    parser = Parser(text, is_data=is_data)
     value = parser.value(0)
     parser.skip()
     if parser.position < len(text):
@@ -77,7 +78,12 @@ def parse(text: str) -> Any:
 
 
 class Parser:
-    """A recursive descent parser. `position` is the offset of the next character."""
+    """A recursive descent parser. `position` is the offset of the next character.
+
+    Args:
+        is_data: The text has only documents to store, so it may use two forms of old exports:
+            `{$regex: …, $options: …}` is a value and not an operator, and `Date(5)` is a date.
+    """
 
     keywords: ClassVar[dict[str, Any]] = {
         "true": True,
@@ -88,8 +94,8 @@ class Parser:
     }
     constructors: ClassVar[dict[str, Constructor]] = CONSTRUCTORS
 
-    def __init__(self, text: str, position: int = 0) -> None:
-        self._text = text
+    def __init__(self, text: str, position: int = 0, *, is_data: bool = False) -> None:
+        self._text, self._is_data = text, is_data
         self.position = position
 
     def fail(self, message: str) -> NoReturn:
@@ -221,8 +227,11 @@ class Parser:
 
     def unwrap(self, document: dict[str, Any]) -> Any:
         """Convert an object whose first field begins with `$` if it is an Extended JSON value."""
-        if "$regex" in document and not document.keys() <= {"$regex", "$options"}:
-            return document  # PyMongo would discard the other fields
+        if "$regex" in document:
+            # PyMongo would discard other fields, and the options that it does not know.
+            is_whole = document.keys() <= {"$regex", "$options"}
+            if not (self._is_data and is_whole and set(document.get("$options", "")) <= _FLAGS):
+                return document
         return json_util.object_hook(document, _EXTENDED)
 
     def _field(self, depth: int) -> tuple[str, Any]:
@@ -277,7 +286,8 @@ class Parser:
 
     def _word(self, depth: int) -> Any:
         word = _NAME.match(self._text, self.position)
-        if word is not None and word[0] == "new":
+        is_new = word is not None and word[0] == "new"
+        if word is not None and is_new:
             self.position = word.end()
             self.skip()
             word = _NAME.match(self._text, self.position)
@@ -298,6 +308,8 @@ class Parser:
             arguments = []
         else:
             self.fail(f"expected ( after {name}")
+        if name == "Date" and not (is_new or (self._is_data and arguments)):
+            self.fail("without new, Date() is the current time as a string; write new Date(…)")
         make, usage = self.constructors[name]
         try:
             return make(*arguments)

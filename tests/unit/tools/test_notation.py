@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -37,9 +38,9 @@ OID = "65f0c0ffee0123456789abcd"
     ("UUID('00112233-4455-6677-8899-aabbccddeeff')",
      Binary(bytes.fromhex("00112233445566778899aabbccddeeff"), 4)),
     ("5*60", 300), ("2 + 3 * (4 - -1) / 2", 9.5), ("-(7 % 4)", -3), ("1.0 * 2 /* x */", 2.0),
-    ("new Date(2026, 2, 1)", datetime(2026, 3, 1, tzinfo=UTC)), ("10n", Int64(10)),
-    ("new Date(2025, 13, 0, 25)", datetime(2026, 2, 1, 1, tzinfo=UTC)),
-    ('new Date("March 1, 2026")', datetime(2026, 3, 1, tzinfo=UTC)),
+    ("new Date(2026, 2, 1)", datetime(2026, 3, 1).astimezone()), ("10n", Int64(10)),
+    ("new Date(2025, 13, 0, 25)", datetime(2026, 2, 1, 1).astimezone()),
+    ('new Date("March 1, 2026")', datetime(2026, 3, 1).astimezone()),
     ("ISODate('1970-01-02').getTime() + 1", 86_400_001),
     ("// all\n{a: 1 /* one */}", {"a": 1}),
 ])  # fmt: skip
@@ -54,7 +55,7 @@ def test_values(text: str, value: object) -> None:
     ("{a 1}", "expected : after a"), ("[1,,2]", "expected a value"),
     ("{a: b}", "b is not a value; strings must be quoted (column 5)"), ("{} {}", "unexpected text"),
     ("{a: 1, a: 2}", "duplicate field name"), ("{a: 'x}", "unterminated string"),
-    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("Date({})", 'write Date("2026-01-31'),
+    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("new Date({})", 'write Date("2026-01-31'),
     ("[" * 200, "more than 100 levels"), ("{\n a: ?}", "(line 2, column 5)"),
     ("db.orders.find({})", "enter only what is inside find(…)"), ("a: 1", "needs braces"),
     ('{ship.city: "York"}', 'must be quoted: "ship.city"'), ("UUID(1, 2)", "1, 2 is not a valid"),
@@ -101,7 +102,7 @@ def test_the_current_time_and_new_identifiers() -> None:
 def test_no_constructor_shows_a_python_error(arguments: str) -> None:
     for name in CONSTRUCTORS:
         try:
-            parse(f"{name}({arguments})")
+            parse(f"new {name}({arguments})")
         except NotationError as error:
             message = error.reason
         else:
@@ -136,3 +137,38 @@ def test_what_mongosh_prints_is_what_it_stores() -> None:
     output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     printed, _, stored = output.strip().rpartition("\n")
     assert bson.encode(parse(printed)).hex() == stored
+
+
+@pytest.fixture
+def in_new_york():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "EST5EDT,M3.2.0,M11.1.0")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.usefixtures("in_new_york")
+@pytest.mark.parametrize(("text", "expected"), [
+    ('new Date("Jan 15 2024 10:30 PM UTC")', "2024-01-15T22:30"),
+    ('new Date("15 Jan 2024 10:30:00 GMT+2")', "2024-01-15T08:30"),
+    ('new Date("15 Jan 2024 10:30:00 +02:00")', "2024-01-15T08:30"),
+    ('new Date("15 Jan 55 10:30:00 GMT")', "1955-01-15T10:30"),
+    ("new Date(2024, 0, 15)", "2024-01-15T05:00"),
+    ('new Date("2024-01-15T10:30")', "2024-01-15T15:30"),
+    ('ISODate("2024-01-15T10:30")', "2024-01-15T10:30"),
+])  # fmt: skip
+def test_a_date_is_that_of_mongosh(text: str, expected: str) -> None:
+    assert parse(text) == datetime.fromisoformat(f"{expected}Z")
+
+
+@pytest.mark.parametrize("text", ["Date()", "Date(5)", 'new Date("15 Jan 2024 10:30 CET")'])
+def test_any_other_date_is_refused(text: str) -> None:
+    with pytest.raises(NotationError):
+        parse(text)
+
+
+def test_regex_is_an_operator_except_in_data() -> None:
+    text = '{$regex: "^a", $options: "i"}'
+    assert parse(text) == {"$regex": "^a", "$options": "i"}
+    assert parse(text, is_data=True) == Regex("^a", "i")

@@ -71,14 +71,14 @@ def parse_either(text: str, start: int) -> bytes:
     try:
         raw, end = parse_document(text, start, legacy=False)
     except JsonSyntaxError:
-        raw, end = parse_document(text, start, legacy=True)
+        raw, end = parse_document(text, start, legacy=True, is_data=False)
     if text[end:].strip():
         raise JsonSyntaxError("unexpected text after the document", end)
     return raw
 
 
 def parse_document(
-    text: str, start: int, *, legacy: bool, losses: Losses | None = None
+    text: str, start: int, *, legacy: bool, is_data: bool = True, losses: Losses | None = None
 ) -> tuple[bytes, int]:
     """Parse the document at offset `start`; return its BSON and the offset after it.
 
@@ -87,7 +87,7 @@ def parse_document(
     losses = losses or Losses()
     try:
         if legacy:
-            parser = _LegacyParser(text, start, losses)
+            parser = _LegacyParser(text, start, losses, is_data=is_data)
             return _encode(parser.value(0)), parser.position
         value, end = losses.decoder.raw_decode(text, start)
         has_wrappers = text.find('"$', start, end) >= 0 or text.find("\\u0024", start, end) >= 0
@@ -147,8 +147,8 @@ class _LegacyParser(notation.Parser):
         "BSONSymbol": Constructor(lambda name: Symbol(str.__str__(name)), '("name")')
     }
 
-    def __init__(self, text: str, position: int, losses: Losses) -> None:
-        super().__init__(text, position)
+    def __init__(self, text: str, position: int, losses: Losses, *, is_data: bool) -> None:
+        super().__init__(text, position, is_data=is_data)
         self._losses = losses
 
     def double(self, text: str) -> float:
