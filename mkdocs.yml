@@ -35,6 +35,7 @@ nav:
   - Operating:
       - guides/embedded.md
       - guides/running.md
+      - guides/shell.md
       - guides/replica-sets.md
       - guides/sharding.md
       - guides/external-shards.md

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any, Final, NoReturn
 
-from psdb.cli import mongodb_options, mongodb_parameters, tls_options
+from psdb.cli import mongodb_options, mongodb_parameters, shell_options, tls_options
 from psdb.cli.config_file import expanded, flag_value
 from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS
@@ -95,6 +95,8 @@ def parse(
     try:
         argv, notices = expanded(argv)
         options, rest = parser.parse_known_args(argv)
+        if options.command == "shell":
+            rest = shell_options.resolve(options, rest)
         if options.command == "up":
             options.first_user = first_user.from_environment(os.environ)
             options.auth = options.auth or options.first_user is not None

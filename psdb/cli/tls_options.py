@@ -177,7 +177,8 @@ def add_tool_flags(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("authentication and TLS")
     for flag, (short, text) in _LOGIN.items():
         names = [f"--{flag}"] if short is None else [short, f"--{flag}"]
-        group.add_argument(*names, metavar="TEXT", help=text)
+        nargs = "?" if flag == "password" else None  # a bare -p asks for it, as in mongosh
+        group.add_argument(*names, nargs=nargs, metavar="TEXT", help=text)
     for flag, text in _TOOL_FILES.items():
         group.add_argument(f"--{flag}", metavar=_metavar(flag), help=text)
     for flag, text in _TOOL_SWITCHES.items():

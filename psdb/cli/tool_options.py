@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from psdb.cli import argument_types as types
 from psdb.cli.server_options import add_set_parameter
+from psdb.cli.shell_options import add_shell_flags
 from psdb.cli.tls_options import add_tool_flags
 from psdb.cli.transfer_options import add_dbpath, add_export_flags, add_import_flags
 from psdb.recovery.times import parse_limit
@@ -34,11 +35,7 @@ def add_tools(commands: Any) -> None:
     link.add_argument("directory", metavar="DIR", help="where to write them; created if necessary")
     _add_ping(commands)
     _add_status(commands)
-    _add_seeds(
-        _add_tool(commands, "shell", "query and modify data interactively"),
-        "the server",
-        or_dbpath=True,
-    )
+    add_shell_flags(_add_tool(commands, "shell", "run queries and mongosh scripts"))
     _add_dashboard(commands)
     _add_backup_and_restore(commands)
     _add_repair_and_journal(commands)

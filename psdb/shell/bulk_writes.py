@@ -1,56 +1,60 @@
-"""`bulkWrite`, as one command for each operation, because the `bulkWrite` command needs 8.0."""
+"""The statements of `api/writes.js`, as a bulk write that PyMongo divides and retries."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable
+from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import Any, Final
 
-from psdb.shell.methods import METHODS, Call, UsageError, optional_document
+import pymongo
+from pymongo.client_session import ClientSession
+from pymongo.database import Database
+from pymongo.errors import BulkWriteError
+
 from psdb_base.documents.values import Document
 
-_ARGUMENTS: Final = {
-    "deleteMany": ("filter",),
-    "deleteOne": ("filter",),
-    "insertOne": ("document",),
-    "replaceOne": ("filter", "replacement"),
-    "updateMany": ("filter", "update"),
-    "updateOne": ("filter", "update"),
+_OPERATIONS: Final[dict[str, Any]] = {
+    "deleteMany": pymongo.DeleteMany,
+    "deleteOne": pymongo.DeleteOne,
+    "replaceOne": pymongo.ReplaceOne,
+    "updateMany": pymongo.UpdateMany,
+    "updateOne": pymongo.UpdateOne,
 }
-_COUNTS: Final = ("matchedCount", "modifiedCount", "deletedCount")
+_OPTIONS: Final = {"arrayFilters": "array_filters"} | {
+    name: name for name in ("collation", "hint", "sort", "upsert")
+}
+_NO_REPLY: Final[Document] = {"upserted": [], "writeConcernErrors": [], "writeErrors": []}
 
 
-def bulk_write(
-    run: Callable[[Call], Document], name: str, operations: Any, options: Any = None
+def execute(
+    db: Database[Any], session: ClientSession | None, request: Mapping[str, Any]
 ) -> Document:
-    """Check all operations, run them in order, and return their total counts."""
-    if type(operations) is not list:
-        raise UsageError("bulkWrite needs an array of operations")
-    shared = dict(optional_document(options))
-    is_ordered = shared.pop("ordered", True)
-    total: Counter[str] = Counter()
-    errors = []
-    for at, call in enumerate([_call(name, operation, shared) for operation in operations]):
-        try:
-            result = run(call)
-        except UsageError as error:
-            errors.append(f"operation {at}: {error}")
-            if is_ordered:
-                break
-        else:
-            total["insertedCount"] += "insertedId" in result
-            total.update({count: result.get(count, 0) for count in _COUNTS})
-            total["upsertedCount"] += "upsertedId" in result
-    if errors:
-        raise UsageError("; ".join([*errors, *(f"{count}: {n}" for count, n in (+total).items())]))
-    return dict(total)
+    """Return the combined reply, which includes any write errors."""
+    concern = pymongo.WriteConcern(**request["writeConcern"]) if "writeConcern" in request else None
+    collection = db.get_collection(request["collection"], write_concern=concern)
+    operations = [_operation(*pair) for pair in request["statements"]]
+    seconds = request.get("maxTimeMS", 0) / 1000
+    try:
+        with pymongo.timeout(seconds) if seconds else nullcontext():
+            result = collection.bulk_write(
+                operations,
+                ordered=request.get("ordered", True),
+                bypass_document_validation=request.get("bypassDocumentValidation"),
+                session=session,
+                comment=request.get("comment"),
+                let=request.get("let"),
+            )
+    except BulkWriteError as error:
+        return {**error.details, "acknowledged": True}
+    return _NO_REPLY | result.bulk_api_result | {"acknowledged": result.acknowledged}
 
 
-def _call(name: str, operation: Any, options: Document) -> Call:
-    match list(optional_document(operation, "an operation").items()):
-        case [(kind, dict(fields))] if kind in _ARGUMENTS:
-            if not fields.keys() >= set(_ARGUMENTS[kind]):
-                raise UsageError(f"{kind} needs {' and '.join(_ARGUMENTS[kind])}")
-            arguments = [fields.pop(argument) for argument in _ARGUMENTS[kind]]
-            return METHODS[kind](name, *arguments, options | fields)
-    raise UsageError(f"an operation must be one of {', '.join(_ARGUMENTS)}")
+def _operation(kind: str, statement: Any) -> Any:
+    if kind == "insertOne":
+        return pymongo.InsertOne(statement)
+    options = {
+        _OPTIONS[name]: dict(value) if isinstance(value, Mapping) else value
+        for name, value in statement.items()
+        if name in _OPTIONS
+    }
+    return _OPERATIONS[kind](*(statement[name] for name in "qu" if name in statement), **options)

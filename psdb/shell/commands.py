@@ -7,27 +7,45 @@ text that `help` prints.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
-from itertools import chain, islice
-from textwrap import wrap
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Final
 
 from bson import json_util
 from bson.errors import InvalidId
+from bson.int64 import Int64
 from bson.objectid import ObjectId
 from pymongo import MongoClient
 from pymongo.collection import Collection
-from pymongo.errors import CollectionInvalid, OperationFailure
+from pymongo.errors import CollectionInvalid, NotPrimaryError, OperationFailure
 
+from psdb import tools
 from psdb.cli.columns import columns
+from psdb.shell.connection import Connection
 from psdb.shell.lambdas import compile_filter
-from psdb.shell.methods import CURSOR_METHODS, METHOD_NAMES, UsageError
-from psdb.tools import status
 from psdb.tools.notation import NotationError, parse
 from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
+_JAVASCRIPT_HELP: Final = """
+Anything else is JavaScript, with the common part of mongosh's API. Tab lists the methods.
+  db.NAME       db.cars.find({price: {$lt: 20}}).sort({name: 1}).forEach(printjson)
+  db            db.createUser(…), db.runCommand(…), db.getMongo().startSession()
+  rs, sh        rs.status(), sh.status()
+  values        ObjectId, ISODate, Long, Decimal128, UUID, BinData, Timestamp, EJSON
+  functions     print, printjson, load, sleep, quit, connect, passwordPrompt, process.env"""
+
+
+class UsageError(ValueError):
+    """A shell command was used incorrectly."""
+
+
+class Exit(BaseException):
+    """A request to leave the shell, which a script cannot catch."""
+
+    def __init__(self, code: int | None = None) -> None:
+        self.code = code
 
 
 @dataclass
@@ -35,20 +53,22 @@ class Session:
     """The state of a shell.
 
     Attributes:
-        addresses: The seed list, used by `workers`.
+        connections: The first is that of the command line, and scripts may open more.
+        current: The index of the connection that the commands and `db` use.
         collection: The current collection's name, or "" if none is selected.
-        confirm: Asks a yes-or-no question. In a script, the answer is always yes.
-        pending: The results of the latest cursor that have not been shown.
         bare_name: The argument of the latest `use`, if the commands took it for a collection.
     """
 
-    client: MongoClient[Document]
-    addresses: list[str]
+    connections: list[Connection]
     db: str = "test"
     collection: str = ""
-    confirm: Callable[[str], bool] = field(default=lambda _question: True)
-    pending: Iterator[str] | None = None
     bare_name: str = ""
+    current: int = 0
+    is_interactive: bool = False
+
+    @property
+    def client(self) -> MongoClient[Document]:
+        return self.connections[self.current].client
 
     @property
     def script_db(self) -> str:
@@ -67,22 +87,33 @@ class Session:
             raise UsageError("choose a collection first: use NAME")
         return self.client[self.db][self.collection]
 
+    def select(self, text: str) -> None:
+        if not text or " " in text:
+            raise UsageError("expected one name: COLLECTION, or DATABASE.COLLECTION")
+        db, dot, collection = text.partition(".")
+        if dot:
+            self.db, self.collection, self.bare_name = db, collection, ""
+        else:
+            self.collection = text
+
+    def confirm(self, question: str) -> bool:
+        """Ask a yes-or-no question. In a script, the answer is always yes."""
+        return not self.is_interactive or input(f"{question} [y/N] ").strip().lower() in (
+            "y",
+            "yes",
+        )
+
+    def close(self) -> None:
+        for connection in self.connections:
+            connection.close()
+
 
 Command = Callable[[Session, str], Iterator[str]]
 
 
-def _select(session: Session, text: str) -> None:
-    if not text or " " in text:
-        raise UsageError("expected one name: COLLECTION, or DATABASE.COLLECTION")
-    db, dot, collection = text.partition(".")
-    if dot:
-        session.bare_name = ""
-    session.db, session.collection = (db, collection) if dot else (session.db, text)
-
-
 def create(session: Session, text: str) -> Iterator[str]:
     """Create a collection and switch to it."""
-    _select(session, text)
+    session.select(text)
     try:
         session.client[session.db].create_collection(session.collection)
     except CollectionInvalid:
@@ -91,28 +122,28 @@ def create(session: Session, text: str) -> Iterator[str]:
 
 
 def use(session: Session, text: str) -> Iterator[str]:
-    """Switch to a collection or an existing database. The first insert creates a collection."""
-    if _names_database(session, text):
-        text += "."
-    _select(session, text)
-    if session.collection:
-        yield f"using {session.db}.{session.collection}"
-        session.bare_name = "" if "." in text or text == session.db else text
+    """Set db, and choose the collection or existing database that the commands below use."""
+    session.select(f"{text}." if _names_database(session, text) else text)
+    session.bare_name = "" if "." in text or text == session.db else text
+    namespace = f"{session.db}.{session.collection}"
+    if not session.collection:
+        yield f"using the database {session.db}; choose a collection with: use NAME"
+    elif session.bare_name and session.is_interactive:
+        yield f"switched to db {text}; the commands insert, query and so on use {namespace}"
+    else:
+        yield f"using {namespace}"
         if session.bare_name and text in session.client.list_database_names():
             sys.stderr.write(f"{text} is also a database; to switch to it, type `use {text}.`\n")
-    else:
-        yield f"using the database {session.db}; choose a collection with: use NAME"
 
 
 def _names_database(session: Session, name: str) -> bool:
     """Return whether a name is that of a database, and not of a collection in the current one."""
-    if "." in name or (name == session.db and not session.collection):
+    if not name or "." in name or (name == session.db and not session.collection):
         return False  # after `use shop`, a second one selects the collection shop.shop
-    if name not in session.client.list_database_names():
-        return False
     try:
-        return name not in session.collection_names(session.db)
-    except OperationFailure:  # the user has no access to the current database
+        exists = name in session.client.list_database_names()
+        return exists and name not in session.collection_names(session.db)
+    except (NotPrimaryError, OperationFailure):  # as before a login or `rs.initiate()`
         return True
 
 
@@ -146,20 +177,14 @@ def show(session: Session, text: str) -> Iterator[str]:
         raise UsageError("expected show dbs, show collections, show users or show roles")
 
 
-def it(session: Session, _text: str) -> Iterator[str]:
+def it(_session: Session, _text: str) -> Iterator[str]:
     """Show more results of the latest find() or aggregate()."""
-    lines, session.pending = session.pending, None
-    if lines is None:
-        raise UsageError("there are no more results")
-    yield from islice(lines, RESULTS_MAX)
-    if (following := next(lines, None)) is not None:
-        session.pending = chain([following], lines)
-        yield "Type `it` for more, or add .toArray() for all"
+    raise UsageError("there are no more results")  # the JavaScript engine shows any that remain
 
 
 def insert(session: Session, text: str) -> Iterator[str]:
     """Insert a document or an array of documents."""
-    value = _value(text)
+    value = _value(text, is_data=True)
     rows = value if isinstance(value, list) else [value]
     if not rows or not all(isinstance(row, dict) for row in rows):
         raise UsageError('expected a document: insert {name: "lamp", price: 12}')
@@ -214,8 +239,8 @@ def clear(session: Session, _text: str) -> Iterator[str]:
 
 def workers(session: Session, _text: str) -> Iterator[str]:
     """Show the servers with their roles, replication lag and chunk counts."""
-    report = status.try_collect(session.addresses)
-    yield status.render(report) if report is not None else "no server responded"
+    report = tools.status.try_collect(session.connections[session.current].addresses)
+    yield tools.status.render(report) if report is not None else "no server responded"
 
 
 def help_(_session: Session, _text: str) -> Iterator[str]:
@@ -223,9 +248,13 @@ def help_(_session: Session, _text: str) -> Iterator[str]:
     width = max(map(len, COMMANDS))
     for name, command in COMMANDS.items():
         yield f"{name:<{width}}  {(command.__doc__ or '').strip()}"
-    yield "As in mongosh, but without JavaScript: db.runCommand(…), and db.NAME.method(…) with"
-    yield from wrap(f"{', '.join(METHOD_NAMES)}. A cursor has {', '.join(CURSOR_METHODS)}.", 80)
     yield 'A lambda is compiled to a filter, never executed: query lambda d: d["price"] < 20'
+    yield _JAVASCRIPT_HELP
+
+
+def exit_(_session: Session, _text: str) -> Iterator[str]:
+    """Leave the shell."""
+    raise Exit
 
 
 COMMANDS: Final[dict[str, Command]] = {
@@ -242,12 +271,14 @@ COMMANDS: Final[dict[str, Command]] = {
     "clear": clear,
     "workers": workers,
     "help": help_,
+    "exit": exit_,
+    "quit": exit_,
 }
 
 
-def _value(text: str) -> Any:
+def _value(text: str, *, is_data: bool = False) -> Any:
     try:
-        return parse(text)
+        return parse(text, is_data=is_data)
     except NotationError as error:
         raise UsageError(str(error)) from None
 
@@ -269,10 +300,25 @@ def _by_id(session: Session, text: str) -> tuple[Any, Document]:
     raise UsageError(f"{session.documents.full_name} has no document with the _id {text}")
 
 
-def format_value(value: Any, indent: int | None = None) -> str:
-    options = json_util.RELAXED_JSON_OPTIONS
-    text = json_util.dumps(value, json_options=options, ensure_ascii=False, indent=indent)
-    return "\n".join(map(_printable, text.split("\n")))
+def format_value(value: Any, indent: str | None = None) -> str:
+    """Format a value on one line or, given the current indentation, on several.
+
+    The text is relaxed Extended JSON, except that a 64-bit integer keeps its type: `Long("5")`.
+    """
+    inner = None if indent is None else f"{indent}  "
+    if isinstance(value, Mapping):
+        items = [f"{format_value(name)}: {format_value(one, inner)}" for name, one in value.items()]
+    elif isinstance(value, list):
+        items = [format_value(one, inner) for one in value]
+    elif isinstance(value, Int64):
+        return f'Long("{int(value)}")'
+    else:
+        options = json_util.RELAXED_JSON_OPTIONS
+        return _printable(json_util.dumps(value, json_options=options, ensure_ascii=False))
+    start, end = "[]" if isinstance(value, list) else "{}"
+    if indent is None or not items:
+        return start + ", ".join(items) + end
+    return f"{start}\n{inner}" + f",\n{inner}".join(items) + f"\n{indent}{end}"
 
 
 def _printable(text: str) -> str:

@@ -56,17 +56,17 @@ def addresses_of(text: str) -> Addresses:
 
 def _login(user: str, rest: str) -> dict[str, str | bool]:
     database, _, options = rest.partition("?")
-    query = dict(parse_qsl(options))
+    query = {name.lower(): value for name, value in parse_qsl(options)}
     login: dict[str, str | bool] = {
-        _OPTIONS[name.lower()]: {"true": True, "false": False}.get(value, value)
+        _OPTIONS[name]: {"true": True, "false": False}.get(value, value)
         for name, value in query.items()
-        if name.lower() in _OPTIONS
+        if name in _OPTIONS
     }
     if not user:
         return login
     name, colon, password = user.partition(":")
     login["username"] = unquote_plus(name)
-    login["authSource"] = query.get("authSource", database or "admin")
+    login["authSource"] = query.get("authsource", unquote_plus(database) or "admin")
     return login | {"password": unquote_plus(password)} if colon else login
 
 

@@ -23,7 +23,6 @@ LISTS = (
 HOMONYMS = {
     "privilege actions": "psdb_server.auth.data_rules psdb_server.auth.targets",
     "change events": "psdb.sync.follower psdb_configsvr.foreign.copying",
-    "shell methods": "psdb.shell.methods psdb.shell.repl",
     "verbs of log entries": """
         psdb.cli.tool_options psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
         psdb_shardsvr.commands.writes.apply_ops psdb_store.catalog_changes

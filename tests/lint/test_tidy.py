@@ -93,6 +93,8 @@ SYNC = {
     )
 }
 """A client of two deployments, with its own threads and directory."""
+SHELL = {f"psdb/shell/{name}.py" for name in ("engine", "host", "worker")}
+"""A client that runs its user's scripts in a child process."""
 CLIENTS = (
     {
         "psdb/cli/progress.py",
@@ -104,6 +106,7 @@ CLIENTS = (
     }
     | DASHBOARD
     | EMBEDDED
+    | SHELL
     | SYNC
 )
 SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a separate program
@@ -139,6 +142,7 @@ BANNED_IMPORTS = {
     "os": REAL_WORLD
     | PROCESS
     | SCRIPTS
+    | SHELL
     | SYNC
     | TESTS
     | EMBEDDED
@@ -153,6 +157,7 @@ BANNED_IMPORTS = {
     | {"psdb/launch/fork_server.py", "psdb/recovery/restore.py"},
     "socket": REAL_WORLD | PROCESS | TESTS | EMBEDDED,
     "subprocess": PROCESS
+    | SHELL
     | {"lib/psdb_world/platforms/windows.py"}
     | TESTS
     | EMBEDDED
@@ -167,6 +172,7 @@ BANNED_IMPORTS = {
     "threading": (
         REAL_WORLD
         | SCRIPTS
+        | SHELL
         | TESTS
         | EMBEDDED
         | DASHBOARD

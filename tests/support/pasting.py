@@ -1,46 +1,42 @@
-"""Runs the text of a finding's command in a JavaScript engine, with the helpers of `mongosh`."""
+"""Runs the text of a finding's command in the engine of `psdb shell`, for simulated servers."""
 
 from __future__ import annotations
 
-import json
+import atexit
 
-import quickjs
-from bson import json_util
+import bson
 
-_SHELL = """
-let pending = null;
-const run = command => {
-  if (replies.length) return replies.shift();
-  throw pending = command;
-};
-const db = {adminCommand: run, fsyncUnlock: () => run({fsyncUnlock: 1})};
-const rs = {
-  conf: () => run({replSetGetConfig: 1}).config,
-  freeze: seconds => run({replSetFreeze: seconds}),
-  initiate: (config = {}) => run({replSetInitiate: config}),
-  reconfig: (config, options) =>
-    run({replSetReconfig: {...config, version: rs.conf().version + 1}, ...options}),
-  add(host) {
-    const config = rs.conf();
-    config.members.push({_id: Math.max(...config.members.map(one => one._id)) + 1, host});
-    return rs.reconfig(config);
-  },
-};
-try { (0, eval)(text) } catch (error) { if (error !== pending) throw error }
-JSON.stringify(pending)
-"""
+from psdb.shell.engine import Engine
+from psdb.shell.script import ScriptError, translate
+
+_FIXED = {"current_database": {"connection": 0, "name": "test"}, "environment": {}}
+_replies, _unanswered = [], []
+
+
+def _answer(name, parameters):
+    if name in _FIXED:
+        return {"value": _FIXED[name]}
+    assert (name, parameters["target"]["db"]) == ("run_command", "admin")
+    if _replies:
+        return {"value": _replies.pop(0)}
+    _unanswered.append(bson.decode(parameters["command"].raw))
+    return {"error": {"name": "Error", "message": "no reply yet"}}
+
+
+_engine = Engine(_answer)
+atexit.register(_engine.close)
 
 
 def next_command(text, replies):
     """Return the command that a script sends after these replies, or None at its end.
 
-    The script starts again for each command, so that the caller may be synchronous or not.
+    The script starts again for each command, so that the caller may be asynchronous.
     """
-    inputs = f"const text = {json.dumps(text)}, replies = {json_util.dumps(replies)};"
-    return json_util.loads(quickjs.Context().eval(inputs + _SHELL))
-
-
-def paste(client, text):
-    replies = []
-    while command := next_command(text, replies):
-        replies.append(client.admin.command(command))
+    _replies[:] = replies
+    try:
+        _engine.run(translate("remedy", text), "none", shows_each=True)
+    except ScriptError:
+        if not _unanswered:
+            raise
+        return _unanswered.pop()
+    return None

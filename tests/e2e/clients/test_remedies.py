@@ -17,9 +17,9 @@ from psdb.tools import status
 from support.certificates import Authority
 from support.errors import code_of
 from support.forking import run_psdb
-from support.pasting import paste
 from support.replication_kit import Replicas, free_ports
 from support.servers import Server
+from support.shells import shell
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.workload
@@ -42,9 +42,12 @@ class Operator:
     def __init__(self):
         self.hosts, self.options, self.seen, self._acknowledged = [], {}, set(), 0
 
+    @property
+    def flags(self):
+        return [f"--{k}" if v is True else f"--{k}={v}" for k, v in self.options.items()]
+
     def status(self):
-        flags = [f"--{k}" if v is True else f"--{k}={v}" for k, v in self.options.items()]
-        done = run_psdb("status", "--check", "--json", ",".join(self.hosts), *flags)
+        done = run_psdb("status", "--check", "--json", ",".join(self.hosts), *self.flags)
         return json.loads(done.stdout or '{"findings": [], "writable": false}')
 
     def finding(self, kind, *, command=False):
@@ -64,8 +67,8 @@ class Operator:
         host, text = re.search(
             r"^  On (\S+): (.*)", self.finding(kind, command=True), re.MULTILINE
         ).groups()
-        with MongoClient(host, directConnection=True, **self.options) as client:
-            paste(client, text)
+        done = shell(host, *self.flags, text=text)
+        assert done.returncode == 0, done.stderr
 
     def write(self):
         with MongoClient(self.hosts, **self.options) as client:

@@ -1,0 +1,221 @@
+// Cursors. One holds a command until its first document is needed, and then one batch at a time.
+
+const host = require("host");
+const { optionsOf, sortOf, verbosityOf } = require("arguments");
+const { invalid, refusingOthers } = require("errors");
+const { inspect } = require("inspect");
+const { inspectCursor, withJsonLines } = require("output");
+const { settle } = require("promises");
+
+const STAGES = { limit: "$limit", projection: "$project", skip: "$skip", sort: "$sort" };
+
+class Cursor {
+  #db;
+  #command;
+  #handle = null; // null before the command is sent, and 0 after the last batch
+  #batch = [];
+  #position = 0;
+  #transforms = [];
+  _isPretty = false;
+
+  // With a verbosity, the cursor is displayed as its plan.
+  constructor(db, command, verbosity) {
+    this.#db = db;
+    this.#command = command;
+    this._verbosity = verbosity;
+  }
+
+  #set(field, value) {
+    if (this.#handle !== null) throw invalid(`${field} cannot change after a cursor was read`);
+    if (value === undefined) throw invalid(`${field} needs a value`);
+    const command = this.#command;
+    if (command.pipeline && field in STAGES) command.pipeline.push({ [STAGES[field]]: value });
+    else command[field] = value;
+    return this;
+  }
+
+  #finalCommand() {
+    const { batchSize, ...command } = this.#command;
+    const size = batchSize === undefined ? {} : { batchSize };
+    if (!command.find) return { ...command, cursor: { ...command.cursor, ...size } };
+    // The server rejects a negative limit, which drivers translate to a single batch.
+    const single = command.limit < 0 ? { limit: -command.limit, singleBatch: true } : {};
+    return { ...command, ...size, ...single };
+  }
+
+  allowDiskUse(isAllowed = true) {
+    return this.#set("allowDiskUse", isAllowed);
+  }
+  allowPartialResults() {
+    return this.#set("allowPartialResults", true);
+  }
+  batchSize(size) {
+    return this.#set("batchSize", size);
+  }
+  collation(collation) {
+    return this.#set("collation", collation);
+  }
+  comment(comment) {
+    return this.#set("comment", comment);
+  }
+  hint(index) {
+    return this.#set("hint", index);
+  }
+  limit(count) {
+    return this.#set("limit", count);
+  }
+  max(bound) {
+    return this.#set("max", bound);
+  }
+  maxTimeMS(time) {
+    return this.#set("maxTimeMS", time);
+  }
+  min(bound) {
+    return this.#set("min", bound);
+  }
+  noCursorTimeout() {
+    return this.#set("noCursorTimeout", true);
+  }
+  projection(fields) {
+    return this.#set("projection", fields);
+  }
+  readConcern(level) {
+    return this.#set("readConcern", { level });
+  }
+  readPref(mode, tags) {
+    return this.#set("readPreference", { mode, tags });
+  }
+  returnKey(isEnabled = true) {
+    return this.#set("returnKey", isEnabled);
+  }
+  showRecordId() {
+    return this.#set("showRecordId", true);
+  }
+  skip(count) {
+    return this.#set("skip", count);
+  }
+  sort(order, direction) {
+    return this.#set("sort", sortOf(order ?? {}, direction));
+  }
+
+  map(transform) {
+    this.#transforms.push(transform);
+    return this;
+  }
+
+  pretty() {
+    this._isPretty = true;
+    return this;
+  }
+
+  hasNext() {
+    if (this._verbosity) throw invalid("an explained query has no documents; call finish()");
+    if (!this.objsLeftInBatch() && this.#handle !== 0) {
+      [this.#handle, this.#batch] =
+        this.#handle === null
+          ? this.#db._send("open_cursor", this.#finalCommand())
+          : host.call("next_batch", { handle: this.#handle });
+      this.#position = 0;
+    }
+    return this.objsLeftInBatch() > 0;
+  }
+
+  next() {
+    if (!this.hasNext()) return null;
+    const document = this.#batch[this.#position++];
+    return this.#transforms.reduce((value, transform) => settle(transform(value)), document);
+  }
+
+  *[Symbol.iterator]() {
+    while (this.hasNext()) yield this.next();
+  }
+
+  forEach(visit) {
+    for (const document of this) if (settle(visit(document)) === false) break;
+  }
+
+  toArray() {
+    const documents = Array.from(this);
+    return withJsonLines(documents, documents);
+  }
+
+  itcount() {
+    return Iterator.from(this).reduce((count) => count + 1, 0);
+  }
+  tryNext() {
+    return this.next();
+  }
+  objsLeftInBatch() {
+    return this.#batch.length - this.#position;
+  }
+  isClosed() {
+    return this.#handle === 0;
+  }
+  isExhausted() {
+    return this.isClosed() && !this.objsLeftInBatch();
+  }
+
+  close() {
+    if (this.#handle) host.call("close_cursor", { handle: this.#handle });
+    [this.#handle, this.#batch, this.#position] = [0, [], 0];
+  }
+
+  count() {
+    const {
+      find,
+      filter,
+      collation,
+      hint,
+      limit,
+      maxTimeMS,
+      skip,
+      readConcern,
+      readPreference,
+      session,
+    } = this.#finalCommand();
+    if (!find) throw invalid("count() applies to find(); use itcount(), or a $count stage");
+    const options = {
+      collation,
+      hint,
+      limit,
+      maxTimeMS,
+      skip,
+      readConcern,
+      readPreference,
+      session,
+    };
+    return Number(this.#db._read({ count: find, query: filter, ...optionsOf(options) }).n);
+  }
+
+  size() {
+    return this.count();
+  }
+  explain(verbosity) {
+    return this.#db._explain(this.#finalCommand(), verbosityOf(verbosity));
+  }
+  finish() {
+    return this.explain(this._verbosity);
+  }
+  toBSON() {
+    throw invalid("a cursor is not a value; call toArray() first");
+  }
+  toJSON() {
+    return this.toBSON();
+  }
+  _inspect() {
+    return this._verbosity ? inspect(this.finish()) : inspectCursor(this);
+  }
+}
+refusingOthers("cursor", Cursor.prototype);
+
+// `parts` is a pipeline and its options, or the stages themselves.
+function aggregate(db, target, parts, verbosity) {
+  const [stages, options] = Array.isArray(parts[0]) ? parts : [parts];
+  const { explain = verbosity, ...fields } = optionsOf(options);
+  const cursor = new Cursor(db, { aggregate: target, pipeline: [...stages], ...fields });
+  if (explain) return cursor.explain(explain === true ? "queryPlanner" : explain);
+  if (stages.some((stage) => stage?.$out || stage?.$merge)) cursor.hasNext(); // nothing reads it
+  return cursor;
+}
+
+Object.assign(exports, { Cursor, aggregate });

@@ -1,0 +1,179 @@
+// The methods of a database, except those for users and roles.
+
+const host = require("host");
+const { documentOf, nameOf, optionsOf } = require("arguments");
+const { collectionOf } = require("collection");
+const { Cursor, aggregate } = require("cursor");
+const { invalid, isProbe, namedError } = require("errors");
+const { withJsonLines } = require("output");
+
+class Database {
+  constructor(mongo, name, session) {
+    if (/[/\\. "\0]/.test(nameOf(name, "a database")))
+      throw invalid(`invalid database name: ${name}`);
+    Object.assign(this, { _mongo: mongo, _name: name, _session: session });
+    return new Proxy(this, {
+      get: (target, key, db) =>
+        key in target || isProbe(key) ? target[key] : collectionOf(db, key, key),
+    });
+  }
+
+  // Call a method of the host's `Driver`. Two options are for the driver, and not for the server.
+  _send(method, { session = this._session, readPreference, ...command }, parameters) {
+    readPreference ??= this._mongo._readPreference;
+    if (session && session._handle === undefined) throw invalid("the session is not valid");
+    const target = {
+      connection: this._mongo._handle,
+      db: this._name,
+      session: session?._handle,
+      readPreference:
+        typeof readPreference === "string" ? { mode: readPreference } : readPreference,
+    };
+    return host.call(method, { target, command, ...parameters });
+  }
+
+  // `concern` names the setting of the connection that applies, if any.
+  _command(command, concern) {
+    const reply = this._send("run_command", command, { concern });
+    const { $clusterTime, operationTime, ...brief } = reply;
+    const failure = reply.writeConcernError;
+    if (failure) throw namedError("MongoWriteConcernError", failure.errmsg, failure);
+    return withJsonLines(reply, [brief]);
+  }
+
+  _read(command) {
+    return this._command(command, "readConcern");
+  }
+  _write(command) {
+    return this._command(command, "writeConcern");
+  }
+  _explain({ session, readPreference, ...explain }, verbosity) {
+    return this._command({ explain, verbosity, session, readPreference });
+  }
+
+  runCommand(command, options) {
+    if (typeof command === "string") command = { [command]: 1 };
+    if (command instanceof Map) command = Object.fromEntries(command);
+    if (!Object.keys(documentOf(command, "the command")).length)
+      throw invalid("the command is empty");
+    return this._command({ ...command, ...optionsOf(options) });
+  }
+
+  adminCommand(command) {
+    return this.getSiblingDB("admin").runCommand(command);
+  }
+  aggregate(...parts) {
+    return aggregate(this, 1, parts);
+  }
+  getCollection(name) {
+    return collectionOf(this, name);
+  }
+  getMongo() {
+    return this._mongo;
+  }
+  getName() {
+    return this._name;
+  }
+  getSiblingDB(name) {
+    return new Database(this._mongo, name, this._session);
+  }
+  toBSON() {
+    throw invalid(`the database ${this._name} is not a value`);
+  }
+  _inspect() {
+    return this._name;
+  }
+
+  // Collections and views
+
+  createCollection(name, options) {
+    this._write({ create: nameOf(name, "a collection"), ...optionsOf(options) });
+    return { ok: 1 };
+  }
+
+  createView(name, viewOn, pipeline, options) {
+    return this.createCollection(name, {
+      ...options,
+      viewOn: nameOf(viewOn, "a source"),
+      pipeline,
+    });
+  }
+
+  dropDatabase(writeConcern) {
+    this._write({ dropDatabase: 1, ...optionsOf(writeConcern) });
+    return { ok: 1, dropped: this._name };
+  }
+
+  getCollectionInfos(filter = {}, nameOnly = false, authorizedCollections = false) {
+    const options = typeof nameOnly === "object" ? nameOnly : { nameOnly, authorizedCollections };
+    return new Cursor(this, { listCollections: 1, filter, ...options }).toArray();
+  }
+
+  getCollectionNames() {
+    return this.getCollectionInfos({}, true, true)
+      .map((info) => info.name)
+      .sort();
+  }
+
+  // The server
+
+  currentOp(filter = {}) {
+    const fields = typeof filter === "boolean" ? { $all: filter } : filter;
+    return this.adminCommand({ currentOp: 1, ...fields });
+  }
+
+  setProfilingLevel(profile, options) {
+    return this.runCommand(
+      { profile },
+      typeof options === "number" ? { slowms: options } : options,
+    );
+  }
+
+  stats(options) {
+    return this.runCommand("dbStats", typeof options === "number" ? { scale: options } : options);
+  }
+
+  fsyncLock() {
+    return this.adminCommand({ fsync: 1, lock: true });
+  }
+  fsyncUnlock() {
+    return this.adminCommand("fsyncUnlock");
+  }
+  getProfilingStatus() {
+    return this.runCommand({ profile: -1 });
+  }
+  hello() {
+    return this.runCommand("hello");
+  }
+  hostInfo() {
+    return this.adminCommand("hostInfo");
+  }
+  isMaster() {
+    const reply = this.runCommand("isMaster");
+    return { ...reply, isWritablePrimary: reply.ismaster };
+  }
+  killOp(op) {
+    return this.adminCommand({ killOp: 1, op });
+  }
+  rotateCertificates(message) {
+    return this.adminCommand({ rotateCertificates: 1, ...optionsOf({ message }) });
+  }
+  serverBuildInfo() {
+    return this.adminCommand("buildInfo");
+  }
+  serverCmdLineOpts() {
+    return this.adminCommand("getCmdLineOpts");
+  }
+  serverStatus(options) {
+    return this.adminCommand({ serverStatus: 1, ...options });
+  }
+  shutdownServer(options) {
+    return this.adminCommand({ shutdown: 1, ...options });
+  }
+  version() {
+    return this.serverBuildInfo().version;
+  }
+}
+Object.assign(Database.prototype, require("accounts"));
+
+exports.Database = Database;

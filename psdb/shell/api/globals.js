@@ -1,0 +1,72 @@
+// The global names of scripts, except `db`, `use` and `load`, which `main.js` defines.
+
+const host = require("host");
+const { refuseOptions } = require("arguments");
+const { encode } = require("encoder");
+const { namedError, refusingOthers, unsupported } = require("errors");
+const { connect } = require("mongo");
+const { print, printjson, write } = require("output");
+const { clearTimeout, setTimeout, sleep } = require("promises");
+const { BsonValue, ...types } = require("types");
+
+const { Binary, Decimal128, Int32, Long } = types;
+const quit = (code) => host.call("quit", { code: code === undefined ? null : Number(code) | 0 });
+
+// Define a constructor that works with and without `new`.
+function defineConstructor(name, type, make = (...parts) => new type(...parts)) {
+  globalThis[name] = new Proxy(type, {
+    apply: (_type, _self, parts) => make(...parts),
+    construct: (_type, parts) => make(...parts),
+  });
+}
+
+for (const [name, type] of Object.entries(types)) defineConstructor(name, type);
+defineConstructor("BinData", Binary, (subtype, text) => Binary.createFromBase64(text, subtype));
+defineConstructor("HexData", Binary, (subtype, text) => Binary.createFromHexString(text, subtype));
+defineConstructor("MD5", Binary, (text) => Binary.createFromHexString(text, 5));
+defineConstructor("NumberDecimal", Decimal128, (value = "0") => new Decimal128(value));
+defineConstructor("NumberInt", Int32, (value = 0) => new Int32(parseInt(value, 10)));
+defineConstructor("NumberLong", Long, (value = 0) => Long.fromValue(value));
+// In mongosh, only a UUID that came from the server has the methods of its class.
+defineConstructor("UUID", types.UUID, (text) => new Binary(new types.UUID(text).buffer, 4));
+defineConstructor("Mongo", require("mongo").Mongo, (address, options) => {
+  refuseOptions(options);
+  return connect(address).getMongo();
+});
+
+Object.assign(globalThis, require("dates"), require("replication"), require("sharding"), {
+  clearTimeout,
+  connect,
+  print,
+  printjson,
+  quit,
+  setTimeout,
+  sleep,
+  EJSON: refusingOthers("EJSON", require("ejson")),
+  assert(condition, message = "the assertion has failed") {
+    if (!condition) throw namedError("AssertionError", message);
+  },
+  bsonsize: (document) => encode(document).length,
+  console: refusingOthers("console", {
+    debug: print,
+    error: print,
+    info: print,
+    log: print,
+    warn: print,
+  }),
+  disableTelemetry: () => "psdb shell has no telemetry",
+  exit: quit,
+  global: globalThis,
+  passwordPrompt: () => host.call("ask_password"),
+  process: refusingOthers("process", {
+    env: host.call("environment"),
+    exit: quit,
+    stdout: refusingOthers("process.stdout", { write: (text) => write(String(text)) }),
+    set exitCode(_code) {
+      throw unsupported("process.exitCode");
+    },
+  }),
+  require(name) {
+    throw unsupported(`Node.js modules, such as ${name}`);
+  },
+});

@@ -1,0 +1,130 @@
+// The worker's request loop: it runs the programs of `script.py`, and locates their errors.
+
+const host = require("host");
+const { noteCalls } = require("collection");
+const { Database } = require("database");
+const { invalid } = require("errors");
+const { inspect, toText } = require("inspect");
+const { Mongo } = require("mongo");
+const output = require("output");
+const promises = require("promises");
+require("globals");
+
+const globalEval = eval;
+Error.stackTraceLimit = 50;
+
+// The current database
+
+let current = null;
+let isStale = true; // a command may have selected another database
+
+function adopt({ connection, name }) {
+  const mongo = current?._mongo._handle === connection ? current._mongo : new Mongo(connection);
+  current = mongo.getDB(name);
+}
+
+Object.defineProperty(globalThis, "db", {
+  get() {
+    if (isStale) adopt(host.call("current_database"));
+    isStale = false;
+    return current;
+  },
+  set(database) {
+    if (!(database instanceof Database)) throw invalid("db can only be set to a database");
+    host.call("select_database", { connection: database._mongo._handle, name: database._name });
+    [current, isStale] = [database, false];
+  },
+});
+
+globalThis.use = (name) => {
+  db = db.getMongo().getDB(name);
+  return `switched to db ${name}`;
+};
+
+// Programs
+
+// QuickJS gives all code the same file name. Each program therefore gets its own range of line
+// numbers, which begins after those of the shell's modules.
+const programs = [];
+let nextLine = 1000;
+let running;
+
+function evaluate({ name, code, path }, display, showsEach) {
+  const outer = running;
+  const { __dirname, __filename } = globalThis;
+  running = { name, display, showsEach, offset: nextLine, line: 1 };
+  programs.push(running);
+  noteCalls(code);
+  nextLine += code.split("\n").length;
+  if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
+  try {
+    return globalEval("\n".repeat(running.offset) + code);
+  } finally {
+    running = outer ?? running;
+    if (outer) Object.assign(globalThis, { __dirname, __filename });
+  }
+}
+
+globalThis.load = (path) => {
+  promises.watch(evaluate(host.call("read_script", { path: String(path) }), "none", false));
+  return true;
+};
+
+// The functions that `script.py` inserts calls of.
+Object.defineProperty(globalThis, "__shell", {
+  value: {
+    at(line) {
+      running.line = line;
+    },
+
+    value(value) {
+      if (!running.showsEach) {
+        promises.watch(value);
+        return value;
+      }
+      output.show(promises.settle(value), running.display);
+      return promises.finish();
+    },
+
+    command(name, text) {
+      const cursor = name === "it" && output.unfinishedCursor();
+      if (cursor) return this.value(cursor);
+      if (host.call("run_shell_command", { name, text })) isStale = true;
+      return undefined;
+    },
+  },
+});
+
+function locate(error) {
+  for (const [, line] of String(error?.stack).matchAll(/<input>:(\d+)/g)) {
+    const program = programs.findLast(({ offset }) => offset < line);
+    if (program) return { name: program.name, line: line - program.offset };
+  }
+  return { name: running.name, line: running.line };
+}
+
+function describe(error) {
+  if (!(error instanceof Error)) return `Uncaught ${toText(error)}`;
+  const code = error.codeName ? ` [${error.codeName} (${error.code})]` : "";
+  const details = error.errInfo ? `\n${inspect(error.errInfo)}` : "";
+  const hint = /(is not defined|not a function)$/.test(error.message)
+    ? "; `help` lists what psdb shell has, and mongosh has more"
+    : "";
+  return `${error}${code}${hint}${details}`;
+}
+
+function run({ program, display, showsEach }) {
+  running = undefined;
+  try {
+    output.show(promises.settle(evaluate(program, display, showsEach)), display);
+    promises.finish();
+  } catch (error) {
+    host.exchange({ failure: { ...locate(error), message: describe(error) } });
+    promises.abandon();
+  }
+}
+
+for (let result = null; ;) {
+  const request = host.exchange({ result });
+  result = request.program ? run(request) : require("completion").completions(request.receiver);
+}

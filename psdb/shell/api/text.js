@@ -1,0 +1,14 @@
+// Binary strings, which have one character for each byte. QuickJS searches and joins them natively,
+// and has no TextEncoder.
+
+const { escape, unescape } = globalThis; // a script may reuse these names
+
+exports.toBinaryString = (bytes) => atob(bytes.toBase64());
+exports.toUtf8 = (text) => unescape(encodeURIComponent(text.toWellFormed()));
+exports.fromUtf8 = (binary) => {
+  try {
+    return decodeURIComponent(escape(binary));
+  } catch {
+    throw new TypeError("the bytes are not valid UTF-8");
+  }
+};

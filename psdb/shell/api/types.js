@@ -1,0 +1,379 @@
+// The BSON types that JavaScript lacks, with the methods that they have in mongosh.
+//
+// Server-side scripts have other types of the same names (`script_worker/prelude.js`), because
+// MongoDB's server follows its legacy shell: there, `String(id)` is `ObjectId("…")`.
+
+const host = require("host");
+const { unsupported } = require("errors");
+const { fromUtf8, toBinaryString } = require("text");
+
+class BsonValue {
+  get _bsontype() {
+    return this.constructor.name;
+  }
+}
+
+const randomHex = (size) => host.call("random_hex", { size });
+const toHex = (number, digits) => number.toString(16).padStart(digits, "0");
+
+class ObjectId extends BsonValue {
+  static #process;
+  static #counter;
+  #hex;
+
+  constructor(value) {
+    super();
+    value ??= Date.now() / 1000;
+    if (typeof value === "number") value = ObjectId.#generate(value);
+    if (!ObjectId.isValid(value)) throw new TypeError("an ObjectId needs 24 hexadecimal digits");
+    this.#hex = String(value).toLowerCase();
+  }
+
+  static #generate(seconds) {
+    ObjectId.#process ??= randomHex(5);
+    ObjectId.#counter = ((ObjectId.#counter ?? parseInt(randomHex(3), 16)) + 1) & 0xffffff;
+    return toHex(seconds >>> 0, 8) + ObjectId.#process + toHex(ObjectId.#counter, 6);
+  }
+
+  static isValid(value) {
+    return typeof value === "string" ? /^[\da-fA-F]{24}$/.test(value) : value instanceof ObjectId;
+  }
+  static createFromHexString(text) {
+    return new ObjectId(String(text));
+  }
+  static createFromTime(seconds) {
+    return new ObjectId(toHex(seconds >>> 0, 8).padEnd(24, "0"));
+  }
+
+  equals(other) {
+    return ObjectId.isValid(other) && String(other).toLowerCase() === this.#hex;
+  }
+  getTimestamp() {
+    return new Date(parseInt(this.#hex.slice(0, 8), 16) * 1000);
+  }
+  toHexString() {
+    return this.#hex;
+  }
+  toJSON() {
+    return this.#hex;
+  }
+  toString() {
+    return this.#hex;
+  }
+}
+
+class BoxedNumber extends BsonValue {
+  toJSON() {
+    return this.value;
+  }
+  toString(radix) {
+    return this.value.toString(radix);
+  }
+  valueOf() {
+    return this.value;
+  }
+}
+
+class Int32 extends BoxedNumber {
+  constructor(value) {
+    super();
+    this.value = value | 0;
+  }
+}
+
+class Double extends BoxedNumber {
+  constructor(value) {
+    super();
+    this.value = +value;
+  }
+}
+
+const exact = (value) => Long.fromValue(value).toBigInt();
+
+// As in mongosh, there is no `valueOf`, so `Long(5) + 1` is "51", and `Long(5) * 2` is 10.
+class Long extends BsonValue {
+  constructor(low = 0, high = 0) {
+    super();
+    if (typeof low === "string" || typeof low === "bigint") {
+      [low, high] = [BigInt(low), BigInt(low) >> 32n].map((n) => Number(BigInt.asIntN(32, n)));
+    }
+    this.high = high | 0;
+    this.low = low | 0;
+    this.unsigned = false;
+  }
+
+  static fromBigInt(value) {
+    return new Long(value);
+  }
+  static fromBits(low, high) {
+    return new Long(low, high);
+  }
+  static fromInt(value) {
+    return new Long(BigInt(value | 0));
+  }
+  static fromNumber(value) {
+    if (Math.abs(value) >= 2 ** 63) return new Long(value > 0 ? 2n ** 63n - 1n : 2n ** 63n);
+    return new Long(BigInt(Math.trunc(value) || 0));
+  }
+  static fromString(text) {
+    return new Long(String(text));
+  }
+  static fromValue(value) {
+    if (typeof value === "number" || value instanceof BoxedNumber) return Long.fromNumber(+value);
+    return new Long(value instanceof Long ? value.toBigInt() : String(value));
+  }
+  static isLong(value) {
+    return value instanceof Long;
+  }
+
+  add(other) {
+    return new Long(this.toBigInt() + exact(other));
+  }
+  subtract(other) {
+    return new Long(this.toBigInt() - exact(other));
+  }
+  multiply(other) {
+    return new Long(this.toBigInt() * exact(other));
+  }
+  divide(other) {
+    return new Long(this.toBigInt() / exact(other));
+  }
+  modulo(other) {
+    return new Long(this.toBigInt() % exact(other));
+  }
+  compare(other) {
+    return Math.sign(Number(exact(this) - exact(other)));
+  }
+  equals(other) {
+    return this.compare(other) === 0;
+  }
+  greaterThan(other) {
+    return this.compare(other) > 0;
+  }
+  lessThan(other) {
+    return this.compare(other) < 0;
+  }
+  isZero() {
+    return this.equals(0);
+  }
+  getHighBits() {
+    return this.high;
+  }
+  getLowBits() {
+    return this.low;
+  }
+  toBigInt() {
+    return (BigInt(this.unsigned ? this.high >>> 0 : this.high) << 32n) + BigInt(this.low >>> 0);
+  }
+  toInt() {
+    return this.low;
+  }
+  toNumber() {
+    return Number(this.toBigInt());
+  }
+  toString(radix) {
+    return this.toBigInt().toString(radix);
+  }
+}
+
+class Timestamp extends Long {
+  constructor(t = 0, i = 0) {
+    if (typeof t === "object")
+      [t, i] = t instanceof Long ? [t.high >>> 0, t.low >>> 0] : [t.t, t.i];
+    if (![t, i].every((part) => part >= 0 && part < 2 ** 32)) {
+      throw new RangeError("a Timestamp needs two unsigned 32-bit integers");
+    }
+    super(+i, +t);
+    this.unsigned = true;
+  }
+
+  get t() {
+    return this.high >>> 0;
+  }
+  get i() {
+    return this.low >>> 0;
+  }
+  toJSON() {
+    return { $timestamp: this.toString() };
+  }
+}
+
+class Decimal128 extends BsonValue {
+  constructor(value) {
+    super();
+    const isEncoded = value instanceof Uint8Array;
+    this.bytes = isEncoded ? value : host.call("parse_decimal", { text: String(value) }).bytes;
+  }
+
+  static fromString(text) {
+    return new Decimal128(text);
+  }
+
+  toJSON() {
+    return { $numberDecimal: this.toString() };
+  }
+  toString() {
+    return host.call("format_decimal", { value: this });
+  }
+}
+
+class Binary extends BsonValue {
+  constructor(bytes = [], subtype = 0) {
+    super();
+    if (!(Array.isArray(bytes) || bytes instanceof Uint8Array)) {
+      throw new TypeError("a Binary needs an array of bytes");
+    }
+    this.buffer = new Uint8Array(bytes);
+    this.sub_type = subtype;
+  }
+
+  static createFromBase64(text, subtype) {
+    return new Binary(Uint8Array.fromBase64(text), subtype);
+  }
+  static createFromHexString(text, subtype) {
+    return new Binary(Uint8Array.fromHex(text), subtype);
+  }
+  static fromFloat32Array(values) {
+    return vector(0x27, new Float32Array(values));
+  }
+  static fromInt8Array(values) {
+    return vector(0x03, new Int8Array(values));
+  }
+  static fromPackedBits(values, padding) {
+    return vector(0x10, new Uint8Array(values), padding);
+  }
+
+  length() {
+    return this.buffer.length;
+  }
+  toJSON() {
+    return this.buffer.toBase64();
+  }
+  toString(encoding = "utf8") {
+    if (encoding === "hex") return this.buffer.toHex();
+    if (encoding === "base64") return this.buffer.toBase64();
+    if (!/^utf-?8$/.test(encoding)) throw unsupported(`the encoding ${encoding}`);
+    return fromUtf8(toBinaryString(this.buffer));
+  }
+  toUUID() {
+    return new UUID(this.buffer.toHex());
+  }
+}
+
+function vector(elementType, values, padding = 0) {
+  return new Binary([elementType, padding, ...new Uint8Array(values.buffer)], 9);
+}
+
+class UUID extends Binary {
+  constructor(text) {
+    super(Uint8Array.fromHex(text?.replaceAll("-", "") ?? randomHex(16)), 4);
+    if (this.length() !== 16) throw new TypeError("a UUID needs 32 hexadecimal digits");
+    if (text === undefined) {
+      // version 4 of RFC 4122
+      this.buffer[6] = (this.buffer[6] & 0x0f) | 0x40;
+      this.buffer[8] = (this.buffer[8] & 0x3f) | 0x80;
+    }
+  }
+
+  get _bsontype() {
+    return "Binary";
+  }
+  equals(other) {
+    return String(other) === String(this);
+  }
+  toHexString(hasDashes = true) {
+    const hex = this.buffer.toHex();
+    return hasDashes ? hex.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-") : hex;
+  }
+  toJSON() {
+    return this.toHexString();
+  }
+  toString(encoding) {
+    return encoding ? super.toString(encoding) : this.toHexString();
+  }
+}
+
+class BSONRegExp extends BsonValue {
+  constructor(pattern, options = "") {
+    super();
+    if (/[^ilmsux]/.test(options)) throw new TypeError(`invalid regex options: ${options}`);
+    this.pattern = pattern;
+    this.options = [...options].sort().join("");
+  }
+}
+
+class BSONSymbol extends BsonValue {
+  constructor(value) {
+    super();
+    this.value = value;
+  }
+
+  toJSON() {
+    return this.value;
+  }
+  toString() {
+    return this.value;
+  }
+}
+
+class Code extends BsonValue {
+  constructor(code = "", scope = undefined) {
+    super();
+    this.code = String(code);
+    this.scope = scope;
+  }
+}
+
+class DBRef extends BsonValue {
+  constructor(collection, oid, db, fields = {}) {
+    super();
+    Object.assign(this, { collection, oid, db, fields });
+  }
+
+  // Return the reference that a document stands for, or else the document.
+  static orDocument(document) {
+    if (typeof document.$ref !== "string" || document.$id == null) return document;
+    const { $ref, $id, $db, ...fields } = document;
+    const isReference =
+      typeof ($db ?? "") === "string" &&
+      $db !== null &&
+      !Object.keys(fields).some((name) => name.startsWith("$"));
+    return isReference ? new DBRef($ref, $id, $db, fields) : document;
+  }
+
+  toJSON() {
+    const db = this.db == null ? {} : { $db: this.db };
+    return { $ref: this.collection, $id: this.oid, ...db, ...this.fields };
+  }
+}
+
+// Scripts also use these two without calling them.
+class MinKey extends BsonValue {
+  static toBSON() {
+    return new MinKey();
+  }
+}
+
+class MaxKey extends BsonValue {
+  static toBSON() {
+    return new MaxKey();
+  }
+}
+
+Object.assign(exports, {
+  BSONRegExp,
+  BSONSymbol,
+  Binary,
+  BsonValue,
+  Code,
+  DBRef,
+  Decimal128,
+  Double,
+  Int32,
+  Long,
+  MaxKey,
+  MinKey,
+  ObjectId,
+  Timestamp,
+  UUID,
+});

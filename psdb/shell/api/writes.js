@@ -1,0 +1,173 @@
+// Inserts, updates and deletes. Each is a bulk write, which the driver divides and retries.
+
+const { documentOf, optionsOf, refuseOptions } = require("arguments");
+const { entriesOf } = require("encoder");
+const { invalid, namedError, refusingOthers } = require("errors");
+const { withJsonLines } = require("output");
+const { ObjectId } = require("types");
+
+const hasOperators = (change) =>
+  Array.isArray(change) || /^\$/.test(entriesOf(documentOf(change, "the change"))[0]?.[0]);
+
+// The server would take an update with a forgotten `$set` for a replacement.
+function updateOf(change) {
+  if (!hasOperators(change)) throw invalid("an update needs operators, as in {$set: {a: 1}}");
+  return change;
+}
+
+function replacementOf(change) {
+  if (hasOperators(change)) throw invalid("a replacement cannot have operators");
+  return change;
+}
+
+function insertStatement(document) {
+  const copy = new Map(entriesOf(documentOf(document, "each inserted value")));
+  return copy.set("_id", copy.get("_id") ?? new ObjectId());
+}
+
+function updateStatement(
+  u,
+  multi,
+  { filter, upsert, arrayFilters, collation, hint, sort, ...rest },
+) {
+  refuseOptions(rest);
+  const options = optionsOf({ upsert, arrayFilters, collation, hint, sort });
+  return { q: documentOf(filter, "the filter"), u, multi, ...options };
+}
+
+function deleteStatement(limit, { filter, collation, hint, ...rest }) {
+  refuseOptions(rest);
+  return { q: documentOf(filter, "the filter"), limit, ...optionsOf({ collation, hint }) };
+}
+
+// For each operation of `bulkWrite`, its statement in the server's write command.
+const STATEMENTS = {
+  deleteMany: (fields) => deleteStatement(0, fields),
+  deleteOne: (fields) => deleteStatement(1, fields),
+  insertOne: (fields) => insertStatement("document" in fields ? fields.document : fields),
+  replaceOne: ({ replacement, ...rest }) =>
+    updateStatement(replacementOf(replacement), false, rest),
+  updateMany: ({ update, ...rest }) => updateStatement(updateOf(update), true, rest),
+  updateOne: ({ update, ...rest }) => updateStatement(updateOf(update), false, rest),
+};
+
+function parseOperation(operation) {
+  const [kind, ...others] = Object.keys(documentOf(operation, "an operation"));
+  if (others.length || !Object.hasOwn(STATEMENTS, kind)) {
+    throw invalid(`an operation must be one of ${Object.keys(STATEMENTS).join(", ")}`);
+  }
+  return [kind, STATEMENTS[kind](operation[kind])];
+}
+
+// Separate the options of a whole command from those of its statement.
+function splitOptions(options) {
+  const {
+    bypassDocumentValidation,
+    comment,
+    let: variables,
+    maxTimeMS,
+    ordered,
+    session,
+    writeConcern,
+    ...rest
+  } = optionsOf(options);
+  const own = { bypassDocumentValidation, comment, maxTimeMS, ordered, session, writeConcern };
+  return [optionsOf({ ...own, let: variables }), rest];
+}
+
+function resultOf(reply, statements, isOrdered) {
+  const failed = new Set(reply.writeErrors.map((error) => error.index));
+  const attempted = statements.slice(0, isOrdered ? reply.writeErrors[0]?.index : undefined);
+  const insertedIds = attempted.flatMap(([kind, statement], index) =>
+    kind === "insertOne" && !failed.has(index) ? [[index, statement.get("_id")]] : [],
+  );
+  const result = {
+    acknowledged: reply.acknowledged,
+    insertedCount: reply.nInserted,
+    insertedIds: Object.fromEntries(insertedIds),
+    matchedCount: reply.nMatched,
+    modifiedCount: reply.nModified,
+    deletedCount: reply.nRemoved,
+    upsertedCount: reply.nUpserted,
+    upsertedIds: Object.fromEntries(reply.upserted.map(({ index, _id }) => [index, _id])),
+  };
+  const counts = Object.entries(result).filter(([name]) => name.endsWith("Count"));
+  return withJsonLines(result, [Object.fromEntries(counts)]);
+}
+
+// Send parsed operations, and return the result of `bulkWrite`.
+function send(collection, statements, options, { isSingle = false } = {}) {
+  if (!statements.length) throw invalid("a bulk write needs at least one operation");
+  const [fields, rest] = splitOptions(options);
+  refuseOptions(rest);
+  const request = { collection: collection._name, statements, ...fields };
+  const reply = collection._db._send("bulk_write", request);
+  const result = resultOf(reply, statements, fields.ordered ?? true);
+  const { writeErrors, writeConcernErrors } = reply;
+  const error = writeErrors[0] ?? writeConcernErrors[0];
+  if (!error) return result;
+  if (isSingle) throw namedError("MongoServerError", error.errmsg, error);
+  const details = { ...error, ...result, writeErrors, result };
+  throw namedError("MongoBulkWriteError", error.errmsg, details);
+}
+
+// The builder that `initializeOrderedBulkOp` and `initializeUnorderedBulkOp` return.
+class Bulk {
+  #collection;
+  #ordered;
+  #statements = [];
+  #isExecuted = false;
+
+  constructor(collection, ordered) {
+    this.#collection = collection;
+    this.#ordered = ordered;
+  }
+
+  #add(operation) {
+    this.#statements.push(parseOperation(operation));
+    return this;
+  }
+
+  get length() {
+    return this.#statements.length;
+  }
+  insert(document) {
+    return this.#add({ insertOne: { document } });
+  }
+
+  find(filter) {
+    const fields = { filter };
+    const add = (kind, change) => this.#add({ [kind]: { ...fields, ...change } });
+    const set = (option) => {
+      Object.assign(fields, option);
+      return selection;
+    };
+    const selection = refusingOthers("Bulk.find()", {
+      arrayFilters: (arrayFilters) => set({ arrayFilters }),
+      collation: (collation) => set({ collation }),
+      hint: (hint) => set({ hint }),
+      upsert: () => set({ upsert: true }),
+      delete: () => add("deleteMany"),
+      deleteOne: () => add("deleteOne"),
+      remove: () => add("deleteMany"),
+      removeOne: () => add("deleteOne"),
+      replaceOne: (replacement) => add("replaceOne", { replacement }),
+      update: (update) => add("updateMany", { update }),
+      updateOne: (update) => add("updateOne", { update }),
+    });
+    return selection;
+  }
+
+  execute(writeConcern) {
+    if (this.#isExecuted) throw invalid("the bulk write has already been executed");
+    this.#isExecuted = true;
+    return send(this.#collection, this.#statements, { ordered: this.#ordered, writeConcern });
+  }
+
+  _inspect() {
+    return `Bulk write of ${this.length} operations`;
+  }
+}
+refusingOthers("Bulk", Bulk.prototype);
+
+Object.assign(exports, { Bulk, parseOperation, replacementOf, send, splitOptions, updateOf });

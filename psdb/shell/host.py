@@ -1,0 +1,143 @@
+"""The services that scripts call: output, files, the shell's commands and, by `Driver`, servers."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from bson.decimal128 import Decimal128
+from bson.errors import BSONError
+from pymongo.errors import ConnectionFailure, PyMongoError
+
+from psdb.cli.failures import describe
+from psdb.cli.messages import error_summary
+from psdb.shell import script
+from psdb.shell.commands import COMMANDS, Exit, Session, UsageError, format_value
+from psdb.shell.driver import Driver
+from psdb.tools import dates
+from psdb_base.documents.values import Document
+
+_COMMAND_ERRORS: Final = (BSONError, OverflowError, PyMongoError, ValueError)
+_CALL_ERRORS: Final = (
+    *_COMMAND_ERRORS,
+    EOFError,
+    LookupError,
+    OSError,
+    TypeError,
+    script.ScriptError,
+)
+_LABELS: Final = ("TransientTransactionError", "UnknownTransactionCommitResult")
+
+
+def _parse_decimal(text: str) -> Decimal128:
+    try:
+        return Decimal128(text)
+    except ArithmeticError:
+        raise ValueError(f"{text} is not a number that Decimal128 holds exactly") from None
+
+
+def _write(text: str) -> None:
+    sys.stdout.write(text)
+    sys.stdout.flush()
+
+
+def _write_json(values: list[Any], is_indented: bool) -> None:
+    indent = "" if is_indented else None
+    _write("".join(f"{format_value(value, indent)}\n" for value in values))
+
+
+def _environment() -> dict[str, str]:
+    def legible(text: str) -> str:
+        return os.fsencode(text).decode(errors="replace")
+
+    return {legible(name): legible(value) for name, value in os.environ.items()}
+
+
+def _quit(code: int | None) -> None:
+    raise Exit(code)
+
+
+_FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
+    "ask_password": lambda: getpass.getpass("Enter password: "),
+    "environment": _environment,
+    "format_decimal": lambda value: f"{value}",
+    "from_local_time": lambda time: float(dates.from_local(int(time))),
+    "parse_date": lambda text: float(dates.parse(text)),
+    "parse_decimal": _parse_decimal,
+    "parse_iso_date": lambda text: float(dates.parse_iso(text)),
+    "quit": _quit,
+    "random_hex": lambda size: os.urandom(size).hex(),
+    "read_script": lambda path: script.read_file(path)._asdict(),
+    "sleep": lambda milliseconds: time.sleep(max(0, milliseconds) / 1000),
+    "write": _write,
+    "write_json": _write_json,
+}
+"""The calls that need no state. Times are doubles, because a 64-bit integer would be a `Long`."""
+
+
+class Host:
+    """Answers the calls of the JavaScript engine.
+
+    Attributes:
+        has_failures: One of the shell's own commands has failed, which does not end a script.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._driver = Driver(session.connections)
+        self._has_database = True
+        self._functions = _FUNCTIONS | {
+            "current_database": self._current_database,
+            "run_shell_command": self._run_command,
+            "select_database": self._select_database,
+        }
+        self.has_failures = False
+
+    def answer(self, name: str, parameters: Mapping[str, Any]) -> Document:
+        function = self._functions.get(name) or getattr(self._driver, name)
+        try:
+            return {"value": function(**parameters)}
+        except BrokenPipeError:
+            raise
+        except _CALL_ERRORS as error:
+            return {"error": _script_error(error)}
+
+    def _current_database(self) -> Document:
+        if not self._has_database:  # the statement was not meant for the previous database
+            raise UsageError("`use` has failed, so there is no db; type use NAME")
+        return {"connection": self._session.current, "name": self._session.script_db}
+
+    def _select_database(self, connection: int, name: str) -> None:
+        self._session.current, self._has_database = connection, True
+        self._session.select(f"{name}.")
+
+    def _run_command(self, name: str, text: str) -> bool:
+        """Run one of the shell's own commands, and return whether `db` must be read again."""
+        before, succeeded = self._session.script_db, True
+        try:
+            for line in COMMANDS[name](self._session, text):
+                _write(f"{line}\n")
+        except _COMMAND_ERRORS as error:
+            sys.stderr.write(f"{describe(error)}\n")
+            self.has_failures, succeeded = True, False
+        if name == "use":
+            self._has_database = succeeded
+        return name == "use" or self._session.script_db != before
+
+
+def _script_error(error: Exception) -> Document:
+    """Return the name, the message and the fields that an error has in mongosh."""
+    if not isinstance(error, PyMongoError):
+        return {
+            "name": "Error",
+            "message": describe(error) if isinstance(error, OSError) else str(error),
+        }
+    fields: Document = {"errorLabels": list(filter(error.has_error_label, _LABELS))}
+    name = "MongoNetworkError" if isinstance(error, ConnectionFailure) else "MongoError"
+    if isinstance(reply := getattr(error, "details", None), Mapping) and "errmsg" in reply:
+        name, fields = "MongoServerError", {**fields, **reply, "errorResponse": reply}
+    return {"name": name, "message": fields.get("errmsg", error_summary(error)), "fields": fields}

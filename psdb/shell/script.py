@@ -1,0 +1,212 @@
+"""Translation of a script, which may mix JavaScript with the shell's commands, to one program.
+
+A command is recognized only where a top-level statement can begin. QuickJS decides where that is:
+the text since the previous statement must be valid by itself. So `clear` in a block, a comment or a
+string is never a command. The program has the script's line numbers, and three kinds of changes:
+
+    use shop             __shell.command("use", "shop");
+    db.orders.count()    __shell.value((db.orders.count()));
+    const limit = 5      var limit = 5;
+
+The last lets a variable outlive its program and be declared again, as in mongosh.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from psdb.shell import syntax
+from psdb.shell.commands import COMMANDS
+from psdb.tools.notation import NotationError, Parser
+from psdb.tools.transfer.text_encoding import SAMPLE_BYTES, detect_encoding, encoding_label
+
+_SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
+_COMMAND: Final = re.compile(
+    rf"({'|'.join(COMMANDS)})(?=[\s;]|$)"
+    r"(?!\s*(?:[-+*/%&|?!<>]*=|[.,?:]|&&|\|\|)|[ \t]*(?:\(|[-+*/<>] ))"
+)
+"""The name of a command, unless an operator shows it to be a variable, as in `query = {}`."""
+_MONGOSH_COMMAND: Final = re.compile(
+    r"(?:exit|help|it|quit|(?:show|use)[ \t]+[^\s;]+)(?=[ \t]*;|[ \t]+/[/*])"
+)
+"""These commands end at a semicolon or a comment. In the others, that may be part of an `_id`."""
+_BEFORE_DOCUMENT: Final = re.compile(r"(?:insert|query)[ \t]+(?=[\[{])|update[^{\n]*(?=\{)")
+_POSSIBLE_END: Final = re.compile(r";|(?<![,(\[{])(?:\n|(?<!:)/(?=/))")
+_CLAUSE: Final = re.compile(r"(?:catch|else|finally|in|instanceof)(?![\w$])")
+_WORD: Final = re.compile(r"""[\w$"']""")
+_DECLARATION: Final = re.compile(r"(?:const|let)(?=\s*[\[{]|\s+[\w$])")
+_CLASS: Final = re.compile(r"class\s+([\w$]+)")
+_BLOCK: Final = re.compile(r"\{|(?:async\s+)?function\b")
+_CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
+_ATTEMPTS_MAX: Final = 50
+
+
+class ScriptError(Exception):
+    """A syntax error, or an error that a script did not catch."""
+
+    def __init__(self, name: str, line: int, message: str) -> None:
+        super().__init__(f"{name}, line {line}: {message}" if name else message)
+
+
+class UnfinishedError(ScriptError):
+    """More lines could make the script valid."""
+
+
+class Program(NamedTuple):
+    """A translated script. `path` has the directory and the path of its file, if any."""
+
+    name: str
+    code: str
+    path: tuple[str, str] | None = None
+
+
+def read_file(name: str) -> Program:
+    path = Path(name).absolute()
+    program = translate(name, decode(name, Path(name).read_bytes()))
+    return program._replace(path=(str(path.parent), str(path)))
+
+
+def decode(name: str, data: bytes) -> str:
+    encoding = detect_encoding(data[:SAMPLE_BYTES])
+    try:
+        return data.decode(encoding).removesuffix("\x1a")  # the end-of-file mark of DOS
+    except UnicodeDecodeError as error:
+        message = f"the text is not valid {encoding_label(encoding)}; save it as UTF-8"
+        raise ScriptError(name, data.count(b"\n", 0, error.start) + 1, message) from None
+
+
+def translate(name: str, text: str, *, may_continue: bool = False) -> Program:
+    """Return the program of a script. Raises ScriptError if any of its JavaScript is invalid.
+
+    With `may_continue`, UnfinishedError is also raised for a command with an unfinished document.
+    """
+    text = re.sub(r"\A#!.*", "", re.sub(r"\r\n?", "\n", text))
+    parts: list[str] = []
+    line, end = 1, 0
+    while (start := _skip_space(text, end)) < len(text):
+        newlines = text.count("\n", end, start)
+        line += newlines
+        if command := _COMMAND.match(text, start):
+            end, is_open = _command_end(text, start)
+            if is_open and may_continue:
+                raise UnfinishedError(name, line, "the document is incomplete")
+            code = _command_code(command[1], text[start:end])
+        else:
+            end = _statement_end(text, start)
+            _check(name, line, text[start:end])
+            code = _statement_code(text[start:end])
+        parts += ["\n" * newlines, f"__shell.at({line});{code};" if code != ";" else ""]
+        line += text.count("\n", start, end)
+        if command and command[1] in ("exit", "quit"):
+            break
+    _check(name, 1, code := "".join(parts))
+    return Program(name, code)
+
+
+def _check(name: str, first_line: int, code: str) -> None:
+    if problem := syntax.problem_in(code):
+        line = first_line + min(problem.line - 1, code.rstrip().count("\n"))
+        if syntax.is_unfinished(code):
+            message = "SyntaxError: the statement has no end; nothing was run"
+            raise UnfinishedError(name, first_line, message)
+        reason = problem.message
+        if syntax.is_valid(re.sub(r"\bawait\b", "", code)):
+            reason = "await works only in an async function, and the shell's methods need none"
+        raise ScriptError(name, line, f"SyntaxError: {reason}; nothing was run")
+
+
+def _skip_space(text: str, position: int) -> int:
+    space = _SPACE.match(text, position)
+    return space.end() if space else position
+
+
+def _line_end(text: str, position: int) -> int:
+    end = text.find("\n", position)
+    return len(text) if end < 0 else end
+
+
+# -- commands --------------------------------------------------------------------------------------
+
+
+def _command_end(text: str, start: int) -> tuple[int, bool]:
+    """Return the end of a command, and whether the text ends within its document."""
+    if short := _MONGOSH_COMMAND.match(text, start):
+        return short.end(), False
+    end = _line_end(text, start)
+    if not (before := _BEFORE_DOCUMENT.match(text, start)):
+        return end, False
+    with suppress(NotationError):
+        parser = Parser(text, before.end())
+        parser.value(0)
+        return _line_end(text, parser.position), False
+    # The command will fail. It takes the lines of its document, but not the next command.
+    while syntax.is_unfinished(f"_ = {text[before.end() : end]}"):
+        if end == len(text) or _COMMAND.match(text, end + 1):
+            return end, end == len(text)
+        end = _line_end(text, end + 1)
+    return end, False
+
+
+def _command_code(name: str, text: str) -> str:
+    call = f'__shell.command("{name}", {json.dumps(text.removeprefix(name).strip())})'
+    expression = text[: _statement_end(text, 0)].removesuffix(";")
+    if name not in ("exit", "quit", "use") and syntax.is_expression(expression):
+        # The script may have a variable of this name, which only running it can show.
+        padding = "\n" * (text.count("\n") - expression.count("\n"))
+        return f'"{name}" in globalThis ? __shell.value(({expression})) : {call}{padding}'
+    return call + "\n" * text.count("\n")
+
+
+# -- JavaScript ------------------------------------------------------------------------------------
+
+
+def _statement_end(text: str, start: int) -> int:
+    """Return the end of a statement, or that of the text if the statement is invalid.
+
+    A missed end is harmless: two statements then run as one, and the first value is not shown.
+    """
+    depth, counted = 0, start
+    for attempt, (end, following) in enumerate(_possible_ends(text, start)):
+        # Parsing a long block again for each of its statements would take quadratic time. The count
+        # includes the brackets in strings, so an unindented closing bracket is tried as well.
+        piece, counted = text[counted:end], end
+        depth += sum(map(piece.count, "([{")) - sum(map(piece.count, ")]}"))
+        is_nested = attempt > _ATTEMPTS_MAX and depth > 0 and not _CLOSING_LINE.search(piece)
+        if is_nested and not _COMMAND.match(text, following):
+            continue
+        if syntax.is_valid(code := text[start:end]) and code.strip() != "let":
+            if not _ends_in_comment(code):
+                return end
+    return len(text)
+
+
+def _possible_ends(text: str, start: int) -> Iterator[tuple[int, int]]:
+    """Yield each place where the next token cannot continue a statement, and its offset."""
+    for found in _POSSIBLE_END.finditer(text, start):
+        end = found.end() if found[0] == ";" else found.start()
+        following = _skip_space(text, end)
+        begins_line = "\n" in text[end:following] and _WORD.match(text, following)
+        if found[0] == ";" or begins_line or following == len(text):
+            if not _CLAUSE.match(text, following):
+                yield end, following
+
+
+def _ends_in_comment(code: str) -> bool:
+    return "//" in code.rpartition("\n")[2] and syntax.is_valid(f"{code} )")
+
+
+def _statement_code(code: str) -> str:
+    if declaration := _DECLARATION.match(code):
+        return f"var{code[declaration.end() :]}"
+    expression = code.removesuffix(";")
+    if named := _CLASS.match(code):
+        # The block keeps the declaration from joining an opening bracket on the next line.
+        return f"{{{code};globalThis.{named[1]} = {named[1]}}}"
+    if _BLOCK.match(code) or not syntax.is_expression(expression):
+        return code
+    return f"__shell.value(({expression}))"

@@ -1,0 +1,178 @@
+"""`psdb shell` runs all of a script, or stops where it cannot."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing, suppress
+
+import pytest
+from bson import Int64, Regex
+
+from psdb.shell import syntax
+from psdb.shell.commands import Exit, Session
+from psdb.shell.connection import Connection
+from psdb.shell.engine import Engine
+from psdb.shell.host import Host
+from psdb.shell.script import ScriptError, translate
+from psdb.shell.terminal import completions
+from psdb.tools.addresses import addresses_of
+from support.shells import shell
+
+pytestmark = pytest.mark.slow
+
+
+class Shell:
+    """A shell in this process. Its current collection, `c`, has one document."""
+
+    def __init__(self, uri):
+        self.session = Session([Connection(addresses_of(uri), {})], "scripted", "c")
+        self.engine = Engine(Host(self.session).answer)
+        self.db = self.session.client.scripted
+        self.db.c.insert_one({"_id": 1})
+
+    def run(self, text):
+        with suppress(Exit):
+            self.engine.run(translate("stdin", text), "lines", shows_each=True)
+
+    def close(self):
+        self.engine.close()
+        self.db.command("dropDatabase")
+        self.session.close()
+
+
+@pytest.fixture
+def piped(server):
+    with closing(Shell(server.uri)) as opened:
+        yield opened
+
+
+def test_a_copy_precedes_its_deletion(piped):
+    piped.run("db.c.find().forEach(d => db.archive.insertOne(d));\ndb.c.deleteMany({});")
+    assert (list(piped.db.c.find()), list(piped.db.archive.find())) == ([], [{"_id": 1}])
+
+
+@pytest.mark.parametrize("line", [
+    'var db = db.getSiblingDB("other");', 'const db = db.getMongo().getDB("other")',
+    'let name = "other"\nuse(name);', "try { if (db.c.countDocuments()) quit() } catch {}",
+    "use other; 1", "exit",
+])  # fmt: skip
+def test_a_line_redirects_or_ends_the_script(piped, line):
+    piped.run(f"{line}\ndb.c.drop()")
+    assert piped.db.c.count_documents({}) == 1
+
+
+def test_text_that_is_not_reached_has_no_effect(piped):
+    for text in (
+        "class Undo {\nrun() {\ndb.c.drop()\n}\n}", "new Undo()", "/*\nclear\n*/", "`\nclear\n`",
+        "db.c.count(); if (false) {\ndb.c.drop()\nclear\n}", "if (false)\nclear",
+        "if (true) 1;\n// why\nelse\ndb.c.drop()", "1 // one; db.c.drop()", "'a; clear;'",
+        "false\n&& db.c.drop()", "db.c\n// first\n.explain()\n.deleteMany({})",
+        "for (; false; db.c.drop());", "/; clear;/", "({\nclear\n: 1})", "read a/*(",
+        "function f() {\n" + "  db.c.drop();\n" * 200 + "clear\n}\nread 1",
+        "let clear = [1]\nclear\nclear [0]\nclear\n.length\nclear = 2",
+    ):  # fmt: skip
+        piped.run(text)
+        assert piped.db.c.count_documents({}) == 1, text
+
+
+@pytest.mark.parametrize(
+    "text", ["export default {\nclear\n}", "db.c.find({", "if (1) { use a }", "await f()"]
+)
+def test_a_syntax_error_runs_nothing(text):
+    with pytest.raises(ScriptError, match=r"line 3: SyntaxError.*nothing was run"):
+        translate("stdin", f"clear\ndb.c.drop()\n{text}")
+
+
+def test_unfinished_input():
+    unfinished = (
+        "f(",
+        "if (a)",
+        "x = {a: 1,",
+        "`a\nb",
+        "/* a",
+        "db.c.",
+        "try {}",
+        "let {a,",
+        "a = [1, // b",
+    )
+    assert list(filter(syntax.is_unfinished, unfinished)) == list(unfinished)
+    assert not list(filter(syntax.is_unfinished, ("f())", "a b (", "x = 'a", "f()")))
+
+
+ERRORS = {
+    "nonsense": "nonsense is not defined",
+    "throw 'no'": "Uncaught no",
+    "db.c.insertOne({_id: 1})": "E11000",
+    "db.c.mapReduce()": "db.c.mapReduce(); try mongosh",
+    "db.c.find().tailable()": "cursor.tailable; try mongosh",
+    "rs.nonsense()": "rs.nonsense; try mongosh",
+    "require('fs')": "try mongosh",
+    "db.c.deleteMany()": "the filter must be a document",
+    "db.c.deleteMany(new Set([1]))": "the filter must be a document",
+    "db.c.deleteMany({}, {justOne: true})": "the option justOne",
+    "db.c.deleteMany({_id: {$nin: db.c.find()}})": "call toArray()",
+    "db.c.deleteMany({s: {$not: {$regex: '^al', $options: 'I'}}})": "invalid flag",
+    "db.c.deleteMany({at: {$ne: new Date('the 5th')}})": "cannot read the date",
+    "db.c.deleteMany({at: {$ne: new Date(NaN)}})": "invalid date",
+    "db.c.updateOne({}, {a: 1})": "needs operators",
+    "db.c.bulkWrite([{deleteMany: {filter: {}}}, {deleteOne: {}}])": "the filter",
+    "db.c.renameCollection('d', {dropTarget: false})": "optionally true",
+    "db.c.dropIndex()": "use dropIndexes",
+    "db.c.find().forEach(async d => { await db.c.insertOne(d) })": "E11000",
+    "[1].forEach(async _id => { db.c.insertOne({_id}) })": "E11000",
+    "(async () => { await new Promise(go => setTimeout(go, 1)); null.x })()": "TypeError",
+    "(function f() { f() })()": "call stack",
+    "db = 5": "only be set to a database",
+}
+
+
+def test_an_uncaught_error_ends_the_script_with_its_line(piped):
+    for line, message in ERRORS.items():
+        with pytest.raises(ScriptError, match="stdin, line 3: ") as raised:
+            piped.run(f"query {{\n}}\n{line}\ndb.c.drop()\nclear")
+        assert message in str(raised.value)
+        assert list(piped.db.c.find()) == [{"_id": 1}], line
+
+
+def test_there_is_no_db_after_a_failed_use(piped):
+    with pytest.raises(ScriptError, match="`use` has failed"):
+        piped.run("db\nuse my shop\ndb.c.drop()")
+    assert piped.db.c.count_documents({}) == 1
+
+
+def test_a_failed_command_takes_only_its_own_lines(piped):
+    piped.run("insert {\n_id: ObjectId('x'),\nread: 1\n}\ninsert {\ninsert [{\n_id: 2.0}]\n1")
+    assert list(map(repr, piped.db.c.distinct("_id"))) == ["1", "2.0"]
+
+
+def test_types_are_printed_and_written_back(piped, capsys):
+    document = {"_id": Int64(5), "patterns": [Regex("a/b", "sx"), Regex("(?i)a++")]}
+    piped.db.c.insert_one(document)
+    piped.run("read 5\nd = db.c.findOne({_id: 5})\nprint(d._id)\ndb.copy.insertOne(d)")
+    assert capsys.readouterr().out.replace("'", '"').count('Long("5")') == 4
+    assert piped.db.copy.find_one() == document
+
+
+def test_completion(piped):
+    for before, word, expected in (
+        ("", "db.c.ag", "db.c.aggregate("), ("db.c.find({a: ", "1}).so", "1}).sort("),
+        ("use ", "c", "c "), ("", "rs.ini", "rs.initiate("), ("", "db.createU", "db.createUser("),
+    ):  # fmt: skip
+        assert completions(piped.session, piped.engine, before, word) == [expected]
+
+
+@pytest.mark.workload
+def test_eval_files_and_exit_codes(server, tmp_path):
+    (tmp_path / "library.js").write_text("const n = 2\nfunction fail() {\n  null.x\n}")
+    main = tmp_path / "main.js"
+    main.write_text(
+        "#!/usr/bin/env mongosh\nload(__dirname + '/library.js')\nprint(db, m * n)\nfail()"
+    )
+    done = shell("--port", server.port, "shop", "--eval", "let m = 3", "--quiet", main)
+    assert (done.returncode, done.stdout) == (1, "shop 6\n")
+    assert "library.js, line 3: TypeError" in done.stderr
+    assert shell(server.uri, "--eval", "5", "--eval", "db.hello().ok").stdout == "1\n"
+    assert shell(server.uri, "--eval", "quit(7)").returncode == 7
+    in_ascii = os.environ | {"PYTHONIOENCODING": "ascii"}
+    assert shell(server.uri, text="print('Zoë')", env=in_ascii).stdout == "Zo\\xeb\n"
+    assert '"$numberLong": "5"' in shell(server.uri, "--json", "--eval", "Long(5)").stdout

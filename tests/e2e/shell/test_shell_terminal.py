@@ -1,0 +1,95 @@
+"""`psdb shell` on a terminal: completion, pastes, Ctrl-C and the history."""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import subprocess
+
+import pytest
+from pymongo import MongoClient
+
+from support.shells import SHELL
+from support.waiting import wait_until
+
+pytestmark = pytest.mark.workload
+
+
+class Terminal:
+    def __init__(self, descriptor, process):
+        self._descriptor, self.process = descriptor, process
+
+    def type(self, keys, until="pasted> "):
+        os.write(self._descriptor, keys.encode())
+        shown = ""
+        while until not in shown:
+            assert select.select([self._descriptor], [], [], 60)[0], shown
+            shown += os.read(self._descriptor, 4096).decode()
+        return shown
+
+    def interrupt(self):
+        os.killpg(self.process.pid, signal.SIGINT)
+        return self.type("")
+
+
+@pytest.fixture
+def items(server):
+    with MongoClient(server.uri) as client:
+        client.pasted["line-items"].insert_many({"_id": n} for n in range(3))
+        yield client.pasted["line-items"]
+        client.drop_database("pasted")
+
+
+@pytest.fixture
+def terminal(server, tmp_path):
+    ours, theirs = os.openpty()
+    env = os.environ | {"HOME": str(tmp_path), "TERM": "dumb"}
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), theirs)
+    command = [*SHELL, f"{server.uri}pasted"]
+    with subprocess.Popen(command, env=env, start_new_session=True, **streams) as process:
+        try:
+            opened = Terminal(ours, process)
+            opened.type("")
+            yield opened
+        finally:
+            process.kill()
+            os.close(ours)
+            os.close(theirs)
+
+
+def test_tab_and_pasted_lines(terminal, items):
+    assert "3\r\n" in terminal.type("db.li\tcountD\t)\r")
+    paste = "db['line-items'].find()\r\t\t.sort({_id: \t-1})\r\t.limit(1)\r"
+    assert "[ { _id: 2 } ]" in terminal.type(paste)
+    assert "line 2: ReferenceError" in terminal.type("1\rcopy()\rdb['line-items'].drop()\r")
+    assert "nothing was run" in terminal.type("db['line-items'].drop()\r)\r")
+    assert items.count_documents({}) == 3
+
+
+def test_ctrl_c_ends_a_write_and_keeps_the_variables(terminal, items):
+    def running():
+        return items.database.client.admin.command("currentOp", ns=items.full_name)["inprog"]
+
+    terminal.type("const c = db['line-items']\r")
+    slow = "c.deleteMany({$where: 'sleep(50000) || true'})"
+    terminal.type(f"try {{ {slow} }} catch {{ c.drop() }}\r", until="\n")
+    wait_until(running, "the deletion")
+    terminal.interrupt()
+    wait_until(lambda: not running(), "its end")
+    assert "3\r\n" in terminal.type("c.countDocuments()\r")
+
+
+def test_ctrl_c_ends_an_endless_loop(terminal):
+    terminal.type("try { print(6 * 7) } catch {} for (;;);\r", until="42")
+    assert "variables are lost" in terminal.interrupt()
+    assert "PASTED" in terminal.type("db.getName().toUpperCase()\r")
+
+
+def test_the_history_omits_passwords(terminal, tmp_path):
+    terminal.type("user = {pwd:\r", until="... ")
+    terminal.type("'hunter2'}\r")
+    terminal.type("db.auth('a', 'hunter2')\r")
+    terminal.type("exit\r", until="\n")
+    assert terminal.process.wait(60) == 0
+    assert (tmp_path / ".psdb_history").read_text() == "exit\n"
