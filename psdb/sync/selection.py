@@ -76,10 +76,11 @@ def _replace_at(value: Any, path: list[str], replace: Callable[[Any], Any] | Non
         for element in value:
             _replace_at(element, path, replace)
     elif isinstance(value, dict) and path[0] in value:
-        name, *rest = path
-        if rest:
-            _replace_at(value[name], rest, replace)
-        elif replace is None:
-            del value[name]
-        else:
-            value[name] = replace(value[name])
+        first, *rest = path
+        for name in [name for name in value if name == first]:  # an object can repeat a name
+            if rest:
+                _replace_at(value[name], rest, replace)
+            elif replace is None:
+                del value[name]
+            else:
+                value[name] = replace(value[name])

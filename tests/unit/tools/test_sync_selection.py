@@ -16,6 +16,7 @@ from psdb.sync.masking import Masker
 from psdb.sync.selection import Selection
 from psdb.sync.transfer import BATCH_BYTES, batches
 from psdb_base.documents import order
+from psdb_base.documents.repeated_names import from_pairs
 from psdb_base.documents.values import DBPointer, Symbol
 from psdb_base.encoding.bson_codec import decode, encode
 
@@ -168,3 +169,9 @@ def test_batches_are_bounded_by_bytes_and_by_count() -> None:
     assert [len(batch) for batch in batches([megabyte] * 9, int)] == [4, 4, 1]
     assert list(batches([1, BATCH_BYTES + 1, 1], int)) == [[1], [BATCH_BYTES + 1], [1]]
     assert [len(batch) for batch in batches([1] * 2500, int)] == [1000, 1000, 500]
+
+
+def test_every_occurrence_of_a_name_is_omitted_or_masked():
+    source = from_pairs([("_id", 1), ("a", "x"), ("b", "first"), ("a", "y"), ("b", "second")])
+    copied = selection(omit=["d.c:a"], mask=["d.c:b"]).rewrite("d.c", encode(source))
+    assert list(decode(copied).items()) == [("_id", 1), ("b", mask("first")), ("b", mask("second"))]
