@@ -139,14 +139,40 @@ def test_java(server, version):
     check(server, require("java"), "--class-path", jars, PROGRAMS / "Client.java")
 
 
-@every_driver
-@pytest.mark.external
-@pytest.mark.timeout(600)
-def test_go(server):
+def go_program(name):
+    """Build a program of `PROGRAMS`, and return its path."""
     require("go")
     script = (
         'cp "$0" . && go mod init client && go get go.mongodb.org/mongo-driver/v2@v2.3.0 '
         "&& go mod tidy && go build"
     )
-    directory = installed("go-2.3.0", lambda _: ["sh", "-c", script, PROGRAMS / "client.go"])
-    check(server, directory / "client", compressors=("zlib", "snappy", "zstd"))
+    command = ["sh", "-c", script, PROGRAMS / f"{name}.go"]
+    return installed(f"go-2.3.0-{name}", lambda _: command) / "client"
+
+
+@every_driver
+@pytest.mark.external
+@pytest.mark.timeout(600)
+def test_go(server):
+    check(server, go_program("client"), compressors=("zlib", "snappy", "zstd"))
+
+
+@every_driver
+@pytest.mark.external
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("options", ["", "compressors=zstd"])
+def test_go_with_repeated_names(server, options):
+    """The expected output is that of MongoDB 8.3."""
+    uri = f"mongodb://app:secret@127.0.0.1:{server.port}/app?{options}"
+    output = subprocess.check_output([go_program("repeated_names"), uri], text=True, timeout=60)
+    assert output.splitlines() == [
+        "range [{6} {7}]",
+        "or [{3}]",
+        "ne 8",
+        "view [{6} {7}]",
+        "validator [121]",
+        "set [{0} {6} {7}]",
+        "inc [40]",
+        "sort [7472500]",
+        "deleted 2",
+    ]
