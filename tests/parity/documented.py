@@ -32,6 +32,10 @@ def documented_reason(case, difference):
     both_fail = "error" in difference.expected and "error" in difference.actual
     if both_fail and len(step.command.get("indexes", ())) > 1:
         return "which of several mistakes is reported"
+    later = case.steps[0].command.get("updates", [])[1:]
+    stages = [stage for each in later if type(each.get("u")) is list for stage in each["u"]]
+    if difference.position and any(len(stage) > 1 for stage in stages):
+        return "a malformed stage in a later statement of an update"
     if "getDefaultRWConcern" in step.command and "error" in difference.expected:
         return "default read and write concerns on a standalone server"
     has_transaction = any("startTransaction" in each.command for each in case.steps)

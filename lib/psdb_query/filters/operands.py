@@ -219,7 +219,7 @@ def parse_rate(value: Any) -> float:
 
 def parse_text(value: Any) -> tree.Text:
     if value.__class__ is not dict:
-        raise MongoError(Code.TYPE_MISMATCH, "$text expects an object")
+        raise bad_value("$text expects an object")
     known = {"$caseSensitive": bool, "$diacriticSensitive": bool, "$language": str, "$search": str}
     for name, item in value.items():
         kind = known.get(name)

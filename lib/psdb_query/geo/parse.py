@@ -82,7 +82,7 @@ def _region(spec: Document) -> tuple[str, Region]:
             raise shape_error(
                 f"$geoWithin doesn't accept multiple shapes {operator}: {text_of(value)}"
             )
-        reader = _SPECIFIERS.get(name)
+        reader = _SPECIFIERS.get(str(name))
         if operator == "$geoIntersects" and name == "$geometry" and _is_pair(shape):
             reader = geojson.legacy_point
         if reader is None or shape.__class__ not in (dict, list):

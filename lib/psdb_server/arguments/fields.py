@@ -348,6 +348,17 @@ class FieldSet:
                 )
         return result
 
+    def without_nulls(self, document: Document) -> Document:
+        """Drop the options for which null means absent, and validate the other null ones."""
+        given = document.copy()
+        for name, (_, check, takes_null, path) in self.by_name.items():
+            if name in given and given[name] is None and name != self.owner:
+                if takes_null:
+                    check(None, path)
+                else:
+                    del given[name]
+        return given
+
     def _rows(self, names: tuple[str, ...], skip: frozenset[str]) -> list[_Row]:
         """Return the validators for these field names. Cached, since clients repeat shapes."""
         rows: list[_Row] = []

@@ -13,6 +13,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import WRITE_BATCH_COUNT_MAX
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_query.describe import text_of
+from psdb_query.stages.table import find_stage, stage_name
 from psdb_server.arguments.fields import CHECKS, Field, FieldSet
 from psdb_server.arguments.namespaces import check_collection_name, split_namespace
 from psdb_server.arguments.replacements import PLACEHOLDER, replacement_of
@@ -121,6 +122,18 @@ def update_statements(request: Request) -> list[Document]:
             raw = request.sequences["updates"][index]
             statements[index] = {**statement, "u": replacement_of(raw)}
     return statements
+
+
+def check_stages(update: Any) -> None:
+    """Raise Location40323 or Location40324 for a malformed or unknown stage of an update.
+
+    As in MongoDB, that fails the whole command instead of one statement.
+    """
+    if type(update) is not list:
+        return
+    for stage in update:
+        if type(stage) is dict:
+            find_stage(stage_name(stage))
 
 
 class BulkNamespace(NamedTuple):

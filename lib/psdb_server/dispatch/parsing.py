@@ -140,6 +140,8 @@ class CommandParser:
             if documents:
                 check_batch_size(len(documents))  # before they are decoded or forwarded
         sequences: dict[str, list[bytes]] = {}
+        if command.forwarded and None in body.values():  # a router reads options from the body
+            body = command.field_set.without_nulls(body)
         if command.forwarded and not (is_authorized_here or (command.admin_only and db != "admin")):
             # The request reaches a shard, which validates the command's own arguments.
             generic = message.generic or parse_generic(command, body)

@@ -12,7 +12,7 @@ from psdb_base.limits import NESTING_STORED_MAX
 from psdb_base.scheduling.pausing import LARGE_BYTES, TooLongError, pausable, within_slice
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import FieldSet
-from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT
+from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT, check_stages
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.diagnostics.counters import Counters
 from psdb_server.dispatch.replies import document_elements
@@ -21,7 +21,7 @@ from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
 from psdb_shardsvr.writes import results
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.inserts import insert_reply
-from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable, check_stages
+from psdb_shardsvr.writes.statement_compiler import StatementCompiler, check_retryable
 from psdb_shardsvr.writes.statements import MODIFIED, ONE, Statement
 from psdb_shardsvr.writes.storing import store_in, store_one
 from psdb_shardsvr.writes.target import Target

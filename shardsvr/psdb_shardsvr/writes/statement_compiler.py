@@ -16,7 +16,6 @@ from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import CompileContext
 from psdb_query.filters.shapes import id_key, parameterize_simple
-from psdb_query.stages.table import find_stage, stage_name
 from psdb_query.updates import Update
 from psdb_server.arguments.empty_timestamps import update_with_current_time
 from psdb_server.arguments.generic_values import Generic
@@ -197,18 +196,6 @@ def _add_projection(statement: Statement, spec: Document, *, wants_new: bool) ->
     statement.projection, statement.keeps_images = projection, True
     if chosen is not None:  # it may have expressions
         statement.needs_env = statement.may_be_slow = True
-
-
-def check_stages(update: Any) -> None:
-    """Raise error 40324 if an update pipeline has an unknown stage.
-
-    MongoDB checks the stage names before it runs any statement, so the whole command fails.
-    """
-    if type(update) is not list:
-        return
-    for stage in update:
-        if type(stage) is dict:
-            find_stage(stage_name(stage))
 
 
 def check_retryable(source: Document) -> None:

@@ -130,8 +130,10 @@ class Respeller:
         name = self._random.choice(list(place.fields))
         if place.owner in ("$group", "output") and name != "_id":
             return None  # the results would repeat the name
-        if name == place.owner or place.owner == "explain":
+        if name == place.owner or (place.owner == "explain" and name in OPTIONS):
             return None  # the error for a command's own name depends on the command
+        if name == "txnNumber":
+            return None  # the connection assigns its value
         value = self._random.choice(self._values[place.owner, name])
         return from_pairs([*place.fields.items(), (name, value)])
 
@@ -186,7 +188,7 @@ class Respeller:
 
     def deprecated_operand(self, place):
         """Replace a string in a filter by a symbol, as Ruby may, or else a value by undefined."""
-        if FILTERS.isdisjoint(place.path) or "$expr" in place.path:
+        if FILTERS.isdisjoint(place.path) or {"$expr", "explain"}.intersection(place.path):
             return None
         name, value = self._random.choice(list(place.fields.items()))
         return place.fields | {name: Symbol(value) if type(value) is str else UNDEFINED}
@@ -194,6 +196,7 @@ class Respeller:
     def symbol_as_collection(self, place):
         name, target = next(iter(place.fields.items()))
         is_named = not place.path and type(target) is str
+        is_named &= name != "distinct"  # mongos fails with Location6300900
         return place.fields | {name: Symbol(target)} if is_named else None
 
 

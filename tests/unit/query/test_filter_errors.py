@@ -273,7 +273,7 @@ ERRORS: list[tuple[str, dict[str, Any], int, str | None]] = [
     ("$where", {"$where": 1}, 2, "$where got bad type"),
     ("$where", {"$where": "true"}, 2, "no globalScriptEngine in $where parsing"),
     ("$where", {"$where": Code("true")}, 2, None),
-    ("$text", {"$text": 1}, 14, "$text expects an object"),
+    ("$text", {"$text": 1}, 2, "$text expects an object"),
     ("$text", {"$text": {"$search": 1}}, 14, None),
     ("$text", {"$text": {"$search": "x", "$language": 1}}, 14, None),
     ("$text", {"$text": {}}, 4, 'Missing expected field "$search"'),

@@ -19,7 +19,7 @@ from psdb_router.writes.document_moves import MOVED_FIELD, MOVED_FIELD_BYTES
 from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_router.writes.statements import REROUTE_WRITE_CODES, Result, Write, reply_of
 from psdb_server.arguments.fields import CHECKS
-from psdb_server.arguments.writes import raw_documents
+from psdb_server.arguments.writes import check_stages, raw_documents
 from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import STATEMENT_FIELDS
 from psdb_wire.frames import BODY_AT, Message
@@ -66,19 +66,18 @@ def _batch_for(request: Request[Router]) -> WriteBatch:
 def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
     """Return the statements of a write command, or None if it is malformed."""
     field = STATEMENT_FIELDS[kind]
-    documents = body.get(field)
-    if field in dict(message.sequences):
-        documents = bson_codec.decode_all(raw_documents(message, field))
     try:
-        if field in body:
-            documents = CHECKS["objects"](documents, field)
-        if documents and kind != "insert":
-            documents = [as_options(statement, field) for statement in paced(documents)]
+        if field in dict(message.sequences):
+            documents = bson_codec.decode_all(raw_documents(message, field))
+        else:
+            documents = CHECKS["objects"](body.get(field), field)
+        if kind != "insert":
+            for at, statement in enumerate(paced(documents)):
+                documents[at] = as_options(statement, field)
+                check_stages(statement.get("u"))
     except MongoError as error:
         if is_interruption(error):
             raise
-        return None
-    if documents is None:
         return None
     return list(map(Write, count(), repeat(kind), paced(documents), raw_documents(message, field)))
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from psdb_base.scheduling.pausing import pausable
-from psdb_server.arguments.writes import check_batch_size, update_statements
+from psdb_server.arguments.writes import check_batch_size, check_stages, update_statements
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.commands.targets import name_of
 from psdb_shardsvr.commands.writes.profiling import profile
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.results import write_reply
-from psdb_shardsvr.writes.statement_compiler import check_stages
 
 
 @pausable
