@@ -42,7 +42,7 @@ def id_key(spec: Any, collation: order.Collation | None) -> bytes | None:
 def parameterize(spec: Document) -> tuple[FilterShape, Document] | None:
     """Return a filter's shape and an equivalent filter in normal form.
 
-    A filter that is long or repeats a name has no shape.
+    A filter has no shape if it is long, or repeats a name other than to bound a range.
     The normal form has no `$comment`, no `$eq` with a scalar, and no `$and` that can be merged.
     """
     if len(spec) > _CONDITIONS_MAX:
@@ -51,8 +51,9 @@ def parameterize(spec: Document) -> tuple[FilterShape, Document] | None:
         spec = _merged(spec) or spec
     shape: list[tuple[str, Any]] = []
     for name, value in spec.items():
-        if type(name) is RepeatedName:
-            return None
+        if type(name) is RepeatedName:  # the two bounds of a range, if it has a shape
+            merged = _merged({"$and": [{str(path): part} for path, part in spec.items()]})
+            return None if merged is None else parameterize(merged)
         kind: Any = None
         if name[:1] == "$":
             if name == "$comment":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from psdb_base.documents.values import MISSING, Document
+from psdb_base.documents.values import MISSING, UNDEFINED, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_new_namespace, is_database_name
 from psdb_query.describe import type_name
@@ -91,7 +91,7 @@ def union_source(spec: Any, database: str) -> tuple[str, str, list[Any]]:
         check_source(database, spec, "$unionWith")
         collection, pipeline = spec, []
     elif type(spec) is dict:
-        if spec.get("pipeline", []) is None:
+        if spec.get("pipeline", []) in (None, UNDEFINED):
             raise MongoError(Code.TYPE_MISMATCH, "A pipeline must be an array of objects")
         given = read_object("$unionWith", spec, {"coll": ("string",), "pipeline": ("array",)})
         collection, pipeline = given.get("coll", ""), given.get("pipeline", [])
