@@ -9,8 +9,10 @@ import re
 
 from msgspec.structs import replace
 
+from parity.raw_connection import SEQUENCES
 from psdb.compat.cases import Case, Leeway, View
 from psdb.compat.comparison import first_difference, with_approximate_functions
+from psdb_base.errors import Code
 
 _SORT_BY_POSITION = re.compile(r"'\$sort': \{[^}]*\.\d")
 
@@ -36,6 +38,9 @@ def documented_reason(case, difference):
     stages = [stage for each in later if type(each.get("u")) is list for stage in each["u"]]
     if difference.position and any(len(stage) > 1 for stage in stages):
         return "a malformed stage in a later statement of an update"
+    if both_fail and difference.actual["error"].get("code") == Code.OPTION_NOT_SUPPORTED_ON_VIEW:
+        if SEQUENCES in step.command and "collation" in step.command:
+            return "which of several mistakes is reported"
     if "getDefaultRWConcern" in step.command and "error" in difference.expected:
         return "default read and write concerns on a standalone server"
     has_transaction = any("startTransaction" in each.command for each in case.steps)

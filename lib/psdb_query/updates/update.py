@@ -9,6 +9,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.documents import order
 from psdb_base.documents.diff import WrittenPaths, WrittenPathsGetter
+from psdb_base.documents.repeated_names import SECOND_ID, keep_last
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.large_requests import retain
@@ -187,7 +188,6 @@ class Replacement(Update):
     ) -> Document:
         if self._dollar_name is not None:
             raise upserts.dollar_error(self._dollar_name, self._dollar_name)
-        upserts.check_single_id(self._spec)
         return apply_replacement(doc, self._spec)
 
     def upsert(
@@ -324,6 +324,9 @@ def apply_replacement(doc: Document, new: Document) -> Document:
     """
     if order.identical(doc, new):
         return doc
+    if SECOND_ID in doc:  # a release up to 0.6.0 stored it, and the last value is its key
+        doc, new = keep_last(doc), keep_last(new)
+    upserts.check_single_id(new)
     old_id = doc.get("_id", MISSING)
     if old_id is not MISSING:
         new_id = new.get("_id", MISSING)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.documents.repeated_names import single_valued
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.auth.builtin_roles import ALL_ACTIONS
@@ -28,9 +29,10 @@ def _read_actions(row: Any, path: str) -> frozenset[str]:
 
 
 def _read_resource(row: Any, path: str) -> Resource:
-    resource = row.get("resource") if type(row) is dict else None
+    resource = single_valued(row, path).get("resource") if type(row) is dict else None
     if type(resource) is not dict:
         raise MongoError(Code.FAILED_TO_PARSE, f"{path}: a privilege must name its resource")
+    resource = single_valued(resource, f"{path}.resource")
     if resource.get("cluster") is True:
         return CLUSTER
     if resource.get("anyResource") is True:

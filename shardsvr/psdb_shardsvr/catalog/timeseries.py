@@ -12,6 +12,7 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
+from psdb_base.documents.repeated_names import repeated_name
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -41,7 +42,7 @@ def prepare_measurement(
 ) -> tuple[bytes, Document]:
     """Return a measurement as it is stored, encoded and decoded.
 
-    Raises BadValue (2) if its time field is not a date.
+    Raises BadValue (2) if its time field is not a date, and Location12602102 for a repeated name.
     """
     options = collection.options["timeseries"]
     name = options["timeField"]
@@ -49,6 +50,8 @@ def prepare_measurement(
         raise MongoError(
             Code.BAD_VALUE, f"'{name}' must be present and contain a valid BSON UTC datetime value"
         )
+    if (repeated := repeated_name(document)) is not None:
+        raise MongoError(12602102, f"A measurement cannot repeat the field '{repeated}'")
     stored = with_sorted_metadata(document, options)
     return (raw if stored is document else bson_codec.encode(stored)), stored
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 from bson.max_key import MaxKey
 from bson.min_key import MinKey
 
+from psdb_base.documents.values import Symbol
 from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.bounds.expr import ExprComparison
 from psdb_query.bounds.index import IndexField, Predicates
@@ -20,7 +21,7 @@ from psdb_store.indexes.index import Index
 
 declare_pure(__name__)
 
-_COLLATABLE: Final = (str, dict, list)
+_COLLATABLE: Final = (str, Symbol, dict, list)
 
 
 def is_eligible(

@@ -96,3 +96,17 @@ def test_a_prepared_update_does_not_hide_a_repeated_clause(client):
         for _ in range(20):
             client.run(form % parts)
     assert summary(client.run('{"find": "c"}')) == {"documents": [{"_id": 1, "x": 40, "y": 20}]}
+
+
+def test_a_measurement_cannot_repeat_a_name(client):
+    client.run('{"create": "series", "timeseries": {"timeField": "t"}}')
+    measurement = '{"t": {"$date": "2020-01-01T00:00:00Z"}, "v": 1, "v": 2}'
+    reply = client.run(f'{{"insert": "series", "documents": [{measurement}]}}')
+    assert summary(reply) == {"writeErrors": [12602102]}
+
+
+def test_a_symbol_does_not_select_an_index_of_another_collation(client):
+    client.run('{"insert": "c", "documents": [{"_id": 1, "s": "a"}, {"_id": 2, "s": "A"}]}')
+    index = '{"key": {"s": 1}, "name": "s", "collation": {"locale": "en", "strength": 2}}'
+    assert client.run(f'{{"createIndexes": "c", "indexes": [{index}]}}')["ok"]
+    assert summary(client.run('{"count": "c", "query": {"s": {"$symbol": "a"}}}')) == {"n": 1}

@@ -46,14 +46,14 @@ def _compile_merge(spec: Any, ctx: CompileContext) -> Expr:
             values = paced(only) if type(only) is list else (only,)
         for value in values:
             if type(value) is dict:
-                result.update(keep_first(value))
+                result.update(value)
             elif not is_nullish(value):
                 raise MongoError(
                     40400,
                     f"$mergeObjects requires object inputs, but input {value_text(value)} "
                     f"is of type {type_name(value)}",
                 )
-        return result
+        return keep_first(result)
 
     return derive(evaluate, operands)
 

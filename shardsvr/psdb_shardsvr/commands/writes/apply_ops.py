@@ -13,6 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.documents import order
+from psdb_base.documents.repeated_names import single_valued
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -143,6 +144,7 @@ def _uuid(operation: Document) -> bytes:
 
 
 def _check(operation: Document) -> None:
+    single_valued(operation, "OplogEntryBase")
     for name in operation:
         if name not in _FIELDS:
             raise MongoError(40415, f"BSON field 'OplogEntryBase.{name}' is an unknown field.")
