@@ -12,6 +12,7 @@ from typing import Any, Final
 from bson.regex import Regex
 
 from psdb_base.documents import order, paths
+from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document, RawRegex, Symbol
 from psdb_base.sharding.shard_hash import hashed_key
 from psdb_base.sharding.shard_keys import KeyPattern, Range
@@ -71,7 +72,9 @@ def statement_key(
 
 
 def _may_be_unsatisfiable(name: str, condition: Any) -> bool:
-    return name.startswith("$") or (type(condition) is dict and [] in condition.values())
+    if name.startswith("$") or type(name) is RepeatedName:
+        return True
+    return type(condition) is dict and [] in condition.values()
 
 
 def exact_key(pattern: KeyPattern, spec: Document, collation: Any) -> bytes | None:
