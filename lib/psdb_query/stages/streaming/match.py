@@ -13,6 +13,15 @@ from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.model import Stage, StageContext, Transform
 from psdb_query.stages.ports import Batch
 
+_UNAVAILABLE: Final = {
+    "geoNearDistance": "$geoNear distance",
+    "geoNearPoint": "$geoNear point",
+    "score": "score",
+    "scoreDetails": "scoreDetails",
+    "textScore": "text score",
+}
+"""The metadata that MongoDB refuses to a `$match`, even if an earlier stage produces it."""
+
 
 class MatchStage(Transform):
     name = "$match"
@@ -45,7 +54,13 @@ def make_match(spec: Document, context: StageContext) -> MatchStage:
 def _parse_match(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is not dict:
         raise MongoError(15959, "the match filter must be an expression in an object")
-    return [match_stage(spec, context)]
+    stage = match_stage(spec, context)
+    refused = stage.filter.dependencies.metadata & _UNAVAILABLE.keys()
+    # A view that an earlier version stored must survive a restore or a move. Only its reads fail.
+    if refused and not stage.is_text and context.place not in ("internal", "view"):
+        name = _UNAVAILABLE[min(refused)]
+        raise MongoError(40218, f"query requires {name} metadata, but it is not available")
+    return [stage]
 
 
 def match_stage(spec: Document, context: StageContext, *, near: bool = False) -> MatchStage:
