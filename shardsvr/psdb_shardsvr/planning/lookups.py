@@ -201,7 +201,8 @@ class Lookup:
         state, scans = self._state, self._scans
         if self._is_exact and len(scans) == 1 and not self.plan.branch and sees_latest(state):
             index, ranges, _ = scans[0]
-            if not index.multikey and index is not state.collection.id_index:
+            ids = state.collection.id_index  # without its tree, it can only estimate
+            if not index.multikey and (index is not ids or ids.is_built):
                 self.keys_examined = sum([index.count(low, high) for low, high in ranges])
                 if self.guard is None:
                     return self.keys_examined

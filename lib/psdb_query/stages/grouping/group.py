@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import cached_property, partial
-from itertools import compress, repeat
-from operator import is_
 from typing import Any, Final, TypeVar
 
 from bson.decimal128 import Decimal128
@@ -110,11 +108,11 @@ class GroupKey:
         parts = [list(map(column.__getitem__, positions)) for column in paced(columns)]
         if not self.fields:
             return parts[0]
-        rows = paced(zip(*parts, strict=True), len(parts))
-        ids: list[Document] = list(map(dict, map(zip, repeat(self.fields), rows)))
-        for name, part in zip(paced(self.fields), parts, strict=True):
-            for id_ in compress(ids, map(is_, part, repeat(MISSING))):
-                del id_[name]
+        ids: list[Document] = [{} for _ in positions]
+        for name, part in zip(paced(self.fields, len(ids) // 8 + 1), parts, strict=True):
+            for id_, value in zip(ids, part, strict=True):
+                if value is not MISSING:
+                    id_[name] = value
         return ids
 
 
