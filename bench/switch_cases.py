@@ -215,6 +215,7 @@ CASES = {
         {"$group": {"_id": "$g", "v": {"$top": {"sortBy": {"g": 1, "v": 1}, "output": "$v"}}}},
     ),
     "countScan": pipeline("Count a third of an index", A_THIRD, COUNT),
+    "laterSortPushdown": pipeline("Top ten of a view by an index", sort(k=1), TEN, on="view"),
     "sortPushdown": pipeline("Top ten by an index", sort(k=1), TEN),
     "slicePushdown": pipeline("Late page of an index range", A_THIRD, {"$skip": 3000}, TEN),
     "filterPushdown": pipeline(
@@ -232,6 +233,11 @@ CASES = {
     ),
     "idLookup": Case("`distinct` by `_id`", lambda db: db.large.distinct("g", {"_id": 7})),
     "indexScans": pipeline("`$or` of two indexes", {"$match": {"$or": [{"k": 7}, {"_id": 8}]}}),
+    "broadScans": pipeline(
+        "Sum over most of two indexes",
+        {"$match": {"$or": [{"k": {"$gt": 7}}, {"g": {"$gt": 7}}]}},
+        total(),
+    ),
     "resumedPlans": Case("Narrow and wide ranges of one shape in turn", _alternate_ranges),
     "trustedBounds": pipeline("Read a third of an index", A_THIRD),
     "orphanMask": routed("Group beside orphans", total(by="$g"), on="moved"),
@@ -250,6 +256,13 @@ CASES = {
     "uncorrelatedCache": pipeline("Join a total", subquery("medium", total()), on="small"),
     "prefixCache": pipeline(
         "Join filtered groups", subquery("medium", total(by="$g"), BELOW_X, x="$v"), on="small"
+    ),
+    "fullRead": pipeline(
+        "Join a range of rare documents",
+        subquery(
+            "large", match(v={"$lt": 9}), {"$match": {"$expr": {"$gt": ["$k", "$$x"]}}}, x="$k"
+        ),
+        on="small",
     ),
     "subqueryCache": pipeline(
         "Repeat a subquery with one value",

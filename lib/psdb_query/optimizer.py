@@ -4,16 +4,17 @@ A rule takes two adjacent stages and returns their replacement, or None. The opt
 returns the same documents in the same order, and no stage observes a value that an earlier stage
 removed; views depend on that.
 
-Only errors and the order of ties in a sort may differ. As in MongoDB, an `$expr` that moves ahead
-of `$unwind` is also evaluated on documents that `$unwind` drops, and its error message may quote
-their values.
+Only errors and the order of ties in a sort may differ. A condition that can fail never passes
+another condition, which may be what protects it: `{t: "number"}` before a `$toInt`, for example.
+As in MongoDB, it does pass `$unwind`, and is then also evaluated on the documents that `$unwind`
+drops.
 
 `_RULES` lists the rules, and `psdb_query.switches` describes each.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
@@ -26,16 +27,18 @@ from psdb_base.documents.paths import PathSet, array_index, overlaps
 from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import MongoError
+from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
 from psdb_query.accumulators.core import cannot_fail
+from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import tree
-from psdb_query.filters.conditions import normal_form, only_compares, required_conditions
-from psdb_query.filters.filter import Filter, compile_filter, walk
+from psdb_query.filters.conditions import can_fail, normal_form, required_conditions
+from psdb_query.filters.filter import Filter, compile_filter, evaluation_rank, walk
 from psdb_query.numeric import fits_long
 from psdb_query.projection import compile_add_fields
 from psdb_query.projections.tree import Compute
-from psdb_query.sorting import compile_sort
+from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.joins.union_with import UnionWithStage
@@ -52,8 +55,6 @@ from psdb_query.stages.table import STAGES
 Rule: TypeAlias = Callable[[Any, Any, StageContext], "list[Stage] | None"]
 
 _ROUNDS_PER_STAGE: Final = 64
-_UNPROJECTED_MAX: Final = 100
-"""The largest top-k sort that passes a stage which removes fields, and so has to hold those too."""
 
 
 def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
@@ -69,7 +70,9 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
         else:
             result[at : at + 2] = replaced
             at = max(0, at - 1)
-    return _mark_limited_joins(_prune_fields(_drop_tie_breaker(result, context), context))
+    result = _drop_tie_breaker(result, context)
+    _note_stored_order(result, context)
+    return _mark_limited_joins(_prune_fields(result, context))
 
 
 def _mark_limited_joins(stages: list[Stage]) -> list[Stage]:
@@ -130,16 +133,22 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
     moved: list[Document] = []
     remaining: list[Document] = []
     inputs = _InputPaths(first.modified())
-    for conjunct in paced(conjuncts(match.spec), 50):
-        earlier = _rewrite_for_input(first, inputs, conjunct, context)
-        if earlier is not None:
+    filters = [
+        compile_filter(each, context.expressions) for each in paced(conjuncts(match.spec), 50)
+    ]
+    if can_fail(match.filter.tree):  # a condition is protected by all that are evaluated before it
+        filters = paced_sorted(filters, lambda each: evaluation_rank(each.tree))
+    for conjunct in paced(filters, 50):
+        # MongoDB moves nothing past a new root, so an earlier `$unwind` protects what follows that.
+        may_fail = not remaining and not isinstance(first, ReplaceRootStage)
+        if earlier := _rewrite_for_input(first, inputs, conjunct, context, may_fail=may_fail):
             moved.append(earlier)
-        elif "$expr" in conjunct:
-            before, after = _split_expression(first, inputs, conjunct, context)
+        elif "$expr" in conjunct.spec:
+            before, after = _split_expression(first, inputs, conjunct, context, may_fail=may_fail)
             moved += before
-            remaining.append(after if before else conjunct)
+            remaining.append(after if before else conjunct.spec)
         else:
-            remaining.append(conjunct)
+            remaining.append(conjunct.spec)
     if not moved:
         return None
     remainder = [make_match(_conjunction(remaining), context)] if remaining else []
@@ -147,21 +156,18 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
 
 
 def _split_expression(
-    stage: Stage, inputs: _InputPaths, spec: Document, context: StageContext
+    stage: Stage, inputs: _InputPaths, whole: Filter, context: StageContext, *, may_fail: bool
 ) -> tuple[list[Document], Document]:
-    """Return the conjuncts of an `$expr` that can precede a stage, and a filter of the others.
-
-    A conjunct that can fail passes no other, which may be its guard.
-    """
+    """Return the conjuncts of an `$expr` that can precede a stage, and a filter of the others."""
     moved: list[Document] = []
     remaining: list[Any] = []
-    for condition in required_conditions(compile_filter(spec, context.expressions).tree):
-        part = condition.node.spec
-        is_safe = only_compares(condition.node.expression) or (stage.one_to_one and not remaining)
-        if is_safe and (earlier := _rewrite_for_input(stage, inputs, {"$expr": part}, context)):
+    for condition in required_conditions(whole.tree):
+        part = compile_filter({"$expr": condition.node.spec}, context.expressions)
+        may_fail = may_fail and stage.one_to_one and not remaining
+        if earlier := _rewrite_for_input(stage, inputs, part, context, may_fail=may_fail):
             moved.append(earlier)
         else:
-            remaining.append(part)
+            remaining.append(condition.node.spec)
     return moved, {"$expr": {"$and": remaining}}
 
 
@@ -190,10 +196,14 @@ def _conjunction(parts: list[Document]) -> Document:
 
 
 def _rewrite_for_input(
-    stage: Stage, inputs: _InputPaths, conjunct: Document, context: StageContext
+    stage: Stage, inputs: _InputPaths, filter_: Filter, context: StageContext, *, may_fail: bool
 ) -> Document | None:
-    """Rewrite a conjunct for evaluation before the stage, or return None if it cannot move."""
-    filter_ = compile_filter(conjunct, context.expressions)
+    """Rewrite a conjunct for evaluation before the stage, or return None if it cannot move.
+
+    One that can fail moves only with `may_fail`.
+    """
+    if not may_fail and can_fail(filter_.tree):
+        return None
     nodes = list(walk(filter_.tree))
     if not _is_movable(filter_) or "" in filter_.paths:
         return None
@@ -212,7 +222,7 @@ def _rewrite_for_input(
             return None
         if old != path:
             renames[path] = old
-    return _renamed(conjunct, renames, context) if renames else conjunct
+    return _renamed(filter_.spec, renames, context) if renames else filter_.spec
 
 
 class _InputPaths:
@@ -368,33 +378,68 @@ def _limit_in_sort(
     return None if sort.implied else [sort.with_limit(limit.count)]
 
 
-def _push_top_k_down(first: Stage, sort: SortStage, context: StageContext) -> list[Stage] | None:
-    if sort.limit is None or sort.sorter.needs_meta or not _passes_top_k(first, sort.limit):
+def _push_top_k_down(first: Stage, sort: SortStage, _context: StageContext) -> list[Stage] | None:
+    if sort.limit is None or sort.sorter.needs_meta or not _only_adds_fields(first):
         return None
     inputs = _InputPaths(first.modified())
-    spec = {inputs.source_of(path): way for path, way in sort.sorter.spec.items()}
-    if None in spec or len(spec) < len(sort.sorter.spec):
-        return None
-    if list(spec) != list(sort.sorter.spec):
-        if len(spec) > 1 and any("." in path for path in sort.sorter.spec):
-            return None  # paths through one array sort differently from paths through its copies
-        if ["_id"] in (list(spec), list(sort.sorter.spec)):
-            return None  # a sort on `_id` alone compares an array as one value
-        sort = SortStage(compile_sort(spec, context.expressions), sort.limit)
-    first.precedes_sort = True
-    return [sort, first]
+    is_independent = all(inputs.source_of(path) == path for path in sort.sorter.spec)
+    return [sort, first] if is_independent else None
 
 
-def _passes_top_k(stage: Stage, limit: int) -> bool:
-    """MongoDB has this rule only for joins, so the sort passes no projection that could fail."""
+def _only_adds_fields(stage: Stage) -> bool:
+    """A sort ahead of a stage that removes fields would have to hold them."""
+    if isinstance(stage, ProjectionStage) and (
+        stage.projection.kind != "addition"
+        or any(_is_removal(leaf) for _, leaf in paced(stage.projection.leaves))
+    ):
+        return False
+    return _may_skip_documents(stage)
+
+
+def _is_removal(leaf: object) -> bool:
+    return (
+        isinstance(leaf, Compute)
+        and leaf.expression.is_constant
+        and leaf.expression.value is MISSING
+    )
+
+
+def _may_skip_documents(stage: Stage) -> bool:
+    """MongoDB moves a sort only past joins, so no error of a projection may be skipped."""
     if not isinstance(stage, ProjectionStage):
         return stage.one_to_one and STAGES[stage.name].passes_filters
-    if stage.projection.kind != "addition" and limit > _UNPROJECTED_MAX:
-        return False
     return all(
         cannot_fail(leaf.expression) if isinstance(leaf, Compute) else "." not in path
         for path, leaf in paced(stage.projection.leaves)
     )
+
+
+def _note_stored_order(stages: list[Stage], context: StageContext) -> None:
+    """Set `SortStage.stored_order` of a top-k sort that had to stay behind some stages."""
+    start = int(bool(stages) and isinstance(stages[0], MatchStage))
+    at = next((at for at in range(start, len(stages)) if not stages[at].one_to_one), start)
+    if at > start and isinstance(sort := stages[at], SortStage):
+        sort.stored_order = _order_of_input(stages[start:at], sort, context.expressions)
+
+
+def _order_of_input(
+    stages: Sequence[Stage], sort: SortStage, context: CompileContext
+) -> Sorter | None:
+    """Return the order of the stages' input that equals a top-k sort of their output, if any."""
+    if sort.limit is None or sort.sorter.needs_meta or not all(map(_may_skip_documents, stages)):
+        return None
+    paths = written = list(sort.sorter.spec)
+    for stage in reversed(stages):
+        paths = list(filter(None, map(_InputPaths(stage.modified()).source_of, paths)))
+    if paths == written:
+        return sort.sorter
+    if len(set(paths)) < len(written):
+        return None
+    if len(paths) > 1 and any("." in path for path in written):
+        return None  # paths through one array sort differently from paths through its copies
+    if ["_id"] in (paths, written):
+        return None  # a sort on `_id` alone compares an array as one value
+    return compile_sort(dict(zip(paths, sort.sorter.spec.values(), strict=True)), context)
 
 
 def _drop_tie_breaker(stages: list[Stage], context: StageContext) -> list[Stage]:

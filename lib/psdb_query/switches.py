@@ -19,7 +19,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "unwindInLookup": "Lets a `$lookup` unwind its own result",
     "dropSort": "Drops the first of two adjacent `$sort` stages",
     "limitInSort": "Combines `$sort` and `$limit` into a top-k sort",
-    "moveTopK": "Moves a top-k sort ahead of a stage that keeps or renames its fields",
+    "moveTopK": "Moves a top-k sort ahead of a join, or of a stage that only adds fields",
     "limitBeforeSkip": "Moves a `$limit` ahead of a `$skip`",
     "mergeLimits": "Merges adjacent `$limit` stages",
     "mergeSkips": "Merges adjacent `$skip` stages",
@@ -28,6 +28,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "pruneFields": "Lets `$unwind` and `$lookup` drop the fields that no later stage reads",
     # Access rules, in `psdb_shardsvr.reads.access_rules`
     "storedCount": "Takes an unfiltered count from the collection's size",
+    "laterSortPushdown": "Takes the documents of a top-k sort behind projections from an index",
     "cachedLookup": "Finds a few matches by the lookup plan of the filter's shape",
     "distinctScan": "Reads one index entry for each key of a `$group` without accumulators",
     "groupScan": "Chooses an index in which to read only the ends of each group",
@@ -40,6 +41,7 @@ QUERY_OPTIMIZATIONS: Final = {
     # The planner
     "idLookup": "Finds a document by its `_id` without comparing plans",
     "indexScans": "Considers indexes that neither a hint nor an operator requires",
+    "broadScans": "Scans columns instead of a large part of an index, if the order is irrelevant",
     "resumedPlans": "Keeps the work of a cached plan that has to compete and wins again",
     "trustedBounds": "Does not check the conditions that index bounds enforce",
     "orphanMask": "Recognizes orphans by their record ids, without decoding them",
@@ -56,6 +58,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "plannedSubqueries": "Plans a query for each local document that has many matches",
     "uncorrelatedCache": "Runs a sub-pipeline that uses no variable once",
     "prefixCache": "Runs the stages before the first use of a variable once",
+    "fullRead": "Replaces the queries of a join with one read, once they have cost as much",
     "subqueryCache": "Reuses the result of a subquery for equal values",
     # Splits, in `pipeline_split` and the router
     "splitFacet": "Has the shards send only a page or a count to a `$facet`",

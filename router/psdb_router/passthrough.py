@@ -76,17 +76,19 @@ class Passthrough:
     Attributes:
         connection: The client's connection; a shard in this process runs requests on its behalf.
         body: The client's command, with the values of its `let`.
+        examined: The work of the shards' cursors, as far as their replies show it.
         op: The operation that owns the subrequests; for a cursor, the latest getMore.
         query: The context of the client's command, also during a getMore.
     """
 
-    __slots__ = ("_name", "body", "connection", "op", "query")
+    __slots__ = ("_name", "body", "connection", "examined", "op", "query")
 
     def __init__(self, request: Request[Any], body: Document, name: str) -> None:
         self._name = name
         self.query: QueryContext = request.node.contexts.of(request)
         self.connection = request.connection
         self.body = body | {"let": let} if (let := self.query.literal_let()) else body
+        self.examined = 0
         self.op: Operation = request.op
         self.op.cancel_when_killed()
 

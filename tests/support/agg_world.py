@@ -42,6 +42,7 @@ class MemorySpill:
 
 class MemoryForeign:
     query_cost = 1
+    examined = 0
 
     def __init__(self, world: World, database: str, name: str) -> None:
         self.world = world
@@ -50,10 +51,14 @@ class MemoryForeign:
 
     def run(self, pipeline: Pipeline, run: Run) -> Any:
         self.world.foreign_runs += 1
+        self.examined += len(self.docs)
         return pipeline.run(batches(self.docs, 3), run)
 
     async def is_indexed(self, path: str, values: list[Any], collation: Any) -> bool:
         return await self.index_entries(path, values, collation) is not None
+
+    async def size(self) -> int:
+        return len(self.docs)
 
     async def view(self) -> None:
         return None

@@ -141,6 +141,7 @@ _BY_MODULE = {
     "psdb_query.sorting": {"_PLAIN_ELEMENTS_MAX": FEW, "_TOP_K_SLACK": FEW},
     "psdb_query.stages.grouping.facet": {"_PARTS_COUNTED": FEW},
     "psdb_query.stages.grouping.group": {"_COALESCED_DOCUMENTS": FEW},
+    "psdb_query.stages.joins.full_read": {"COLUMN_SPEEDUP": FEW, "QUERY_WORK": (0, 1, 2)},
     "psdb_query.stages.joins.lookup": {"_BULK_UNWIND_MAX": FEW},
     "psdb_query.stages.joins.lookup_plans": {
         "LOOKUP_VALUES": FEW,
@@ -148,6 +149,7 @@ _BY_MODULE = {
         "_SCAN_BLOCK": FEW,
     },
     "psdb_query.stages.joins.subqueries": {"MATCHES_MIN": (0, 1, 2)},
+    "psdb_shardsvr.planning.broad_scans": {"_ENTRIES_MIN": FEW, "_PROBED_ENTRIES": FEW},
     "psdb_query.filters.branches": {"BRANCHES_MIN": SEVERAL},
     "psdb_shardsvr.planning.stages.count_distinct": {"_KEYS_PER_SEEK": FEW, "_CHUNK_MAX": FEW},
     "psdb_query.stages.batch_sizes": {"BATCH_BYTES": SIZES, "_FIRST_DOCUMENTS": (1, 2)},

@@ -54,6 +54,9 @@ class Condition(Struct, frozen=True):
         """Return its specification for other paths, or MISSING if that cannot be derived."""
         return self.node.spec if self.node.expression.paths.isdisjoint(renames) else MISSING
 
+    def can_fail(self, _env: Env | None, /) -> bool:
+        return not only_compares(self.node.expression)
+
     def implied_filter(self, _env: Env, /) -> tree.Node:
         """Return a filter of equalities that every match satisfies."""
         return tree.Always(self.node.expression.value is not False)
@@ -76,6 +79,9 @@ class Junction(Condition, frozen=True):
     def renamed(self, renames: Mapping[str, str]) -> Any:
         parts = [part.renamed(renames) for part in paced(self.parts, 4)]
         return MISSING if MISSING in parts else {self.op: parts}
+
+    def can_fail(self, env: Env | None, /) -> bool:
+        return any(part.can_fail(env) for part in paced(self.parts, 4))
 
     def implied_filter(self, env: Env, /) -> tree.Node:
         children = tuple([part.implied_filter(env) for part in paced(self.parts, 4)])
@@ -124,6 +130,9 @@ class Comparison(Condition, frozen=True):
             return {"$or": [{"$eq": [field, {"$literal": v}]} for v in paced(self.operand.value)]}
         return {self.op: [field, self.operand_spec]}
 
+    def can_fail(self, env: Env | None, /) -> bool:
+        return not only_compares(self.node.expression) and (env is None or self.values(env) is None)
+
     def implied_filter(self, env: Env, /) -> tree.Node:
         values = self.values(env) if self.op in ("$eq", "$in") else None
         if values is None or not SCALAR_TYPES.issuperset(map(type, values)):
@@ -167,6 +176,15 @@ def with_implied_filters(node: tree.Node, env: Env) -> tree.Node:
     if isinstance(node, tree.ExprNode):
         return tree.And((node, normal_form(node).implied_filter(env)))
     return node
+
+
+def can_fail(node: tree.Node, env: Env | None = None) -> bool:
+    """Return whether a filter may raise an error for some document, given any known variables."""
+    if isinstance(node, tree.ExprNode):
+        return normal_form(node).can_fail(env)
+    if isinstance(node, (tree.And, tree.Nor, tree.Or)):
+        return any(can_fail(child, env) for child in paced(node.children))
+    return can_fail(node.child, env) if isinstance(node, tree.Not) else isinstance(node, tree.Where)
 
 
 def only_compares(expr: Expr) -> bool:

@@ -17,6 +17,7 @@ from psdb_query.context import SCRIPT, CompileContext, Env
 from psdb_query.dependencies import INDEPENDENT, JAVASCRIPT, RANDOM, Dependencies
 from psdb_query.filters import tree
 from psdb_query.filters.build import Match, compile_match, is_leaf
+from psdb_query.filters.conditions import can_fail, required_conditions
 from psdb_query.filters.normalization import normalize_filter
 from psdb_query.filters.operands import bad_value
 from psdb_query.filters.parse import parse_filter
@@ -182,10 +183,12 @@ class Filter:
         """The script engine with which it was compiled."""
         return self._ctx.javascript
 
-    def without_scripts(self) -> Filter:
-        """Return a filter without scripts that matches a superset of this filter's documents."""
-        parts = self.tree.children if isinstance(self.tree, tree.And) else (self.tree,)
-        plain = tuple(weaker for part in paced(parts) if (weaker := _unscripted(part)) is not None)
+    def without_scripts(self, env: Env) -> Filter:
+        """Return a filter without scripts that matches a superset of this filter's documents.
+
+        It also lacks the conditions that can fail, because a scripted one may protect them.
+        """
+        plain = tuple(_plain_parts(self.tree, env))
         return Filter(self.spec, plain[0] if len(plain) == 1 else tree.And(plain), self._ctx)
 
     def guarded(self, rule: tree.GuardRule) -> Filter:
@@ -278,7 +281,9 @@ def conjuncts(node: tree.Node) -> list[tree.Node]:
     that an earlier condition rejects.
     """
     if isinstance(node, tree.And):
-        return sorted([part for child in node.children for part in conjuncts(child)], key=_cost)
+        return sorted(
+            [part for child in node.children for part in conjuncts(child)], key=evaluation_rank
+        )
     return [] if isinstance(node, tree.Guard) else [node]
 
 
@@ -290,7 +295,8 @@ def _cheapest_first(node: tree.Node) -> tree.Node:
     return tree.And((*conjuncts(node), *guards))
 
 
-def _cost(node: tree.Node) -> int:
+def evaluation_rank(node: tree.Node) -> int:
+    """Return the key by which `conjuncts` sorts a condition."""
     if not all(is_leaf(part) or isinstance(part, _LOGICAL) for part in paced(walk(node))):
         return 2
     return 1 if isinstance(node, tree.Regex) else 0
@@ -326,15 +332,19 @@ _MATCHABLE_TYPES: Final = (2, 11, 14)
 """The type codes of the values that a regular expression can match: string, regex and symbol."""
 
 
-def _unscripted(node: tree.Node) -> tree.Node | None:
-    """Return a condition without scripts that a node implies, so that indexes stay eligible."""
-    if not any(map(_is_scripted, walk(node))):
-        return node
-    if isinstance(node, tree.Regex):
-        return tree.Type(node.path, _MATCHABLE_TYPES)
-    if isinstance(node, tree.In):
-        return tree.Or((replace(node, regexes=()), tree.Type(node.path, _MATCHABLE_TYPES)))
-    return None
+def _plain_parts(node: tree.Node, env: Env) -> Iterator[tree.Node]:
+    """Yield what a node implies without scripts or errors, so that indexes stay eligible."""
+    if not any(map(_is_scripted, walk(node))) and not can_fail(node, env):
+        yield node
+    elif isinstance(node, tree.And):
+        for child in paced(node.children):
+            yield from _plain_parts(child, env)
+    elif isinstance(node, tree.ExprNode):
+        yield from (each.node for each in required_conditions(node) if not each.can_fail(env))
+    elif isinstance(node, tree.Regex):
+        yield tree.Type(node.path, _MATCHABLE_TYPES)
+    elif isinstance(node, tree.In):
+        yield tree.Or((replace(node, regexes=()), tree.Type(node.path, _MATCHABLE_TYPES)))
 
 
 _INDEX_ONLY_NODES: Final = (tree.Near, tree.Text)

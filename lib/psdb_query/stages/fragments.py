@@ -19,10 +19,17 @@ from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 
 ACCEPTS_FRAGMENTS: Final[Document] = {"$client": {"fragments": True}}
 """A router adds this to its `aggregate`. Older routers do not, and older shards ignore it."""
+EXAMINED: Final = "$examined"
+"""The first reply to a request with that marker has the shard's work in this field, for joins."""
+
+
+def is_for_stages(body: Document) -> bool:
+    """Return whether the results of a request go to the stages of a router."""
+    return bool(body.get("$client") == ACCEPTS_FRAGMENTS["$client"])
 
 
 def accepts_fragments(body: Document) -> bool:
-    return "fromRouter" in body and body.get("$client") == ACCEPTS_FRAGMENTS["$client"]
+    return "fromRouter" in body and is_for_stages(body)
 
 
 def fragments_of(raw: bytes) -> Iterator[bytes]:

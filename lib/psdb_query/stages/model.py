@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import partial
 from itertools import chain
+from math import inf
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -138,7 +139,6 @@ class Stage:
             so the compiler enables it only if the pipeline reads the key.
         placeholders: The top-level fields that it sets to a value instead of removing them,
             because a later stage sets them again; see `psdb_query.stages.emulation.field_order`.
-        precedes_sort: Whether it precedes a sort as written, which the optimizer may have moved.
         binds_variables: Whether it may define variables for the later stages. Such a stage comes
             first, and implements `begin` instead of `run`.
     """
@@ -148,7 +148,6 @@ class Stage:
     reads_exhaustive: bool = False
     sets_metadata: bool = False
     placeholders: Mapping[str, Any] = MappingProxyType({})
-    precedes_sort: bool = False
     binds_variables: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
@@ -260,13 +259,17 @@ async def close(source: AsyncIterator[object]) -> None:
         await closer()
 
 
-async def collect(source: AsyncIterator[Batch], limit_bytes: int | None = None) -> Batch | None:
-    """Collect all documents of a stream. Return None if they exceed `limit_bytes`."""
+async def collect(
+    source: AsyncIterator[Batch], limit_bytes: int | None = None, count_max: float = inf
+) -> Batch | None:
+    """Collect all documents of a stream. Return None if they exceed a limit."""
     found: Batch = []
     size = 0
     try:
         async for batch in source:
             found += batch
+            if len(found) > count_max:
+                return None
             if limit_bytes is not None and (size := size + sizes_of(batch)) > limit_bytes:
                 return None
     finally:

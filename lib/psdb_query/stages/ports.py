@@ -47,6 +47,15 @@ class ForeignSource(Protocol):
 
     query_cost: int
 
+    @property
+    def examined(self) -> int:
+        """A counter that every query raises by the documents and index entries that it examines."""
+        ...
+
+    async def size(self) -> int:
+        """Return the approximate number of stored documents that a full read examines."""
+        ...
+
     def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:
         """Run a `Pipeline` over the collection, with the `Run` of the calling stage."""
         ...

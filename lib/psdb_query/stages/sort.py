@@ -28,6 +28,8 @@ class SortStage(Stage):
     """
 
     name = "$sort"
+    stored_order: Sorter | None = None
+    """The same order of the stored documents, if the sort follows projections that keep it."""
 
     def __init__(self, sorter: Sorter, limit: int | None = None, *, implied: bool = False) -> None:
         self.sorter = sorter

@@ -50,6 +50,10 @@ class RawReply(Struct):
     content: bytes | list[bytes]
     has_ok: bool = False
 
+    def append(self, element: bytes) -> None:
+        pieces = self.content if isinstance(self.content, list) else [self.content]
+        self.content = [*pieces, element]
+
     @property
     def elements(self) -> bytes:
         if isinstance(self.content, list):

@@ -169,6 +169,20 @@ class RouterForeign:
         self._db = db
         self._name = name
 
+    @property
+    def examined(self) -> int:
+        return self._ports.passthrough.examined
+
+    async def size(self) -> int:
+        routing = self._ports.routing
+        placement = await routing.find(self._db, self._name)
+        if isinstance(placement, ChunkMap):
+            channels = [await routing.shard(name) for name in placement.owners]
+        else:
+            channels = [placement.channel]
+        replies = [await each.command(self._db, {"count": self._name}) for each in channels]
+        return sum(int(reply["n"]) for reply in replies)
+
     async def run(self, pipeline: Pipeline, run: Run) -> AsyncIterator[Batch]:
         """Run a pipeline on the collection, split like any other.
 
@@ -343,6 +357,8 @@ async def _open_anywhere(
         if isinstance(placement, ChunkMap):
             body = {**command, "$db": db}
             shards = shards_for(ports.query, placement, command["filter"], body)
+        elif ports.views.get((db, name)) and not placement.is_foreign:
+            command.update(ACCEPTS_FRAGMENTS)  # the results of a view do not show its work
         return await _open_on(ports, placement, shards, db, command, work)
 
     return await retry_on_stale(ports.routing, f"{db}.{name}", attempt)

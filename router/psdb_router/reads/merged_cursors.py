@@ -24,6 +24,7 @@ from psdb_base.errors import Code, MongoError, without_traceback
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.encoding import encode_result
+from psdb_query.stages.fragments import EXAMINED, is_for_stages
 from psdb_router.passthrough import Passthrough
 from psdb_server.dispatch.operations import Operation
 from psdb_server.peers.messages import read_batch
@@ -112,6 +113,7 @@ class ShardCursor:
                 raise
             self.batch.extend(batch)
             self._received += len(batch)
+            self.passthrough.examined += len(batch)
 
     async def close(self) -> None:
         """Kill the shard's cursor, which also ends an outstanding getMore."""
@@ -219,7 +221,14 @@ def _streams(
             errors.append(without_traceback(error))
             continue
         streams.append(ShardCursor(passthrough, channel, db, collection, cursor_id, batch))
+        passthrough.examined += max(len(batch), _examined(body) if is_for_stages(command) else 0)
     return streams, errors
+
+
+def _examined(body: bytes) -> int:
+    """Return the work that a reply reports. A small lookup or an older shard reports none."""
+    found = (value for name, _, value in bson_codec.fields(body) if name == EXAMINED)
+    return int.from_bytes(next(found, b""), "little")
 
 
 class MergedSource:

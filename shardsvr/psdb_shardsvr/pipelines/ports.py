@@ -266,6 +266,13 @@ class Foreign:
     def _collection(self) -> Collection | None:
         return self._ports.runner.collections.get(self._ports.op, self._db, self._name)
 
+    @property
+    def examined(self) -> int:
+        return sum(self._ports.op.examined())
+
+    async def size(self) -> int:
+        return 0 if (collection := self._collection) is None else collection.count
+
     @pausable
     async def view(self) -> Pipeline | None:
         if (view := self._collection) is None or not view.is_view:

@@ -22,6 +22,7 @@ from psdb_shardsvr.planning.access_paths import (
     required_index,
 )
 from psdb_shardsvr.planning.access_paths.enumeration import Candidate
+from psdb_shardsvr.planning.broad_scans import without_broad
 from psdb_shardsvr.planning.index_filters import allowed_indexes, apply_query_settings
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.javascript import CandidateSorter, ScriptedPlan
@@ -59,9 +60,6 @@ def plan_query(query: Query) -> Plan:
     if cached is not None and cached.is_cached:
         return cached
     predicates, plans, may_skip = _candidate_plans(cache, query)
-    if len(plans) == 1 and not may_skip:
-        remember_lookup(cache, query, plans[0])
-        return Plan(query, plans[0])
 
     def skips() -> list[Node]:
         if not may_skip:
@@ -71,6 +69,16 @@ def plan_query(query: Query) -> Plan:
             for candidate in enumeration.skip_scan_candidates(query, predicates)
         ]
 
+    if len(narrow := without_broad(query, plans)) < len(plans):
+        query.filter.context.note_use("broadScans")
+        narrow += without_broad(query, skips())
+        if len(narrow) <= 1:  # nothing is cached, because other constants may select less
+            winner = narrow[0] if narrow else _finish(query, scan_candidate(predicates))
+            return Plan(query, winner, plans)
+        plans, may_skip = narrow, False
+    if len(plans) == 1 and not may_skip:
+        remember_lookup(cache, query, plans[0])
+        return Plan(query, plans[0])
     plans = list(plans)
     outcome = choose(query, plans, skips)
     if len(plans) == 1:
@@ -91,6 +99,8 @@ def _cached_plan(cache: StatementCache, query: Query) -> Plan | None:
     if (entry := cache.find(shape)) is None:
         return None
     plans = _candidate_plans(cache, query, entry.outline)[1]
+    if len(without_broad(query, plans)) < len(plans):
+        return None
     outcome = run_cached(query, entry, plans)
     if outcome is None or outcome.entry is None:
         cache.evict(shape)
@@ -135,13 +145,14 @@ def fast_count_plan(plan: Plan) -> Plan:
 def _scripted(query: Query) -> Plan:
     inner = replace(
         query,
-        filter=query.filter.without_scripts(),
+        filter=query.filter.without_scripts(query.env),
         sort=query.sort and CandidateSorter(query.sort),
         projection=None,
         skip=0,
         limit=None,
         count=False,
         distinct=None,
+        any_order=False,
         meta=query.needs_meta,
     )
     return ScriptedPlan(query, plan_query(inner))

@@ -55,6 +55,8 @@ class Query(Struct):
             `SortOverflowError` before any row is returned.
         bounds_memory: Whether that limit is enforced. `explain` turns it off.
         settings: The query settings for the query's shape, if any.
+        any_order: Whether the answer is the same for any order in which the matches are found.
+        later_paths: With `any_order`, the paths that the caller is known to read.
         is_on_trial: Whether the plan that is running may yet lose, and be abandoned.
     """
 
@@ -78,6 +80,8 @@ class Query(Struct):
     sort_memory_bytes: int = SORT_MEMORY_BYTES_MAX
     bounds_memory: bool = True
     settings: Document | None = None
+    any_order: bool = False
+    later_paths: frozenset[str] = frozenset()
     is_on_trial: bool = False
 
     def __post_init__(self) -> None:

@@ -14,6 +14,8 @@ from msgspec.structs import replace
 
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.stages.model import NOTHING
+from psdb_query.stages.sort import SortStage
+from psdb_shardsvr.planning.indexes import ready_indexes
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, sort_order
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.reads import group_scans
@@ -125,6 +127,27 @@ def _push_sort(source: Source, read: Read) -> ReadPlan | None:
 
 
 @pausable
+def _push_later_sort(source: Source, read: Read) -> ReadPlan | None:
+    """Select the documents of a top-k sort that follows projections, as a page of a view does.
+
+    An index must serve both the filter and the order, so that the plan neither holds the removed
+    fields nor walks an index for a few matches. The stages then sort the selected documents again.
+    """
+    later = next((stage for stage in read.stages if not stage.one_to_one), None)
+    if not isinstance(later, SortStage) or (sort := later.stored_order) is None:
+        return None
+    filtered = read.filter.paths.difference(sort.spec) if read.filter else NOTHING
+    for index in ready_indexes(source.state.collection):
+        fields, count = list(index.key_pattern), len(filtered)
+        if {*fields[:count]} == filtered and fields[count:][: len(sort.spec)] == [*sort.spec]:
+            needed = read.needed and read.needed.union(sort.spec)
+            page = replace(read, sort=sort, limit=later.limit, needed=needed)
+            may_look_up = "cachedLookup" not in read.context.disabled
+            return (may_look_up and _cached_lookup(source, page)) or _push_sort(source, page)
+    return None
+
+
+@pausable
 def _push_slice(source: Source, read: Read) -> ReadPlan | None:
     """Leave a mere skip in a collection scan to the stage, which can then read cached columns."""
     if read.sort is not None or not read.is_sliced:
@@ -157,6 +180,7 @@ def _defer_filter(plan: ReadPlan) -> ReadPlan | None:
 
 _RULES: Final[tuple[tuple[str, Callable[[Source, Read], ReadPlan | None], bool], ...]] = (
     ("storedCount", _stored_count, False),
+    ("laterSortPushdown", _push_later_sort, True),
     ("cachedLookup", _cached_lookup, False),
     ("distinctScan", group_scans.plan_distinct_scan, True),
     ("groupScan", group_scans.plan_unsorted_group, True),

@@ -10,6 +10,7 @@ from psdb_query.filters import tree
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_shardsvr.planning import Plan, nodes
+from psdb_shardsvr.planning.broad_scans import without_broad
 from psdb_shardsvr.planning.group_scan import GroupEnds, GroupScan
 from psdb_shardsvr.planning.indexes import ready_indexes, same_collation
 from psdb_shardsvr.reads.read import Read
@@ -80,6 +81,8 @@ def plan_unsorted_group(source: Source, read: Read) -> ReadPlan | None:
             plan = source.plan(read, sort=compile_sort(spec, read.context))
             scan = _group_scan(plan, needs[0])
             if scan is not None and (scan.filter is None or type(scan.filter) is tree.Guard):
+                if not without_broad(replace(plan.query, sort=None), [scan]):
+                    return None
                 return ReadPlan(source, read, Plan(plan.query, scan), read.after_filter)
     return None
 

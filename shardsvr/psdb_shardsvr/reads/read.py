@@ -10,11 +10,13 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.accumulators.table import UNORDERED
 from psdb_query.context import DEFAULT_CONTEXT, CompileContext, Env
 from psdb_query.filters import Filter
 from psdb_query.numeric import fits_long
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter
+from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.model import Stage
 from psdb_query.stages.pipeline import Pipeline, needed_paths
 from psdb_query.stages.sort import SortStage
@@ -31,6 +33,7 @@ class Read(Struct):
         needed: The paths that matter after the filter, or None for whole documents.
         options: Further fields of `Query`, for a command.
         is_live: Its records are used across yields, so they must come from a query plan.
+        is_unordered: For a command, the value of `accepts_any_order`.
         after_filter, after_selection: How many stages of `pipeline` those two stand for.
     """
 
@@ -45,6 +48,7 @@ class Read(Struct):
     needed: frozenset[str] | None = None
     options: dict[str, Any] = {}
     is_live: bool = False
+    is_unordered: bool = False
     pipeline: Pipeline | None = None
     after_filter: int = 0
     after_selection: int = 0
@@ -59,6 +63,25 @@ class Read(Struct):
         return bool(self.skip or self.limit)
 
     @property
+    def has_total_order(self) -> bool:
+        return self.sort is not None and "_id" in self.sort.paths
+
+    @property
+    def accepts_any_order(self) -> bool:
+        """Whether it reads all matches, and their order is irrelevant."""
+        if self.context.collation is not None:
+            return False  # of the strings that a collation equates, the first represents its group
+        if self.pipeline is None:
+            return self.is_unordered
+        if self.sort is not None or self.is_sliced:
+            return self.has_total_order
+        # On a shard, the subquery of a router is an internal pipeline with variables.
+        is_correlated = self.pipeline.dependencies.reads_any(self.context.variables)
+        is_subquery = is_correlated and self.pipeline.context.place in ("$lookup", "internal")
+        # A join may replace its subqueries with a full read, so their order is open anyway.
+        return _ignores_order(self.stages, at_end=is_subquery)
+
+    @property
     @pausable
     def projection(self) -> Projection | None:
         """A projection of the needed paths, by which the planner recognizes a covered query."""
@@ -66,6 +89,19 @@ class Read(Struct):
             return None
         is_short = sum(map(len, self.needed)) <= _CACHED_CHARACTERS_MAX
         return _cached_inclusion(self.needed) if is_short else _inclusion(self.needed)
+
+
+def _ignores_order(stages: tuple[Stage, ...], *, at_end: bool) -> bool:
+    """Return whether stages treat each document by itself, up to a `$group` that needs no order.
+
+    `at_end` says whether the consumer of their results needs none either.
+    """
+    for stage in stages:
+        if isinstance(stage, GroupStage):
+            return all(each.name in UNORDERED for each in stage.accumulators.values())
+        if not stage.one_to_one and stage.name not in ("$lookup", "$match", "$unwind"):
+            return False
+    return at_end
 
 
 @pausable

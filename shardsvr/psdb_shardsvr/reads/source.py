@@ -77,4 +77,6 @@ class Source(Struct):
         chosen = read.filter if self.scope is None else self.scope.guarded(read.filter)
         collation = read.context.collation
         query = Query(self.state, chosen, read.env, hint=read.hint, collation=collation, **parts)
+        if read.accepts_any_order:
+            query.any_order, query.later_paths = True, read.needed or frozenset()
         return plan_query(query)

@@ -32,6 +32,71 @@ def test_a_limit_ends_a_scan_before_a_failing_document(db: Any) -> None:
     assert code_of(lambda: list(db.c.aggregate([match, {"$limit": 2}]))) == 241
 
 
+ABOVE_FIVE = {"$gt": [TO_INT, 5]}
+IS_NUMBER = {"$eq": ["$t", "n"]}
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        [{"$replaceWith": {"v": "$v", "t": "$m.t"}}],
+        [{"$project": {"v": 1, "t": "$m.t"}}],
+        [{"$set": {"t": "$m.t"}}],
+        [
+            {"$lookup": {"from": "c", "localField": "_id", "foreignField": "_id", "as": "j"}},
+            {"$set": {"t": {"$first": "$j.m.t"}}},
+        ],
+    ],
+)
+@pytest.mark.parametrize("guard", [{"t": "n"}, {"$expr": IS_NUMBER}])
+def test_a_condition_that_can_fail_stays_behind_its_guard(db, shape, guard):
+    db.c.insert_many([{"v": "12", "m": {"t": "n"}}, {"v": "n/a", "m": {"t": "s"}}])
+    view = db.create_collection("numbers", viewOn="c", pipeline=[*shape, {"$match": guard}])
+    for risky in (
+        {"$expr": ABOVE_FIVE},
+        {"$expr": {"$and": [ABOVE_FIVE, IS_NUMBER]}},
+        {"$or": [{"v": None}, {"$expr": ABOVE_FIVE}]},
+    ):
+        assert [row["v"] for row in view.find(risky)] == ["12"]
+
+
+@pytest.mark.parametrize(
+    "guard",
+    [
+        {"v": {"$regex": r"^(\d+)+$"}},
+        {"$jsonSchema": {"properties": {"v": {"maxLength": 2}}}},
+        {"$expr": {"$allElementsTrue": {"$map": {"input": "$a", "in": "$$this"}}}},
+    ],
+)
+def test_a_costly_guard_protects_a_later_condition(db, guard):
+    db.c.insert_many([{"v": "12", "a": [1]}, {"v": "n/a", "a": [0]}])
+    assert [row["v"] for row in db.c.find({"$and": [guard, {"$expr": ABOVE_FIVE}]})] == ["12"]
+    found = db.c.aggregate([{"$match": guard}, {"$match": {"$expr": ABOVE_FIVE}}])
+    assert [row["v"] for row in found] == ["12"]
+
+
+def test_a_match_cannot_read_the_text_score(db):
+    db.c.insert_one({"s": "cat"})
+    db.c.create_index([("s", "text")])
+    score = {"$meta": "textScore"}
+    stages = [{"$match": {"$text": {"$search": "cat"}}}, {"$set": {"score": score}}]
+    direct = {"$match": {"$expr": {"$and": [{"$gt": [score, 0.6]}, "$score"]}}}
+    assert code_of(lambda: db.c.aggregate([*stages, direct])) == 40218
+    assert len(list(db.c.aggregate([*stages, {"$match": {"score": {"$gt": 0.6}}}]))) == 1
+
+
+@pytest.mark.parametrize("removal", [{"$unset": "blob"}, {"$set": {"blob": "$$REMOVE"}}])
+def test_a_sort_does_not_hold_a_removed_field(db, removal):
+    db.c.insert_many({"_id": n, "t": n, "blob": "x" * 10_000} for n in range(30))
+    name, command = "internalQueryMaxBlockingSortMemoryUsageBytes", db.client.admin.command
+    before = command("setParameter", **{name: 100_000})["was"]
+    try:
+        found = db.c.aggregate([removal, {"$sort": {"t": -1}}, {"$limit": 20}], allowDiskUse=False)
+        assert [row["t"] for row in found] == list(range(29, 9, -1))
+    finally:
+        command("setParameter", **{name: before})
+
+
 SCORES = {"x": [{"$score": {"score": "$a"}}], "y": [{"$score": {"score": "$b"}}]}
 
 

@@ -9,10 +9,13 @@ from __future__ import annotations
 import pickle
 import sys
 from collections import Counter
+from functools import partial
+from math import inf
 
 import bson
 
 from parity.simulated import simulated
+from psdb_query.switches import QUERY_OPTIMIZATIONS
 
 DATABASE = "reads"
 UNEXPECTED_EXCEPTION = 23000
@@ -53,10 +56,42 @@ def sender(deployment):
     return lambda database, command: bson.decode(complete(client.reply_to(database, command)))
 
 
-def measure(script, sharded):
-    """Return each read's answer, with the documents examined and the bytes between servers."""
+def measure(script, sharded, costly=inf):
+    """Return each read's answer, with the documents examined and the bytes between servers.
+
+    A read that examines more than `costly` documents is repeated without each optimization that it
+    has used. Its cost then has those counts too, under the keys `("without", name)`.
+    """
     with simulated(sharded=sharded) as (deployment, _):
-        return list(run_measured(sender(deployment), script, lambda: work_of(deployment)))
+        send, totals = sender(deployment), partial(work_and_uses, deployment)
+        rows = []
+        for step in script:
+            for answer, cost in run_measured(send, [step], totals):
+                used = [key[1] for key in cost if key[0] == "uses"]
+                for name in used if cost["documents"] > costly else ():
+                    _disable(deployment, [name])
+                    ((_, other),) = run_measured(send, [step], totals)
+                    cost["without", name] = other["documents"]
+                    _disable(deployment, [])
+                rows.append((answer, cost))
+        return rows
+
+
+def _query_nodes(deployment):
+    return {*deployment.primaries, deployment.entry.node}
+
+
+def _disable(deployment, names):
+    for node in _query_nodes(deployment):
+        node.parameters.set("disabledOptimizations", names)
+
+
+def work_and_uses(deployment):
+    totals = work_of(deployment)
+    for node in _query_nodes(deployment):
+        uses = node.optimizations.uses()
+        totals.update({("uses", name): int(uses[name]) for name in QUERY_OPTIMIZATIONS})
+    return totals
 
 
 def run_measured(send, script, totals):

@@ -343,7 +343,7 @@ def test_without_scripts_keeps_the_other_conditions(engine: Scripts) -> None:
     spec = {"a": 1, "$or": [{"b": 1}, {"$where": "true"}], "$where": "this.a"}
     chosen = compile_filter(spec, ctx)
     assert chosen.is_scripted
-    plain = chosen.without_scripts()
+    plain = chosen.without_scripts({})
     assert not plain.is_scripted
     assert plain.matches({"a": 1}, {})
     assert not plain.matches({"a": 2}, {})

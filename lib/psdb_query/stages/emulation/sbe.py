@@ -85,7 +85,7 @@ def _query_plan_length(stages: list[Stage]) -> int | None:
             kind = following
         if isinstance(stage, MatchStage) and not supports_filter(stage.spec, stage.filter.tree):
             return None
-        if stage.name == "$project" and (stage.precedes_sort or not stage.reads_exhaustive):
+        if stage.name == "$project" and not stage.reads_exhaustive:
             return None
     return None
 

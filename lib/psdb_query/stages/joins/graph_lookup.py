@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -21,6 +22,7 @@ from psdb_query.numeric import as_integer, clamp_to_long, fits_long, is_number
 from psdb_query.sizes import size_of, sizes_of
 from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.foreign import parse_from
+from psdb_query.stages.joins.full_read import FullRead
 from psdb_query.stages.joins.hash_join import HashTable
 from psdb_query.stages.joins.lookup_plans import LOOKUP_VALUES
 from psdb_query.stages.joins.views import ExpandedView, open_foreign
@@ -114,6 +116,7 @@ class _Graph:
         self.cache_bytes = 0
         self.table: HashTable | None = None
         self.indexed, self.fits = True, stage.context.expressions.uses("hashJoin")
+        self.full_read = FullRead(foreign, run, stage.context.expressions)
 
     async def search(self, doc: Document, env: Env) -> tuple[Batch, int]:
         """Return the documents reachable from `doc`, in the order of discovery, and their size."""
@@ -158,6 +161,12 @@ class _Graph:
         return {key_of(value, self.collation): value for value in paced(values)}
 
     async def _neighbors(self, frontier: dict[Any, Any]) -> Batch:
+        is_view = isinstance(self.foreign, ExpandedView)
+        if self.indexed and is_view and await self.full_read.is_due(0):
+            read = partial(self.foreign.run, self.stage.pipeline, self.run)
+            if (found := await self.full_read.attempt(read)) is not None:
+                self.table, self.indexed = HashTable(self.stage.connect_to, self.collation), False
+                self.table.add(self._connectable(found))
         if self.indexed:
             self.indexed = await self._fill_cache(frontier)
             if self.indexed:
@@ -197,7 +206,9 @@ class _Graph:
 
     async def _fetch(self, values: list[Any]) -> Batch | None:
         context = self.stage.context.expressions
-        found = await self.foreign.lookup(self.stage.connect_to, values, context, self.run)
+        self.full_read.count_query()
+        with self.full_read.counting():
+            found = await self.foreign.lookup(self.stage.connect_to, values, context, self.run)
         restrict = self.stage.restrict
         if found is None or restrict is None:
             return found

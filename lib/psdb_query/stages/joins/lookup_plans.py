@@ -16,15 +16,19 @@ the cached documents are hashed on that path. If the optimizer has moved such a 
 front, an index on the path is used instead. With many matches for each local document, or with an
 index for a range, the sub-pipeline runs as a planned query; see `subqueries`.
 
+Queries may repeat work: that of a view, of the uncorrelated stages or of overlapping ranges. A join
+counts it, and changes to a full read by the rule in `full_read`. Each later local document takes
+its matches from that result, unless the queries have been cheaper.
+
 A scan for a sub-pipeline keeps only the fields that it reads. Many cached documents that cannot be
 hashed are filtered as columns.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
-from functools import cached_property
-from itertools import chain
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from functools import cached_property, partial
+from itertools import chain, takewhile
 from math import inf
 from typing import Any, Final, Protocol
 
@@ -34,17 +38,17 @@ from psdb_base.documents import order, paths
 from psdb_base.documents.values import MISSING, SCALAR_TYPES, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.former_behavior import Former
-from psdb_base.numpy_support import has_numpy
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
-from psdb_query import columnar
 from psdb_query.accumulators.keys import key_of, keys_of
 from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
 from psdb_query.dependencies import Dependencies
 from psdb_query.expressions.core import Expr
-from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
+from psdb_query.filters.conditions import Condition, Junction, required_conditions
 from psdb_query.sizes import sizes_of
+from psdb_query.stages.joins.cached_input import CachedInput, EqualityKey, equalities, run_over
+from psdb_query.stages.joins.full_read import COLUMN_SPEEDUP, QUERY_WORK, FullRead
 from psdb_query.stages.joins.hash_join import (
     HashTable,
     keys_by_position,
@@ -64,12 +68,8 @@ _CACHE_BYTES: Final = 8 * 1024 * 1024
 """The limit on the results of index lookups that are kept for later local documents."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
-_FEW_DOCUMENTS: Final = 3
-"""For this many local documents, even routed subqueries cost less than reading a collection."""
 _FILTERED_VALUES_MAX: Final = 100
 """The most join values for a filtered scan."""
-_COLUMN_DOCUMENTS_MIN: Final = 1000
-"""This many cached documents repay the fixed costs of vectorized execution."""
 _SUBQUERY_WORK: Final = 32
 """Planning a subquery counts as this many documents toward a yield."""
 
@@ -116,6 +116,8 @@ class Join:
         )
         self._results: dict[bytes, Batch] = {}
         self._results_bytes = 0
+        self._prefix: list[Document] = []
+        """The leading stages of the sub-pipeline that a full read applies."""
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
@@ -156,20 +158,46 @@ class Join:
 
     async def _subquery(self, env: Env, path: str, values: list[Any]) -> Batch:
         """Run the sub-pipeline as a query. With a `path`, it gets the documents with the values."""
-        pipeline, key = self._pipeline, self._key_of(env, values)
-        if key in self._results and self._context.uses("subqueryCache"):
-            return self._results[key]
+        return await self._remembered(env, values, partial(self._query, env, path, values))
+
+    async def _query(self, env: Env, path: str, values: list[Any]) -> Batch:
         await self._run.ports.yield_point(_SUBQUERY_WORK)
+        pipeline = self._pipeline
         if path and pipeline.source_stage is not None:
             equal = {"$match": equals_any(path, values)}
             pipeline = compile_slice(self._stage, [pipeline.spec[0], equal, *pipeline.spec[1:]])
         elif path:
             pipeline = restricted(pipeline, path, values)
-        found = await collect(self._read(pipeline, env)) or []
+        return await collect(self._read(pipeline, env)) or []
+
+    async def _remembered(
+        self, env: Env, values: list[Any], compute: Callable[[], Awaitable[Batch]]
+    ) -> Batch:
+        """Return the result of the sub-pipeline, which is computed once for equal inputs."""
+        key = self._key_of(env, values)
+        if key in self._results and self._context.uses("subqueryCache"):
+            return self._results[key]
+        found = await compute()
         if key and self._results_bytes < min(_CACHE_BYTES, self._run.memory_bytes):
             self._results[key] = found
             self._results_bytes += len(key) + sizes_of(found)
         return found
+
+    @cached_property
+    def _full_read(self) -> FullRead:
+        return FullRead(self.foreign, self._run, self._context, has_stages=bool(self._prefix))
+
+    @property
+    def _repeats_stages(self) -> bool:
+        """Whether a full read can save more than fetches, which an index join makes as cheaply."""
+        return bool(self._prefix) or isinstance(self.foreign, ExpandedView)
+
+    def _read_all(self, leading: list[Document], reader: Pipeline) -> AsyncIterator[Batch]:
+        """Read the output of some stages, with only the fields that a pipeline needs."""
+        projection = self._projection(reader) if self._stage.collection else []
+        stages = [*leading, *projection]
+        scan = compile_slice(self._stage, stages) if stages else self._full_scan
+        return self._read(scan, self._run.env)
 
     def _key_of(self, env: Env, values: list[Any]) -> bytes:
         """Return the exact inputs of a subquery, or nothing if its result is not to be kept."""
@@ -248,6 +276,18 @@ class EqualityJoin(Join):
         self._cache_bytes = 0
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:  # noqa: ARG002
+        await self._consider_full_read(len(batch))
+        with self._full_read.counting(len(batch)):
+            return await self._matches_in(batch)
+
+    async def _consider_full_read(self, waiting: int) -> None:
+        if self._mode == "index" and self._repeats_stages and await self._full_read.is_due(waiting):
+            read = partial(self._read_all, self._prefix, self._pipeline)
+            if (found := await self._full_read.attempt(read)) is not None:
+                self._table = await self._new_table().load(rechunk(found), self._run, None, inf)
+                self._mode, self.builds_results, self._cache = "hash", False, {}
+
+    async def _matches_in(self, batch: Batch) -> list[Batch]:
         """Use an index if there is one, otherwise a hash table, otherwise a scan."""
         if (column := single_values(batch, self._parts)) is not None:
             keys = keys_of(column, self._collation)
@@ -347,9 +387,7 @@ class EqualityJoin(Join):
     async def _scan(
         self, keys: set[Any] | None, bytes_max: float, *leading: Document
     ) -> HashTable | None:
-        stages = [*leading, *self._projection(self._pipeline)]
-        scan = compile_slice(self._stage, stages) if stages else self._full_scan
-        source = self._read(scan, self._run.env)
+        source = self._read_all([*leading], self._pipeline)
         return await self._new_table().load(source, self._run, keys, bytes_max)
 
 
@@ -368,16 +406,47 @@ def _deduplicate(documents: Batch) -> Batch:
 class EqualityPipelineJoin(EqualityJoin):
     """An equality join that runs the sub-pipeline over the matches of each local document."""
 
+    def __init__(self, stage: JoinStage, run: Run) -> None:
+        super().__init__(stage, run)
+        self._has_planned = False
+        # A filter can be applied twice, so the whole sub-pipeline runs over a full read.
+        written = zip(self._pipeline.spec, self._pipeline.stage_dependencies, strict=False)
+        filters = takewhile(lambda each: "$match" in each[0] and not each[1].names, written)
+        self._prefix = [spec for spec, _ in filters]
+
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         values = [local_values(doc, self._parts) for doc in batch]
-        if await has_many_matches(self.foreign, self._pipeline, self._path, values):
-            return await Join.matches(self, batch, envs)
-        found = await self._matches_of(values)
+        await self._consider_full_read(len(batch))
+        if self._table is None:
+            self._has_planned = await has_many_matches(
+                self.foreign, self._pipeline, self._path, values
+            )
+        bound = map(self._stage.bind, batch, envs)
+        if self._has_planned:
+            results = [
+                await self._planned(env, values[at], len(batch) - at)
+                for at, env in enumerate(bound)
+            ]
+        else:
+            with self._full_read.counting(len(batch)):
+                found = await self._matches_of(values)
+            results = [
+                await run_over(self._pipeline, documents, self._run, env)
+                for env, documents in zip(bound, found, strict=True)
+            ]
         self.builds_results = self.block_documents == 1
-        return [
-            await run_over(self._pipeline, documents, self._run, self._stage.bind(doc, env))
-            for doc, env, documents in zip(batch, envs, found, strict=True)
-        ]
+        return results
+
+    async def _planned(self, env: Env, values: list[Any], waiting: int) -> Batch:
+        """Join one document by a subquery, or from the full read if that is cheaper."""
+        await self._consider_full_read(waiting)
+        if self._table is not None:
+            found = self._table.find([key_of(value, self._collation) for value in paced(values)])
+            if self._full_read.is_cheaper(len(found)):
+                compute = partial(run_over, self._pipeline, found, self._run, env)
+                return await self._remembered(env, values, compute)
+        with self._full_read.counting():
+            return await self._subquery(env, self._path, values)
 
 
 class DocumentsJoin(Join):
@@ -408,11 +477,6 @@ class DocumentsJoin(Join):
         return self._generated
 
 
-async def run_over(pipeline: Pipeline, documents: Batch, run: Run, env: Env) -> Batch:
-    """Run a pipeline over a list of documents."""
-    return await collect(pipeline.run(rechunk(documents), replace(run, env=env))) or []
-
-
 class UncorrelatedJoin(Join):
     """Runs an uncorrelated sub-pipeline once and reuses its result for every document."""
 
@@ -432,56 +496,88 @@ class CorrelatedJoin(Join):
 
     def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
         super().__init__(stage, run)
-        self._at = at
+        self._prefix = list(self._pipeline.spec[:at])
         self._conditions = _correlated(self._pipeline, stage) if stage.collection else []
-        self._index_keys = _equalities(self._conditions, "$eq", self._collation)
-        self._documents = 0
-        self._cache: _CachedInput | None = None
+        self._index_keys = equalities(self._conditions, "$eq", self._collation)
+        self._compiled_rest: Pipeline | None = None
+        self._has_index: bool | None = None
+        self._cache: CachedInput | None = None
         # Cached documents have neither an index nor metadata.
-        self._may_cache = not (
+        self._may_cache = "prefixCache" not in self._context.disabled and not (
             self._pipeline.needs_index and (not at or self._pipeline.dependencies.metadata)
         )
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
-        bound_envs = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
-        while self._index_keys:
-            if (found := await self._by_index(self._index_keys[0], bound_envs)) is not None:
+        bound = [self._stage.bind(doc, env) for doc, env in zip(batch, envs, strict=True)]
+        if self._has_index:
+            await self._consider_full_read(len(bound))
+        while self._index_keys and self._cache is None:
+            if (found := await self._by_index(self._index_keys[0], bound)) is not None:
                 return found
             del self._index_keys[0]
-        self._documents += len(batch)
-        if self._may_cache and await self._prefers_subqueries(bound_envs[0]):
-            self._may_cache = self._documents <= _FEW_DOCUMENTS  # more documents may still follow
-        elif self._may_cache:
-            self._may_cache = False
-            if self._context.uses("prefixCache"):
-                self._cache = await self._read_uncorrelated(envs[0])
-        if self._cache is not None:
-            return [await self._cache.join(self._run, env) for env in bound_envs]
-        return [await self._subquery(env, "", []) for env in bound_envs]
+            self._has_index = None
+        if self._has_index is None:
+            indexed = [await self._is_indexed(each, bound[0]) for each in self._conditions]
+            self._has_index = any(indexed)
+            if self._may_cache and not self._has_index:  # a single query would read as much
+                source = self._read_all(self._prefix, self._rest)
+                self._keep(await collect(source, self._run.memory_bytes))
+        return await self._join_each(bound)
 
-    async def _read_uncorrelated(self, env: Env) -> _CachedInput | None:
-        """Read the output of the stages before `at`. Return None if it exceeds the limit."""
-        stage, spec = self._stage, list(self._pipeline.spec)
-        rest = compile_slice(stage, spec[self._at :])
-        projection = self._projection(rest) if stage.collection else []
-        source = self._read(compile_slice(stage, spec[: self._at] + projection), env)
-        documents = await collect(source, self._run.memory_bytes)
-        if documents is None:
-            return None
-        conditions = _correlated(rest, stage)
-        keys = [k for op in ("$eq", "$in") for k in _equalities(conditions, op, self._collation)]
-        key = keys[0] if keys and self._context.uses("hashJoin") else None
-        return _CachedInput(documents, key, rest, self._run.env)
+    async def _join_each(self, envs: list[Env]) -> list[Batch]:
+        return [await self._join(env, len(envs) - at) for at, env in enumerate(envs)]
 
-    async def _prefers_subqueries(self, env: Env) -> bool:
-        """Return whether an indexed query for each document costs less than one full read."""
-        are_few = self._documents <= _FEW_DOCUMENTS
-        for condition in self._conditions:
-            is_hashable = isinstance(condition, Comparison) and condition.op in ("$eq", "$in")
-            is_cheap = are_few or (self.foreign.query_cost == 1 and not is_hashable)
-            if is_cheap and await self._is_indexed(condition, env):
-                return True
-        return False
+    async def _join(self, env: Env, waiting: int) -> Batch:
+        """Join one document by a subquery, or from the cache if that is cheaper."""
+        if self._has_index:
+            await self._consider_full_read(waiting)
+        if (cache := self._cache) is not None:
+            candidates = cache.candidates(env)
+            compute = partial(cache.join, candidates, self._run, env)
+            if (work := cache.work_of(candidates)) < QUERY_WORK:
+                return await compute()
+            if not self._has_index or self._full_read.is_cheaper(work):
+                return await self._remembered(env, [], compute)
+        if not self._has_index:
+            return await self._subquery(env, "", [])
+        with self._full_read.counting():
+            for key in self._index_keys[:1]:
+                if values := key.index_values([env]):
+                    return await self._subquery(env, key.path, values)
+            return await self._remembered(env, [], partial(self._unkeyed_query, env))
+
+    async def _unkeyed_query(self, env: Env) -> Batch:
+        """Run a subquery and count its planning, which only a full read can save."""
+        self._full_read.count_query()
+        return await self._query(env, "", [])
+
+    async def _consider_full_read(self, waiting: int) -> None:
+        if self._may_cache and (self._repeats_stages or not self._index_keys):
+            if await self._full_read.is_due(waiting):
+                # Without a key, every local document filters the whole result.
+                useful = inf if self._key else self._full_read.mean * COLUMN_SPEEDUP
+                read = partial(self._read_all, self._prefix, self._rest)
+                self._keep(await self._full_read.attempt(read, useful))
+
+    @property
+    def _rest(self) -> Pipeline:
+        """The stages that run over the result of a full read."""
+        if self._compiled_rest is None:  # `cached_property` would prevent pauses
+            spec = list(self._pipeline.spec[len(self._prefix) :])
+            self._compiled_rest = compile_slice(self._stage, spec)
+        return self._compiled_rest
+
+    @property
+    def _key(self) -> EqualityKey | None:
+        conditions = _correlated(self._rest, self._stage)
+        keys = (key for op in ("$eq", "$in") for key in equalities(conditions, op, self._collation))
+        return next(keys, None)
+
+    def _keep(self, documents: Batch | None) -> None:
+        if documents is not None:
+            self._context.note_use("prefixCache")
+            key = self._key if self._key and self._context.uses("hashJoin") else None
+            self._cache = CachedInput(documents, key, self._rest, self._run.env)
 
     async def _is_indexed(self, condition: Condition, env: Env) -> bool:
         if isinstance(condition, Junction):
@@ -492,97 +588,21 @@ class CorrelatedJoin(Join):
 
     async def _by_index(self, key: EqualityKey, envs: list[Env]) -> list[Batch] | None:
         """Join through an index on the key's foreign path. Return None if there is none."""
-        path, values = key.foreign.path, [key.value(env) for env in envs]
-        assert path is not None
-        if "." in path and any(type(value) is list for value in values):
+        if (values := key.index_values(envs)) is None:
             return None
-        foreign, pipeline = self.foreign, self._pipeline
-        if await has_many_matches(foreign, pipeline, path, [[value] for value in values]):
-            return [
-                await self._subquery(env, path, [value])
-                for value, env in zip(values, envs, strict=True)
-            ]
-        distinct = {key_of(value, key.collation): value for value in values}
-        found = await foreign.lookup(path, list(distinct.values()), self._context, self._run)
+        foreign, pipeline, self._has_index = self.foreign, self._pipeline, True
+        if await has_many_matches(foreign, pipeline, key.path, [[value] for value in values]):
+            return await self._join_each(envs)
+        distinct = [*{key_of(value, key.collation): value for value in values}.values()]
+        with self._full_read.counting(len(envs)):
+            found = await foreign.lookup(key.path, distinct, self._context, self._run)
         if found is None:
             return None
-        candidates = _CachedInput(found, key, pipeline, self._run.env)
-        return [await candidates.join(self._run, env) for env in envs]
-
-
-class _CachedInput:
-    """The input of a correlated pipeline, hashed on the foreign path of its equality, if any."""
-
-    def __init__(
-        self, documents: Batch, key: EqualityKey | None, pipeline: Pipeline, env: Env
-    ) -> None:
-        self._documents = documents
-        self._key = key
-        self._pipeline = pipeline
-        self._positions: dict[Any, list[int]] = {}
-        if key is not None:
-            evaluate, collation = key.foreign.evaluate, key.collation
-            for at, doc in enumerate(paced(documents)):
-                self._positions.setdefault(key_of(evaluate(doc, env), collation), []).append(at)
-
-    async def join(self, run: Run, env: Env) -> Batch:
-        await run.ports.yield_point(1)
-        documents = self._documents
-        if self._key is not None and (keys := self._key.keys(env)) is not None:
-            found = [at for key in paced(keys) for at in self._positions.get(key, ())]
-            documents = [documents[at] for at in paced(paced_sorted(found))]
-        elif self._columns is not None:
-            return await collect(self._columns.run(self._pipeline, replace(run, env=env))) or []
-        return await run_over(self._pipeline, documents, run, env)
-
-    @cached_property
-    def _columns(self) -> columnar.pipeline.SharedInput | None:
-        pipeline, context = self._pipeline, self._pipeline.context.expressions
-        if len(self._documents) < _COLUMN_DOCUMENTS_MIN or pipeline.match is None:
-            return None
-        if pipeline.dependencies.metadata or not (context.vectorized and has_numpy()):
-            return None
-        context.note_use("vectorized")
-        return columnar.pipeline.SharedInput(self._documents)
-
-
-class EqualityKey:
-    """The condition `$expr: {$eq: [foreign path, local value]}` of a correlated `$match`.
-
-    With `is_list`, the operator is `$in`.
-    """
-
-    def __init__(self, foreign: Expr, local: Expr, collation: Any, *, is_list: bool) -> None:
-        self._is_list = is_list
-        self.foreign = foreign
-        self.collation = collation
-        self._local = local
-
-    def keys(self, env: Env) -> set[Any] | None:
-        """Return the hash keys of the local values, or None if the condition raises an error."""
-        value = self._local.evaluate({}, env)
-        if not self._is_list:
-            return {key_of(value, self.collation)}
-        if type(value) is not list:
-            return None
-        return {key_of(each, self.collation) for each in paced(value)}
-
-    def value(self, env: Env) -> Any:
-        """Return the local value, with null for a missing one."""
-        value = self._local.evaluate({}, env)
-        return None if value is MISSING else value
+        fetched = CachedInput(found, key, pipeline, self._run.env)
+        return [await fetched.join(fetched.candidates(env), self._run, env) for env in envs]
 
 
 def _correlated(pipeline: Pipeline, stage: JoinStage) -> list[Condition]:
     """Return the conjuncts of a leading `$match` that read a variable of the join."""
     required = required_conditions(pipeline.match.filter.tree) if pipeline.match else ()
     return [each for each in required if not each.node.expression.variables.isdisjoint(stage.let)]
-
-
-def _equalities(conditions: list[Condition], op: str, collation: Any) -> list[EqualityKey]:
-    """Return the join keys among some conditions, for `$eq` or `$in`."""
-    return [
-        EqualityKey(each.field, each.operand, collation, is_list=op == "$in")
-        for each in conditions
-        if isinstance(each, Comparison) and each.op == op
-    ]

@@ -23,8 +23,6 @@ from psdb_query.stages.ports import Batch, ForeignSource
 
 _PROBE: Final = ObjectId(bytes(12))
 """A constant that is recognized by its identity after the optimizer has moved its condition."""
-_COSTLY_LOOKUPS_MAX: Final = 2
-"""Each query of a view with joins may scan their collections, so it is soon read whole instead."""
 
 
 async def open_foreign(run: Run, context: StageContext, db: str, name: str) -> ForeignSource:
@@ -48,8 +46,15 @@ class ExpandedView:
         self._view = view
         self._stored = stored
         self._context = replace(context, place="$lookup", depth=context.depth + 1)
-        self._lookups = 0
         self.query_cost = source.query_cost
+
+    @property
+    def examined(self) -> int:
+        return self._source.examined
+
+    async def size(self) -> int:
+        await self._source.view()  # see `_indexed_path`
+        return await self._stored.size()
 
     def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:
         return self._source.run(pipeline, run)
@@ -84,15 +89,15 @@ class ExpandedView:
     async def is_indexed(
         self, path: str, values: list[Any], collation: Collation | None, /
     ) -> bool:
-        if self._view.foreign and (not values or self._lookups >= _COSTLY_LOOKUPS_MAX):
-            return False
         stored = await self._indexed_path(path, values)
         return stored is not None and await self._stored.is_indexed(stored, values, collation)
 
     async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None, /
     ) -> int | None:
-        if self._view.foreign or (stored := await self._indexed_path(path, values)) is None:
+        if self._view.foreign or any(stage.name == "$group" for stage in self._view.stages):
+            return None  # the entries are not the view's matches
+        if (stored := await self._indexed_path(path, values)) is None:
             return None
         return await self._stored.index_entries(stored, values, collation)
 
@@ -103,6 +108,5 @@ class ExpandedView:
             await self.is_indexed(path, values, context.collation) and context.uses("indexJoin")
         ):
             return await self._source.lookup(path, values, context, run)
-        self._lookups += 1
         query = restricted(Pipeline((), (), None, self._context), path, values)
         return await collect(self.run(query, run))

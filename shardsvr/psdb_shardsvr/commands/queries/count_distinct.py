@@ -57,7 +57,11 @@ def query_plan(request: Request[Member], collection: Collection) -> ReadPlan:
     read = Read(context, env, args.get("query", {}), hint=args.get("hint"))
     if request.command.name == "distinct":
         read.options["distinct"] = args["key"]
+        # The keys of an index have a null for a missing field, and the documents do not.
+        indexes = collection.indexes.values()
+        read.is_unordered = all(args["key"] not in index.key_pattern for index in indexes)
     else:
+        read.is_unordered = not args.get("limit")
         read.options["count"], read.needed = True, NOTHING
     return plan_read(source_of(request, collection), read)
 

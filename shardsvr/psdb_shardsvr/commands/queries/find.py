@@ -5,11 +5,15 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final
 
+from bson.int64 import Int64
+
 from psdb_base.documents.values import Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters.restricted import reject_near
+from psdb_query.stages.fragments import EXAMINED, is_for_stages
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import open_cursor
@@ -205,6 +209,8 @@ def plan_find(request: Request[Member], collection: Collection, *, is_bounded: b
     read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=is_bounded)
     if request.args.get("returnKey"):
         read.options["projection"] = None
+    else:
+        read.is_unordered = read.has_total_order
     return plan_read(source, read)
 
 
@@ -306,7 +312,10 @@ async def first_batch(
     if cursor.id and len(batch) >= limit and not cursor.tailable:
         await request.node.cursors.end(cursor)
         cursor.id = 0
-    return first_reply(op, cursor.id, batch)
+    reply = first_reply(op, cursor.id, batch)
+    if is_for_stages(request.body):
+        reply.append(bson_codec.encode({EXAMINED: Int64(sum(op.examined()))})[4:-1])
+    return reply
 
 
 COMMANDS = (bind("find", find),)

@@ -1,0 +1,119 @@
+"""The break-even rule by which a join replaces repeated queries with one full read.
+
+An index does not show what a query costs: it may select the whole collection for a view that keeps
+thirty documents. A join therefore starts with queries, and counts their work. Once that reaches the
+cost of a full read, it makes the read, and so spends about twice the better choice at most.
+
+Work is counted in documents. The cost of a full read depends on its result, which is unknown in
+advance, so it is attempted twice at most:
+
+1. At the cost of a column scan, if the read has stages that may drop or group documents. This
+   attempt is abandoned when it has returned more documents than the join has spent.
+2. At the cost of decoding every document.
+
+The join continues with queries if the result does not fit in memory, or if the read fails: it may
+have met a document or a shard that no query needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
+from math import inf
+from typing import Final
+
+from psdb_base.errors import MongoError, is_interruption
+from psdb_query.context import CompileContext
+from psdb_query.stages.model import Run, collect
+from psdb_query.stages.ports import Batch, ForeignSource
+
+QUERY_WORK: Final = 128
+"""Planning and starting a query costs about as much as a full read of this many documents."""
+COLUMN_SPEEDUP: Final = 16
+"""The number of documents that vectorized stages handle for the cost of decoding one."""
+
+
+class FullRead:
+    """The work of one execution of a join, and its decision.
+
+    Args:
+        has_stages: Whether the full read applies stages of the sub-pipeline.
+    """
+
+    def __init__(
+        self, foreign: ForeignSource, run: Run, context: CompileContext, *, has_stages: bool = False
+    ) -> None:
+        self._foreign, self._run, self._context = foreign, run, context
+        self._has_stages = has_stages
+        self._query_work = QUERY_WORK * foreign.query_cost
+        self._spent = self._served = 0
+        self._expected = 0.0
+        self._size = 0
+        self._is_first = True
+        # A client that forbids or reports scans wants to learn whether its indexes suffice.
+        self._is_open = context.table_scans and context.report_scan is None
+
+    @property
+    def mean(self) -> float:
+        """The work that the queries have needed for a local document."""
+        return self._spent / max(self._served, 1)
+
+    @contextmanager
+    def counting(self, served: int = 1) -> Iterator[None]:
+        """Count the queries that a block makes for some local documents."""
+        before = self._foreign.examined
+        yield
+        self._spent += self._foreign.examined - before
+        self._served += served
+
+    def count_query(self) -> None:
+        """Count the fixed cost of a query."""
+        self._spent += self._query_work
+
+    def is_cheaper(self, work: float) -> bool:
+        """Return whether this much work on the result costs less than another query."""
+        return work <= self.mean + self._query_work
+
+    async def is_due(self, waiting: int) -> bool:
+        """Return whether to call `attempt`. The expected work of `waiting` documents counts too."""
+        # The read is a query itself, and so is a router's request for the size.
+        self._expected = self._spent + waiting * self.mean - 2 * self._query_work
+        if not self._is_open or self._expected <= 0:
+            return False
+        if not self._size:
+            with self._optional():
+                self._size = max(1, await self._foreign.size())
+        speedup = COLUMN_SPEEDUP if self._is_first else 1
+        return self._is_open and self._expected * speedup >= self._size
+
+    async def attempt(
+        self, read: Callable[[], AsyncIterator[Batch]], useful: float = inf
+    ) -> Batch | None:
+        """Return the documents of a read, or None if the join is to continue with queries.
+
+        `useful` is the largest result that would serve the join better than its queries.
+        """
+        is_last, self._is_first = self._expected >= self._size, False
+        most = useful if is_last else min(self._expected, useful)
+        if (most < self._size and not await self._reduces()) or not self._context.uses("fullRead"):
+            return None
+        found = None
+        with self._optional():
+            found = await collect(read(), self._run.memory_bytes, most)
+            self._is_open = found is None and not is_last
+        return found
+
+    @contextmanager
+    def _optional(self) -> Iterator[None]:
+        """Give the full read up if a block fails."""
+        try:
+            yield
+        except MongoError as error:
+            if is_interruption(error):
+                raise
+            self._is_open = False
+
+    async def _reduces(self) -> bool:
+        if self._has_stages or (view := await self._foreign.view()) is None:
+            return self._has_stages
+        return not all(stage.one_to_one or stage.name == "$sort" for stage in view.stages)

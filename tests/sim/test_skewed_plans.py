@@ -1,0 +1,153 @@
+"""The answers and the work of queries on which an index or a rewrite can lose."""
+
+from __future__ import annotations
+
+import pytest
+
+from parity.reads import scripts
+from parity.simulated import simulated
+
+pytestmark = pytest.mark.slow
+COUNT, LOCAL = 5000, 100
+EVENTS = [{"_id": n, "k": n % 20, "u": n % 500, "rare": n % 499 == 0} for n in range(COUNT)]
+RARE = {"$match": {"rare": True}}
+VIEWS = {
+    "totals": [{"$group": {"_id": "$k", "s": {"$sum": 1}}}],
+    "few": [RARE],
+    "short": [{"$unset": "rare"}],
+    "fragile": [{"$set": {"q": {"$divide": [1, {"$subtract": ["$k", 19]}]}}}, RARE],
+    "joining": [{"$lookup": {"from": "e", "pipeline": [RARE], "as": "all"}}],
+}
+SAME_K, ABOVE = {"$eq": ["$k", "$$k"]}, {"$gt": ["$u", "$$i"]}
+
+
+@pytest.fixture(scope="module", params=[False, pytest.param(True, marks=pytest.mark.workload)])
+def read(request):
+    """Return a function from a collection and stages to their results and their cost."""
+    setup = [("admin", {"shardCollection": "d.e", "key": {"_id": "hashed"}})] * request.param
+    commands = [
+        {"insert": "e", "documents": EVENTS},
+        {"createIndexes": "e", "indexes": [{"key": {name: 1}, "name": name} for name in "ku"]},
+        {"insert": "c", "documents": [{"_id": n, "k": n % 19} for n in range(LOCAL)]},
+        *({"create": name, "viewOn": "e", "pipeline": each} for name, each in VIEWS.items()),
+    ]
+    with simulated(sharded=request.param) as (deployment, _):
+        send = scripts.sender(deployment)
+        list(scripts.run(send, setup + [("d", each) for each in commands]))
+
+        def aggregate(name, *stages, **options):
+            command = {"aggregate": name, "pipeline": list(stages), "cursor": {}, **options}
+            rows = scripts.run_measured(
+                send, [("d", command)], lambda: scripts.work_and_uses(deployment)
+            )
+            return next(rows)
+
+        yield aggregate
+
+
+def where(expression):
+    return {"$match": {"$expr": expression}}
+
+
+def join(name, *stages, **fields):
+    inner = {"let": {"i": "$_id", "k": "$k"}, "pipeline": list(stages)} if stages else {}
+    return {"$lookup": {"from": name, "as": "j", **inner, **fields}}
+
+
+def joined_ids(found):
+    return [sorted(match["_id"] for match in each["j"]) for each in found]
+
+
+def rare(condition):
+    rows = [each for each in EVENTS if each["rare"]]
+    return lambda i: [each["_id"] for each in rows if condition(each, i)]
+
+
+BY_KEYS, BY_K = (
+    {"localField": "keys", "foreignField": "_id"},
+    {"localField": "k", "foreignField": "k"},
+)
+SAME_AND_ABOVE = rare(lambda e, i: e["k"] == i % 19 and e["u"] > i)
+GRAPH = {"from": "joining", "startWith": "$_id", "connectFromField": "no", "connectToField": "_id"}
+REPEATING = [
+    (
+        join("totals", where({"$and": [{"$eq": ["$_id", "$$k"]}, {"$gt": ["$s", "$$i"]}]})),
+        lambda i: [i % 19],
+    ),
+    (join("totals", {"$project": {"s": "$$i"}}, **BY_KEYS), lambda i: [i % 19, 19]),
+    (join("totals", **BY_KEYS), lambda i: [i % 19, 19]),
+    (join("few", where(ABOVE)), rare(lambda e, i: e["u"] > i)),
+    (
+        join("e", RARE, where({"$or": [SAME_K, {"$eq": ["$u", "$$i"]}]})),
+        rare(lambda e, i: e["k"] == i % 19 or e["u"] == i),
+    ),
+    (
+        join("e", RARE, where({"$gt": ["$u", {"$add": ["$$i", 400]}]})),
+        rare(lambda e, i: e["u"] > i + 400),
+    ),
+    (join("e", RARE, where({"$and": [SAME_K, ABOVE]})), SAME_AND_ABOVE),
+    (join("e", RARE, where(ABOVE), **BY_K), SAME_AND_ABOVE),
+    ({"$graphLookup": GRAPH | {"as": "j"}}, lambda i: [i]),
+]
+
+
+@pytest.mark.parametrize(("stage", "expected"), REPEATING)
+def test_a_join_that_repeats_work_changes_to_one_read(read, stage, expected):
+    found, cost = read("c", {"$set": {"keys": ["$k", 19]}}, stage)
+    assert joined_ids(found) == list(map(expected, range(LOCAL)))
+    assert cost["uses", "fullRead"] == 1
+    assert cost["documents"] <= (4 if "$graphLookup" in stage else 2) * COUNT + 2 * LOCAL
+
+
+@pytest.mark.parametrize("name", ["e", "short"])
+def test_a_join_keeps_its_cheap_queries(read, name):
+    following = where({"$gt": ["$_id", "$$i"]}), {"$sort": {"_id": 1}}, {"$limit": 1}
+    found, cost = read("c", join(name, *following))
+    assert joined_ids(found) == [[i + 1] for i in range(LOCAL)]
+    assert cost["documents"] <= 5 * LOCAL
+
+
+def test_a_failed_full_read_leaves_the_join_to_its_queries(read):
+    found, cost = read("c", join("fragile", where({"$and": [SAME_K, ABOVE]})))
+    assert joined_ids(found) == list(map(SAME_AND_ABOVE, range(LOCAL)))
+    assert cost["uses", "fullRead"] == 1
+
+
+@pytest.mark.parametrize("path", ["$_id", "$absent"])
+def test_a_join_key_is_evaluated_after_its_guard(read, path):
+    guarded = {"$and": [{"$ne": ["$$i", 0]}, {"$eq": [path, {"$divide": [6, "$$i"]}]}]}
+    found, _ = read("c", {"$limit": 3}, join("e", where(guarded)))
+    assert joined_ids(found) == ([[], [6], [3]] if path == "$_id" else [[]] * 3)
+
+
+BROAD = where({"$or": [{"$gt": ["$k", 0]}, {"$gt": ["$u", 0]}]})
+TOTAL = {"$group": {"_id": None, "n": {"$sum": "$k"}}}
+
+
+@pytest.mark.parametrize(
+    ("stages", "options", "n", "scans"),
+    [
+        ([BROAD, TOTAL], {}, 47_500, True),
+        ([BROAD, {"$count": "n"}], {}, COUNT - 10, True),
+        ([{"$match": {"k": 7}}, TOTAL], {}, 1750, False),
+        ([{"$match": {"k": {"$gt": 0}}}, TOTAL], {"hint": "k"}, 47_500, False),
+        ([{"$match": {"k": {"$gt": 0}}}, {"$limit": 3}, TOTAL], {}, 3, False),
+        ([where({"$and": [{"$divide": [1, "$k"]}, {"$gt": ["$k", 0]}]}), TOTAL], {}, 47_500, False),
+        ([BROAD, {"$group": {"_id": None, "n": {"$first": "$k"}}}], {}, 1, False),
+    ],
+)
+def test_columns_replace_a_broad_index_scan_if_nothing_shows_it(read, stages, options, n, scans):
+    (found,), cost = read("e", *stages, **options)
+    assert (found["n"], cost["uses", "broadScans"] > 0) == (n, scans)
+
+
+def test_the_pages_of_a_projection_have_each_document_once(read):
+    stages = {"$project": {"k": 1}}, {"$sort": {"k": -1}}
+    pages = [read("e", *stages, {"$skip": at}, {"$limit": 50})[0] for at in range(0, 500, 50)]
+    assert len({each["_id"] for page in pages for each in page}) == 500
+
+
+def test_a_page_walks_no_index_for_an_unindexed_filter(read):
+    found, cost = read("e", RARE, {"$project": {"k": 1}}, {"$sort": {"_id": -1}}, {"$limit": 2})
+    assert [each["_id"] for each in found] == [4990, 4491]
+    assert not cost["uses", "sortPushdown"] + cost["uses", "laterSortPushdown"]
