@@ -72,7 +72,8 @@ class Pipeline:
         elif self.chance(0.45):
             self.match()
         for _ in range(self.expand((0, 1, 1, 2) if self.depth else (1, 1, 2, 3, 4))):
-            self.query.source.random.choices(list(STAGES), STAGES.values())[0](self)
+            weights = self.query.weights
+            self.query.source.random.choices(list(weights), weights.values())[0](self)
         return self
 
     def add(self, *templates):
@@ -103,7 +104,7 @@ class Pipeline:
     def condition(self):
         if self.variables and self.chance(0.6):
             field, variable = f"${self.path()}", "$$" + self.expand(self.variables)
-            compared = {("$eq", "$eq", RANGES): [field, variable]}
+            compared = {self.query.relations: [field, variable]}
             return {"$expr": Weighted((5, compared), (1, {"$in": [field, [variable, 1]]}))}
         if self.chance(0.15):
             return {"$expr": self.comparison()}
@@ -139,6 +140,25 @@ class Pipeline:
 
     def match(self):
         self.stages.append({"$match": self.filter()})
+
+    def guarded_match(self):
+        """Add a condition that fails on zero, after one that excludes zero by any of its names."""
+        path = self.expand(("k", "t", "o.x"))
+        field, guarded = f"${path}", self.expand((path, "g", "g", "g"))
+        kept = [*VALUES, "_id", *(self.keys or ())]
+        copy = {"g": (field, {"$ifNull": [field, 0]})}
+        if guarded == "g":
+            whole = {name: f"${name}" for name in kept} | copy
+            self.add(({"$set": copy}, {("$project", "$replaceWith"): whole}))
+        nonzero, risky = {"$ne": [f"${guarded}", 0]}, {RANGES: [{"$mod": [7, field]}, (0, 1)]}
+        guard = ({guarded: {("$ne", "$gt"): 0}}, {"$expr": nonzero})
+        hazard = {"$expr": (risky, {"$and": [risky, nonzero]})}
+        forms = (
+            [{"$match": guard}, Repeat({"$set": {"e": 1}}, 0, 1), {"$match": hazard}],
+            [{"$match": {"$and": [guard, (hazard, {"$or": [{"s": "b"}, hazard]})]}}],
+            [{"$match": {"$expr": {"$and": [nonzero, risky]}}}],
+        )
+        self.stages += self.expand(forms)
 
     def sort(self):
         if self.keys:
@@ -239,13 +259,13 @@ class Pipeline:
         inner.in_facet = self.in_facet
         return inner
 
-    def lookup(self):
+    def lookup(self, filters=0):
         foreign, is_equality = self.query.collection(), self.chance(0.5)
-        let = {self.expand(("x", "y")): self.operand() for _ in range(self.expand((0, 1, 1, 2)))}
+        let = {self.expand(("x", "y")): self.operand() for _ in range(self.expand(self.query.lets))}
         if (inner := self._nested(foreign, self.rows, let)) is None:
             return
         spec = {"from": foreign}
-        if is_inline := not self.in_facet and self.chance(0.05):
+        if not self.in_facet and self.chance(0.05):
             value = (SMALL, *(f"$${name}" for name in inner.variables))
             inner.add({"$documents": [{"_id": n, "t": SMALL, "n": value} for n in range(3)]})
             spec = {}
@@ -253,7 +273,9 @@ class Pipeline:
             path = self.expand((self.query.scalars, self.query.scalars, ("v", "r.x")))
             inner.paths.append(path)
             spec |= {"localField": (path, self.query.scalars), "foreignField": path}
-        if is_inline or not is_equality or self.chance(0.5):
+        for _ in range(filters):
+            inner.match()
+        if inner.stages or not is_equality or self.chance(0.5):
             spec |= {"let": let, "pipeline": inner.grow().stages}
         name = "j" if inner.ordered else UNORDERED
         self.add({"$lookup": spec | {"as": name}})
@@ -353,6 +375,10 @@ class Query:
         ordered: Whether the order of its results is specified.
     """
 
+    weights = STAGES
+    relations = ("$eq", "$eq", RANGES)
+    lets = (0, 1, 1, 2)
+    """The numbers of variables that a join defines."""
     spellings = ()
     """The ways in which it respells the previous query, if it does."""
 
@@ -402,6 +428,66 @@ class Query:
 
     def _distinct(self, built):
         return {"query": (built.filter(), {}), "key": built.path()}
+
+
+class GuardedQuery(Query):
+    """A read in which many conditions can fail, but never on a document that reaches them."""
+
+    weights = STAGES | {Pipeline.guarded_match: 25}
+
+
+class ArgumentQuery(Query):
+    """A join whose stage takes each of its arguments from a constant or from another variable."""
+
+    def __init__(self, source, name):
+        self.name, self.paths, self.ordered = name, [], False
+        let = {"x": {"$add": ["$k", 1]}, "y": {"$add": ["$t", 1]}, "p": ["$t", 0]}
+        number = (2, "$$x", "$$y")
+        value, below = ("$k", {"$multiply": ["$k", number]}), {"$lt": ["$k", number]}
+        near = {"near": ([0, 0], "$$p"), "distanceField": "n", "query?": {"$expr": below}}
+        ranked = {"n": number, "sortBy": {"_id": 1}, "output": value}
+        extreme = {("$minN", "$maxN"): {"n": number, "input": value}}
+        edges = {"startWith": value, "connectFromField": "t", "connectToField": "_id"}
+        edges |= {"restrictSearchWithMatch?": {"$expr": below}}
+        stage = (
+            {"$geoNear": near | {"maxDistance": number}},
+            {"$geoNear": near | {"minDistance": number}},
+            {"$group": {"_id": value, "n": ({("$topN", "$bottomN"): ranked}, extreme)}},
+            {"$bucket": {"groupBy": value, "boundaries": [0, 2, 6], "default": -1}},
+            {"$setWindowFields": {"partitionBy": below, "output": {"n": {"$sum": value}}}},
+            {"$graphLookup": {"from": name, **edges, "as": UNORDERED}},
+            {"$redact": {"$cond": [below, "$$KEEP", "$$PRUNE"]}},
+            {"$fill": {"output": {"n": {"value": value}}}},
+            {"$unionWith": {"coll": name, "pipeline": [{"$match": {"$expr": below}}]}},
+            {"$facet": {UNORDERED: [{"$sortByCount": value}]}},
+        )
+        join = {"$lookup": {"from": name, "let": let, "pipeline": [stage], "as": UNORDERED}}
+        self.command = {"aggregate": name, "pipeline": source.expand([join]), "cursor": {}}
+
+
+class SkewedQuery(Query):
+    """A read of a large collection or one of its views, usually by a join from a small one."""
+
+    weights = STAGES | {Pipeline.count: 20, Pipeline.project: 20, Pipeline.page: 8}
+    relations = ("$eq", RANGES, RANGES)
+    lets = (2, 4)
+
+    def __init__(self, source, sizes, scalars):
+        self.source, self.sizes, self.scalars, self.paths = source, sizes, scalars, []
+        small, *self._large = sizes
+        self.name, self.ordered = small if source.chance(0.85) else self.collection(), False
+        built = Pipeline(self, self.name, ())
+        if self.name == small:
+            built.lookup(filters=source.expand((0, 1, 1, 1)))
+            ids = [f"${name}{tail}" for name in ("j", UNORDERED) for tail in ("", "._id")]
+            built.add({"$project": {"n": 1, "e": [{"$sum": each} for each in ids]}})
+        else:
+            built.match()
+            built.group()
+        self.command = {"aggregate": self.name, "pipeline": built.stages, "cursor": {}}
+
+    def collection(self):
+        return self.source.random.choice(self._large)
 
 
 class SelectiveQuery(Query):

@@ -9,15 +9,19 @@ from parity.reads.queries import (
     CASELESS,
     OTHER_DATABASE,
     SCALAR_PATHS,
+    SMALL,
     STAGES,
     STRINGS,
     TYPED_VALUES,
     VALUES,
+    ArgumentQuery,
+    GuardedQuery,
     HeavyQuery,
     Pipeline,
     Query,
     RangeQuery,
     SelectiveQuery,
+    SkewedQuery,
     ViewQuery,
 )
 from parity.reads.scripts import DATABASE
@@ -36,6 +40,8 @@ LARGE = 1100
 LARGE_EVERY = 13
 """Only a large collection shows what a read costs, so no run of seeds may lack one by chance."""
 HEAVY_BYTES = 1_200_000
+SKEWED = 2400
+"""Beyond the size from which an index scan can count as broad."""
 
 
 class Scenario:
@@ -62,6 +68,10 @@ class Scenario:
         if self.sharded:
             self._admin(enableSharding=DATABASE, primaryShard="shard0")
             self._admin(enableSharding=OTHER_DATABASE, primaryShard="shard1")
+        self._fill()
+
+    def _fill(self):
+        source = self._source
         has_views, collation = source.chance(0.3), source.expand((SIMPLE, SIMPLE, CASELESS))
         for name in self._sizes:
             # A view can only be joined under its own collation.
@@ -81,6 +91,10 @@ class Scenario:
         self._add_range_round()
         for _ in range(40 * self.is_large):
             self._add_query(SelectiveQuery(variation, {"f": LARGE}), {}, is_single=True)
+        for _ in range(15):
+            query = GuardedQuery(variation, self._sizes, SCALAR_PATHS, Pipeline.guarded_match)
+            self._add_query(query, {})
+        self._add_argument_round()
 
     def is_caseless(self, query):
         return query.command.get("collation", self._collations[query.name]) == CASELESS
@@ -115,7 +129,7 @@ class Scenario:
         self._both(create=f"{name}_view", viewOn=name, pipeline=same, collation=collation)
         self._placements[stored] = self.sharded and self._place(stored), collation["locale"]
 
-    def _place(self, name):
+    def _place(self, name, *, may_move=True):
         """Move all or half of a loaded collection to the second shard, or leave it."""
         ns, source = f"{DATABASE}.{name}", self._source
         kind = source.expand(Weighted((3, "primary"), (1, "moved"), (3, 1), (3, "hashed")))
@@ -140,7 +154,7 @@ class Scenario:
         )
         if "hashed" not in key.values():
             self.placed.append((DATABASE, {"dropIndexes": name, "index": "empty"}))
-        if is_moving := source.chance(0.4):
+        if is_moving := may_move and source.chance(0.4):
             move = {"moveRange": ns, "min": low, "max": high}
             self.moves += [move | {"toShard": shard} for shard in ("shard0", "shard1")]
         return key, "orphans" * has_orphans, "moving" * is_moving
@@ -202,6 +216,15 @@ class Scenario:
                 self._both(create=view, viewOn=name, pipeline=stages, collation=collation)
                 self._add_query(ViewQuery(variation, outer, view, collation), {})
 
+    def _add_argument_round(self):
+        shapes = [{"_id": n, "k": VALUES["k"], "t": VALUES["t"], "at": [n, 0.5]} for n in range(8)]
+        self._collations["places"] = SIMPLE
+        self._both(insert="places", documents=self._variation.expand(shapes))
+        self._both(createIndexes="places", indexes=[{"key": {"at": "2d"}, "name": "at"}])
+        self._placements["places"] = self.sharded and self._place("places", may_move=False)
+        for _ in range(6):
+            self._add_query(ArgumentQuery(self._variation, "places"), {})
+
     def _add_range_round(self):
         """Widen a range until its cached plan exceeds its allowance, and must compete again."""
         name = max(self._sizes, key=self._sizes.get)
@@ -243,3 +266,43 @@ class Scenario:
             {"key": {path: 1, "loc": 1, "_id": 1}, "unique": not self.sharded},
         )
         return self._variation.expand(kinds) | {"collation": SIMPLE}
+
+
+class SkewedScenario(Scenario):
+    """Reads on which an optimization can lose: every path has an index, but few values are typical.
+
+    The views keep anything from a few documents or groups to the whole collection.
+    """
+
+    def _fill(self):
+        source, scalars = self._source, ("_id", "k", "t", "n", "n")
+        self.is_large, self.restart_at, self._sizes = True, None, {}
+        sizes = {"c": 40, "f": SKEWED}
+        for name, size in sizes.items():
+            # A join computes each result once, so only distinct local values repeat its work.
+            documents = [self._document(n) | ({"n": n} if name == "c" else {}) for n in range(size)]
+            self._both(insert=name, documents=documents)
+            self._placements[name] = self.sharded and self._place(name, may_move=False)
+        specs = [{"key": {path: -1}, "name": path} for path in "ktn"]
+        self.placed.append((DATABASE, {"createIndexes": "f", "indexes": specs}))
+        rare = {"$match": ({"s": {("$eq", "$ne"): "b"}}, {"o.x": SMALL})}
+        totals = {"$group": {"_id": ("$k", "$t", "$n"), "t": {"$sum": 1}, "n": {"$max": "$n"}}}
+        for number, stage in enumerate(
+            (rare, totals, (rare, {"$unset": "o"}, {"$sort": {"t": 1}}))
+        ):
+            name, stages = f"v{number}", source.expand([stage])
+            self._both(create=name, viewOn="f", pipeline=stages)
+            sizes[name], self._placements[name] = SKEWED, stages
+        self._collations = dict.fromkeys(sizes, SIMPLE)
+        for _ in range(30):
+            query = SkewedQuery(source, sizes, scalars)
+            self._both(**query.command)
+            self.queries.append(query)
+            self.descriptions.append(str(self._placements))
+
+    def _document(self, number):
+        def skewed(end):
+            return int(end ** self._source.random.random() ** 2) - 1
+
+        fields = {"k": skewed(7), "t": skewed(20), "n": skewed(SKEWED), "o": {"x": skewed(200)}}
+        return {"_id": number, **fields, "s": "b" if self._source.chance(0.01) else "a"}

@@ -5,6 +5,8 @@
 The reference is one member with every switch off, and optionally MongoDB too. With `--release`, it
 is another checkout in the same placement, which must not have done much less work. With
 `--subject`, such a checkout is tested instead of this one.
+
+Some seeds also read skewed data, on which no optimization may multiply the documents examined.
 """
 
 from __future__ import annotations
@@ -17,12 +19,13 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 
 from parity.reads import scripts
 from parity.reads.migrations import MovingSender
 from parity.reads.queries import UNORDERED, SelectiveQuery
-from parity.reads.scenarios import Scenario
+from parity.reads.scenarios import SKEWED, Scenario, SkewedScenario
 from parity.seeds import run_seeds
 from parity.servers import MongoDB
 from parity.simulated import simulated
@@ -38,6 +41,9 @@ SLACK = {"documents": 256, "bytes": 4000}
 """A read may cost twice as much as its baseline, plus this. A plan reads up to one batch ahead."""
 COLUMNAR_FACTOR = 10
 """A scan of columns may examine this many times as much, because it decodes no documents."""
+SKEWED_EVERY = 5
+WASTE_MAX = 5 * SKEWED
+"""A join may make a broad query and attempt its full read twice, each time beside orphans."""
 PAGED = StoreOptions(eager_documents=0, unpaged_ratio=0)
 """With these options, a restart leaves even a small collection on disk."""
 OF_READS = (
@@ -77,6 +83,7 @@ def compare(seed, uses, mongodb=None, *, examined=False, version=LATEST):
         differences += _costly_spellings(scenario, actual)
         if examined and not scenario.sharded:
             differences += _costlier_than_mongodb(scenario, actual, mongodb.client)
+    uses["on shards"] += len(actual) * scenario.sharded
     return len(actual), differences
 
 
@@ -86,6 +93,38 @@ def compare_subject(seed, checkout):
     actual = _on_checkout(scenario, checkout)
     wrong = _wrong_answers(scenario, actual, {"the reference": _reference(scenario)})
     return len(actual), wrong + _costly_spellings(scenario, actual)
+
+
+def compare_work(seed, uses, checkout=None):
+    """Compare the work of reads on skewed data with that of the same reads without each switch."""
+    scenario = SkewedScenario(seed)
+    if checkout is None:
+        actual = scripts.measure(scenario.placed, scenario.sharded, WASTE_MAX)
+    else:
+        actual = _on_checkout(scenario, checkout, WASTE_MAX)
+    differences = _wrong_answers(scenario, actual, {"the reference": _reference(scenario)})
+    uses["on shards"] += len(actual) * scenario.sharded
+    for at, (_, cost) in enumerate(actual):
+        for name in QUERY_OPTIMIZATIONS:
+            uses[name] += cost["uses", name]
+            on, off = cost["documents"], cost.get(("without", name))
+            factor = COLUMNAR_FACTOR if name == "broadScans" else 2
+            if off is not None and on > factor * off + WASTE_MAX:
+                differences.append(_describe(scenario, at, f"documents without {name}", off, on))
+    return len(actual), differences
+
+
+def _with_work(compare_answers, uses, checkout=None):
+    """Extend a function that runs a seed with `compare_work`."""
+
+    def run(seed):
+        count, differences = compare_answers(seed)
+        if (seed + 1) % SKEWED_EVERY == 0:
+            more, others = compare_work(seed, uses, checkout)
+            count, differences = count + more, differences + others
+        return count, differences
+
+    return run
 
 
 def _exceeds(cost, baseline, name="documents"):
@@ -128,8 +167,10 @@ def _wrong_answers(scenario, actual, references):
 
 
 def _meets_bug_of_mongodb(scenario, query):
-    """Recognize the `$in` that ignores a collation; see docs/reference/differences-appendix.md."""
-    return scenario.is_caseless(query) and "{'$in': ['$" in repr(query.command)
+    """See docs/reference/differences.md and its appendix."""
+    text = repr(query.command)
+    ignores_collation = scenario.is_caseless(query) and "{'$in': ['$" in text
+    return ignores_collation or "$mod" in text  # MongoDB moves that ahead of its guard
 
 
 def _reference(scenario, version=LATEST):
@@ -150,12 +191,12 @@ def _on_mongodb(client, scenario):
         return scenario.with_spellings(scripts.run(send, scenario.plain))
 
 
-def _on_checkout(scenario, checkout):
+def _on_checkout(scenario, checkout, *options):
     roots = ("tests", ".", "lib", "router", "shardsvr", "configsvr")
     installed = checkout / ".venv/bin/python"
     output = subprocess.check_output(
         [installed if installed.exists() else sys.executable, scripts.__file__],
-        input=pickle.dumps((scenario.placed, scenario.sharded)),
+        input=pickle.dumps((scenario.placed, scenario.sharded, *options)),
         env=os.environ | {"PYTHONPATH": os.pathsep.join(str(checkout / root) for root in roots)},
     )
     return pickle.loads(output)
@@ -168,7 +209,8 @@ def compare_with_release(seed, checkout, totals):
     rows = zip(_on_checkout(scenario, checkout), ours, _reference(scenario), strict=True)
     for at, ((old, old_cost), (new, cost), right) in enumerate(rows):
         if _agree(scenario, at, old, new):
-            totals.update(cost + Counter({f"{name} before": n for name, n in old_cost.items()}))
+            for name in SLACK:
+                totals.update({name: cost[name], f"{name} before": old_cost[name]})
             # The counters of 0.5.0 omit the documents that a `getMore` examines.
             known = ["bytes"] if old_cost["getMore"] else SLACK
             if any(_exceeds(cost, old_cost, name) for name in known):
@@ -231,7 +273,8 @@ def main(arguments, *, needs_all=True):
     if options.examined and not options.mongodb:
         parser.error("--examined needs --mongodb")
     if options.subject:
-        return int(run_seeds(__doc__, arguments, lambda n: compare_subject(n, options.subject)))
+        answers = partial(compare_subject, checkout=options.subject)
+        return int(run_seeds(__doc__, arguments, _with_work(answers, counts, options.subject)))
     if options.release:
         failed = run_seeds(
             __doc__, arguments, lambda seed: compare_with_release(seed, options.release, counts)
@@ -239,14 +282,12 @@ def main(arguments, *, needs_all=True):
         print("Totals:", dict(counts))
         return int(failed)
     with MongoDB(Topology.STANDALONE, find_mongod()) if options.mongodb else nullcontext() as other:
-        failed = run_seeds(
-            __doc__,
-            arguments,
-            lambda seed: compare(
-                seed, counts, other, examined=options.examined, version=options.version or LATEST
-            ),
+        version = options.version or LATEST
+        answers = partial(
+            compare, uses=counts, mongodb=other, examined=options.examined, version=version
         )
-    print({name: counts[name] for name in ("migrations", "reads during migrations")})
+        failed = run_seeds(__doc__, arguments, _with_work(answers, counts))
+    print({name: counts[name] for name in ("on shards", "migrations", "reads during migrations")})
     print("Uses:", {name: int(counts[name]) for name in QUERY_OPTIMIZATIONS})
     if unused := [name for name in QUERY_OPTIMIZATIONS if not counts[name]]:
         print("Never used:", *unused)
