@@ -96,7 +96,15 @@ def test_a_join_that_repeats_work_changes_to_one_read(read, stage, expected):
     found, cost = read("c", {"$set": {"keys": ["$k", 19]}}, stage)
     assert joined_ids(found) == list(map(expected, range(LOCAL)))
     assert cost["uses", "fullRead"] == 1
-    assert cost["documents"] <= (4 if "$graphLookup" in stage else 2) * COUNT + 2 * LOCAL
+    assert cost["documents"] <= (4 if "$graphLookup" in stage else 3) * COUNT + 2 * LOCAL
+
+
+@pytest.mark.parametrize(("bound", "reads"), [("$$i", 1), (-1, 0)])
+def test_a_join_by_equality_reads_all_only_if_it_queries_a_value_again(read, bound, reads):
+    counted = where({"$gt": [{"$abs": "$u"}, bound]}), {"$count": "n"}
+    found, cost = read("c", join("e", *counted, **BY_K))
+    assert found[99]["j"] == [{"n": 200 if reads else 250}]
+    assert cost["uses", "fullRead"] == reads
 
 
 @pytest.mark.parametrize("name", ["e", "short"])

@@ -116,6 +116,8 @@ class Join:
         )
         self._results: dict[bytes, Batch] = {}
         self._results_bytes = 0
+        self._queried: set[bytes] = set()
+        self._repeats_values = False
         self._prefix: list[Document] = []
         """The leading stages of the sub-pipeline that a full read applies."""
 
@@ -168,6 +170,7 @@ class Join:
             pipeline = compile_slice(self._stage, [pipeline.spec[0], equal, *pipeline.spec[1:]])
         elif path:
             pipeline = restricted(pipeline, path, values)
+            self._note_queried(values)
         return await collect(self._read(pipeline, env)) or []
 
     async def _remembered(
@@ -183,14 +186,32 @@ class Join:
             self._results_bytes += len(key) + sizes_of(found)
         return found
 
+    def _note_queried(self, values: list[Any]) -> None:
+        keys = {order.key(value, self._collation) for value in paced(values)}
+        self._repeats_values |= not keys.isdisjoint(self._queried)
+        if len(self._queried) < LOOKUP_VALUES:
+            self._queried |= keys
+
+    async def _in_memory(
+        self, env: Env, values: list[Any], work: int, compute: Callable[[], Awaitable[Batch]]
+    ) -> Batch:
+        """Run the sub-pipeline over fetched documents. Only a costly result is worth keeping."""
+        if work < QUERY_WORK and not self._has_joins:
+            return await compute()
+        return await self._remembered(env, values, compute)
+
+    @cached_property
+    def _has_joins(self) -> bool:
+        return bool(self._pipeline.foreign)
+
     @cached_property
     def _full_read(self) -> FullRead:
         return FullRead(self.foreign, self._run, self._context, has_stages=bool(self._prefix))
 
     @property
-    def _repeats_stages(self) -> bool:
-        """Whether a full read can save more than fetches, which an index join makes as cheaply."""
-        return bool(self._prefix) or isinstance(self.foreign, ExpandedView)
+    def _repeats_work(self) -> bool:
+        """Whether its queries by equality do more than fetch each document once."""
+        return self._repeats_values or isinstance(self.foreign, ExpandedView)
 
     def _read_all(self, leading: list[Document], reader: Pipeline) -> AsyncIterator[Batch]:
         """Read the output of some stages, with only the fields that a pipeline needs."""
@@ -281,7 +302,7 @@ class EqualityJoin(Join):
             return await self._matches_in(batch)
 
     async def _consider_full_read(self, waiting: int) -> None:
-        if self._mode == "index" and self._repeats_stages and await self._full_read.is_due(waiting):
+        if self._mode == "index" and self._repeats_work and await self._full_read.is_due(waiting):
             read = partial(self._read_all, self._prefix, self._pipeline)
             if (found := await self._full_read.attempt(read)) is not None:
                 self._table = await self._new_table().load(rechunk(found), self._run, None, inf)
@@ -430,12 +451,13 @@ class EqualityPipelineJoin(EqualityJoin):
         else:
             with self._full_read.counting(len(batch)):
                 found = await self._matches_of(values)
-            results = [
-                await run_over(self._pipeline, documents, self._run, env)
-                for env, documents in zip(bound, found, strict=True)
-            ]
+            results = [await self._over(*each) for each in zip(bound, values, found, strict=True)]
         self.builds_results = self.block_documents == 1
         return results
+
+    async def _over(self, env: Env, values: list[Any], found: Batch) -> Batch:
+        compute = partial(run_over, self._pipeline, found, self._run, env)
+        return await self._in_memory(env, values, len(found), compute)
 
     async def _planned(self, env: Env, values: list[Any], waiting: int) -> Batch:
         """Join one document by a subquery, or from the full read if that is cheaper."""
@@ -443,8 +465,7 @@ class EqualityPipelineJoin(EqualityJoin):
         if self._table is not None:
             found = self._table.find([key_of(value, self._collation) for value in paced(values)])
             if self._full_read.is_cheaper(len(found)):
-                compute = partial(run_over, self._pipeline, found, self._run, env)
-                return await self._remembered(env, values, compute)
+                return await self._over(env, values, found)
         with self._full_read.counting():
             return await self._subquery(env, self._path, values)
 
@@ -533,11 +554,8 @@ class CorrelatedJoin(Join):
             await self._consider_full_read(waiting)
         if (cache := self._cache) is not None:
             candidates = cache.candidates(env)
-            compute = partial(cache.join, candidates, self._run, env)
-            if (work := cache.work_of(candidates)) < QUERY_WORK:
-                return await compute()
-            if not self._has_index or self._full_read.is_cheaper(work):
-                return await self._remembered(env, [], compute)
+            if not self._has_index or self._full_read.is_cheaper(cache.work_of(candidates)):
+                return await self._over(cache, candidates, env)
         if not self._has_index:
             return await self._subquery(env, "", [])
         with self._full_read.counting():
@@ -546,13 +564,19 @@ class CorrelatedJoin(Join):
                     return await self._subquery(env, key.path, values)
             return await self._remembered(env, [], partial(self._unkeyed_query, env))
 
+    async def _over(
+        self, cache: CachedInput, candidates: list[list[int]] | None, env: Env
+    ) -> Batch:
+        compute = partial(cache.join, candidates, self._run, env)
+        return await self._in_memory(env, [], cache.work_of(candidates), compute)
+
     async def _unkeyed_query(self, env: Env) -> Batch:
         """Run a subquery and count its planning, which only a full read can save."""
         self._full_read.count_query()
         return await self._query(env, "", [])
 
     async def _consider_full_read(self, waiting: int) -> None:
-        if self._may_cache and (self._repeats_stages or not self._index_keys):
+        if self._may_cache and (self._repeats_work or not self._index_keys):
             if await self._full_read.is_due(waiting):
                 # Without a key, every local document filters the whole result.
                 useful = inf if self._key else self._full_read.mean * COLUMN_SPEEDUP
@@ -599,7 +623,7 @@ class CorrelatedJoin(Join):
         if found is None:
             return None
         fetched = CachedInput(found, key, pipeline, self._run.env)
-        return [await fetched.join(fetched.candidates(env), self._run, env) for env in envs]
+        return [await self._over(fetched, fetched.candidates(env), env) for env in envs]
 
 
 def _correlated(pipeline: Pipeline, stage: JoinStage) -> list[Condition]:
