@@ -7,7 +7,7 @@ a connection and a session, a database name and a read preference.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import count
 from typing import Any, Final, TypeAlias
 
@@ -38,13 +38,23 @@ _BATCH_BYTES: Final = 1024 * 1024
 
 
 class Driver:
-    """Each public method is a call. The connection with the handle 0 is the shell's own."""
+    """The connection with the handle 0 is the shell's own."""
 
     def __init__(self, connections: list[Connection]) -> None:
         self._connections = connections
         self._sessions: list[ClientSession] = []
         self._cursors: dict[int, tuple[CommandCursor[Any], int]] = {}
         self._cursor_handles = count(1)
+
+    def calls(self) -> dict[str, Callable[..., Any]]:
+        """Return the methods that scripts may call, by name."""
+        methods: tuple[Callable[..., Any], ...] = (
+            self.connect, self.disconnect, self.address_of, self.log_in,
+            self.run_command, self.bulk_write, self.open_cursor, self.next_batch, self.close_cursor,
+            self.start_session, self.end_session, self.start_transaction, self.in_transaction,
+            self.commit_transaction, self.abort_transaction,
+        )  # fmt: skip
+        return {method.__name__: method for method in methods}
 
     # -- connections -----------------------------------------------------------------------------
 

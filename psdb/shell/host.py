@@ -88,9 +88,9 @@ class Host:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._driver = Driver(session.connections)
         self._has_database = True
         self._functions = _FUNCTIONS | {
+            **Driver(session.connections).calls(),
             "current_database": self._current_database,
             "run_shell_command": self._run_command,
             "select_database": self._select_database,
@@ -98,7 +98,7 @@ class Host:
         self.has_failures = False
 
     def answer(self, name: str, parameters: Mapping[str, Any]) -> Document:
-        function = self._functions.get(name) or getattr(self._driver, name)
+        function = self._functions[name]
         try:
             return {"value": function(**parameters)}
         except BrokenPipeError:
