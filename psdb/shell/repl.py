@@ -24,7 +24,8 @@ from psdb_base.errors import Code
 def run(options: argparse.Namespace) -> int:
     """Return the code that a script gave to `quit`, or else whether anything in it has failed."""
     if isinstance(sys.stdout, io.TextIOWrapper):  # a message must not end a migration halfway
-        sys.stdout.reconfigure(errors="backslashreplace")
+        encoding = "utf-8" if sys.stdout.encoding == "ascii" else None
+        sys.stdout.reconfigure(encoding=encoding, errors="backslashreplace")
     with closing(Session([_connect(options)], options.database or "test")) as session:
         host = Host(session)
         try:

@@ -174,5 +174,5 @@ def test_eval_files_and_exit_codes(server, tmp_path):
     assert shell(server.uri, "--eval", "5", "--eval", "db.hello().ok").stdout == "1\n"
     assert shell(server.uri, "--eval", "quit(7)").returncode == 7
     in_ascii = os.environ | {"PYTHONIOENCODING": "ascii"}
-    assert shell(server.uri, text="print('Zoë')", env=in_ascii).stdout == "Zo\\xeb\n"
+    assert shell(server.uri, text="print('Zoë')", env=in_ascii).stdout == "Zoë\n"
     assert '"$numberLong": "5"' in shell(server.uri, "--json", "--eval", "Long(5)").stdout
