@@ -19,7 +19,7 @@ RULES = {
     "an_idle_shard": (ROUTER + "merged.py", "stream.advance_time(time)", "pass"),
     "the_addition_of_a_shard": (ROUTER_COMMAND, "routing.shards()) > 1", "routing.shards()) < 0"),
     "of_a_removed_shard": (ROUTER_COMMAND, "and start < lost:", "and False:"),
-    "each_version_within": (MEMBER + "events.py", "diff.apply(before, delta)", "before"),
+    "each_version_within": (MEMBER + "events.py", "diff.apply(base, delta)", "before"),
     "from_before_the_upgrade": (MEMBER + "feed.py", "outline.format == 1", "False"),
 }
 """The file, the rule's source text and its replacement, keyed by a part of the test's name."""
