@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from bson import Binary, Int64
 
 from parity.reads import scripts
 from parity.simulated import simulated
@@ -119,6 +120,13 @@ def test_a_failed_full_read_leaves_the_join_to_its_queries(read):
     found, cost = read("c", join("fragile", where({"$and": [SAME_K, ABOVE]})))
     assert joined_ids(found) == list(map(SAME_AND_ABOVE, range(LOCAL)))
     assert cost["uses", "fullRead"] == 1
+
+
+def test_a_full_read_aborts_no_transaction(read):
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    stage = join("fragile", where({"$and": [SAME_K, ABOVE]}))
+    found, _ = read("c", {"$limit": 9}, stage, startTransaction=True, **session)
+    assert joined_ids(found) == list(map(SAME_AND_ABOVE, range(9)))
 
 
 @pytest.mark.parametrize("path", ["$_id", "$absent"])

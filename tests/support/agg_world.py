@@ -42,6 +42,7 @@ class MemorySpill:
 
 class MemoryForeign:
     query_cost = 1
+    survives_errors = True
     examined = 0
 
     def __init__(self, world: World, database: str, name: str) -> None:

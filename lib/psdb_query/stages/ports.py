@@ -43,9 +43,11 @@ class ForeignSource(Protocol):
 
     Attributes:
         query_cost: The fixed cost of `run`, as a multiple of that on a local collection.
+        survives_errors: Whether the operation can go on after a query has failed.
     """
 
     query_cost: int
+    survives_errors: bool
 
     @property
     def examined(self) -> int:

@@ -168,6 +168,7 @@ class RouterForeign:
         self._ports = ports
         self._db = db
         self._name = name
+        self.survives_errors = ports.op.transaction is None
 
     @property
     def examined(self) -> int:

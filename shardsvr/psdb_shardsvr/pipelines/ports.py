@@ -256,6 +256,7 @@ class Foreign:
     """A collection or view that a stage such as `$lookup` reads."""
 
     query_cost = 1
+    survives_errors = True
 
     def __init__(self, ports: Ports, db: str, name: str) -> None:
         self._ports = ports

@@ -12,7 +12,8 @@ advance, so it is attempted twice at most:
 2. At the cost of decoding every document.
 
 The join continues with queries if the result does not fit in memory, or if the read fails: it may
-have met a document or a shard that no query needs.
+have met a document or a shard that no query needs. But an error on a shard aborts a
+transaction, so there a router attempts only a read that cannot fail.
 """
 
 from __future__ import annotations
@@ -23,9 +24,15 @@ from math import inf
 from typing import Final
 
 from psdb_base.errors import MongoError, is_interruption
+from psdb_query.accumulators.core import cannot_fail
 from psdb_query.context import CompileContext
-from psdb_query.stages.model import Run, collect
+from psdb_query.filters.conditions import can_fail
+from psdb_query.projections.tree import Compute
+from psdb_query.stages.grouping.group import GroupStage
+from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, collect
 from psdb_query.stages.ports import Batch, ForeignSource
+from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.streaming.projection import ProjectionStage
 
 QUERY_WORK: Final = 128
 """Planning and starting a query costs about as much as a full read of this many documents."""
@@ -37,14 +44,18 @@ class FullRead:
     """The work of one execution of a join, and its decision.
 
     Args:
-        has_stages: Whether the full read applies stages of the sub-pipeline.
+        stages: Those of the sub-pipeline, if the full read applies some of them.
     """
 
     def __init__(
-        self, foreign: ForeignSource, run: Run, context: CompileContext, *, has_stages: bool = False
+        self,
+        foreign: ForeignSource,
+        run: Run,
+        context: CompileContext,
+        stages: tuple[Stage, ...] = (),
     ) -> None:
         self._foreign, self._run, self._context = foreign, run, context
-        self._has_stages = has_stages
+        self._stages = stages
         self._query_work = QUERY_WORK * foreign.query_cost
         self._spent = self._served = 0
         self._expected = 0.0
@@ -95,7 +106,12 @@ class FullRead:
         """
         is_last, self._is_first = self._expected >= self._size, False
         most = useful if is_last else min(self._expected, useful)
-        if (most < self._size and not await self._reduces()) or not self._context.uses("fullRead"):
+        view = await self._foreign.view()
+        stages = self._stages + (() if view is None else view.stages)
+        if most < self._size and all(each.one_to_one or each.name == "$sort" for each in stages):
+            return None
+        self._is_open = self._foreign.survives_errors or not any(map(_can_fail, stages))
+        if not self._is_open or not self._context.uses("fullRead"):
             return None
         found = None
         with self._optional():
@@ -113,7 +129,14 @@ class FullRead:
                 raise
             self._is_open = False
 
-    async def _reduces(self) -> bool:
-        if self._has_stages or (view := await self._foreign.view()) is None:
-            return self._has_stages
-        return not all(stage.one_to_one or stage.name == "$sort" for stage in view.stages)
+
+def _can_fail(stage: Stage) -> bool:
+    if isinstance(stage, MatchStage):
+        return can_fail(stage.filter.tree)
+    if isinstance(stage, GroupStage):
+        operands = [part for each in stage.accumulators.values() for part in each.operands]
+        return not all(map(cannot_fail, [*stage.key.expressions, *operands]))
+    if isinstance(stage, ProjectionStage):
+        computed = [leaf for _, leaf in stage.projection.leaves if isinstance(leaf, Compute)]
+        return not all(cannot_fail(leaf.expression) for leaf in computed)
+    return stage.name not in (*SELECTING_STAGES, "$unwind")

@@ -206,7 +206,8 @@ class Join:
 
     @cached_property
     def _full_read(self) -> FullRead:
-        return FullRead(self.foreign, self._run, self._context, has_stages=bool(self._prefix))
+        stages = self._pipeline.stages if self._prefix else ()
+        return FullRead(self.foreign, self._run, self._context, stages)
 
     @property
     def _repeats_work(self) -> bool:

@@ -47,6 +47,7 @@ class ExpandedView:
         self._stored = stored
         self._context = replace(context, place="$lookup", depth=context.depth + 1)
         self.query_cost = source.query_cost
+        self.survives_errors = source.survives_errors
 
     @property
     def examined(self) -> int:
