@@ -30,6 +30,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, ReversibleEffects
 from psdb_store.records.record import NOT_PLAIN, Record, pieces_of
 from psdb_store.records.rows import Rows, deletes
+from psdb_store.records.stubs import NetChanges, indexes_of_stubs
 
 if TYPE_CHECKING:
     from psdb_store.log.log_writer import LogWriter
@@ -51,8 +52,8 @@ class Changes:
     """
 
     __slots__ = (
-        "_by", "_entries", "_id_entries", "_is_large", "_next_rid", "_parts", "_shard_key",
-        "_writer", "collection", "indexes",
+        "_by", "_entries", "_id_entries", "_is_large", "_net", "_next_rid", "_parts",
+        "_shard_key", "_writer", "collection", "indexes",
     )  # fmt: skip
 
     def __init__(
@@ -69,6 +70,7 @@ class Changes:
         self._parts: list[tuple[Rows, list[bytes]]] = []  # with the `_id` keys that they need
         self._entries: dict[Index, IndexChange] = {}
         self._id_entries: IndexChange | None = None
+        self._net: NetChanges | None = None
 
     # -- computing -------------------------------------------------------------------------------
 
@@ -95,8 +97,10 @@ class Changes:
             id_keys = c.keys_of(rows.old_docs, rows.rids, are_plain=are_plain)
         if by is not None and (is_insert or c.intents is not None):
             self._check_records(rows, id_keys, by)
-        if self.indexes:
-            self._compute_entries(rows)
+        if self.indexes and (rows.stubbed or self._net):
+            self._compute_net_entries(rows)
+        elif self.indexes:
+            self._compute_entries(rows, self.indexes)
         self._parts.append((rows, id_keys))
         if writer is None:
             return []
@@ -121,9 +125,20 @@ class Changes:
             intents.check_records(rows.rids, by)
 
     @pausable
-    def _compute_entries(self, rows: Rows) -> None:
+    def _compute_net_entries(self, rows: Rows) -> None:
+        """Like `_compute_entries`, for rows that may have stubs, which keep only unique keys."""
+        self._compute_entries(rows, unique := indexes_of_stubs(self.indexes))
+        others = [index for index in self.indexes if index not in unique]
+        self._net = self._net or NetChanges()
+        for net in self._net.add(rows):
+            if any(index.depends_on(net.names) for index in others):
+                net.decode(key_fields(others, net))
+                self._compute_entries(net, others)
+
+    @pausable
+    def _compute_entries(self, rows: Rows, indexes: list[Index]) -> None:
         c, by, names = self.collection, self._by, rows.names
-        for index in self.indexes:
+        for index in indexes:
             rids, old_docs, docs = rows.rids, rows.old_docs, rows.docs
             if old_docs and docs:  # most updates leave most indexes alone
                 if not index.depends_on(names) or all(map(index.has_same_keys, old_docs, docs)):

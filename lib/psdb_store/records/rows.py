@@ -45,6 +45,7 @@ class Rows(Struct):
         fields: The top-level fields that those have at least, or None if they are whole.
         names: The top-level fields that an update may change, if they are known.
         origin: The origin to log for deletes, if it differs from that of their log entry.
+        stubbed: The positions of the new versions that are stubs; see `IntermediateVersions`.
     """
 
     collection: Collection
@@ -59,6 +60,7 @@ class Rows(Struct):
     fields: frozenset[str] | None = None
     names: frozenset[str] | None = None
     origin: str = ""
+    stubbed: set[int] | None = None
 
     def records(self, at: int) -> list[Record]:
         """Return new records for the new versions, with timestamp `at`."""

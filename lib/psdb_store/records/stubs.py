@@ -11,12 +11,18 @@ from typing import Final
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.scheduling.pausing import uninterrupted
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_store.indexes.index import Index
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 from psdb_store.records.rows import Rows
 
 STUBBED_BYTES_MIN: Final = 256
 """A smaller document takes less memory than the objects that refer to it."""
+
+
+def indexes_of_stubs(indexes: list[Index]) -> list[Index]:
+    """Return the indexes that may read stubs. A build may have begun after a stub was made."""
+    return [index for index in indexes if index.rejects_duplicates and index.ready]
 
 
 def stub_of(c: Collection, record: Record, shard_key: KeyPattern | None = None) -> Record:
@@ -43,8 +49,7 @@ class IntermediateVersions:
     """Replaces the versions that later rows of the same log entry supersede.
 
     An entry takes effect at once, so 500 updates of a document need its last version and 500 diffs.
-    The rows still form a chain from the first version to the last, and so give the same net change
-    to every index.
+    Unique indexes follow the chain of stubs, and the others get its `NetChanges`.
     """
 
     def __init__(self) -> None:
@@ -58,11 +63,48 @@ class IntermediateVersions:
                 earlier, place = found
                 rows.olds[at] = stub = stub_of(c, old, shard_key)
                 earlier.raws[place], earlier.plain[place] = stub.raw, stub.is_plain
-                for each in earlier, rows:
-                    each.forget_documents()
-                    each.names = None  # any field may now differ from one version to the next
+                earlier.stubbed = earlier.stubbed or set()
+                earlier.stubbed.add(place)
+                earlier.forget_documents()
+                rows.forget_documents()
                 freed += max(0, len(old.raw) - len(stub.raw) - len(earlier.lines[place]))
         for at, raw in enumerate(rows.raws):
             if len(raw) >= STUBBED_BYTES_MIN:
                 latest[c, rows.rids[at]] = rows, at
         return freed
+
+
+class NetChanges:
+    """Joins each chain of stubs in a collection into one row, from its first version to its last.
+
+    An index must not read a stub that lacks its fields. It would remove and add every key of an
+    unchanged field, and a partial index could fail on a document that its filter excludes.
+    """
+
+    def __init__(self) -> None:
+        # By record id: the version before the chain, unless it was inserted, and its `Rows.names`.
+        self._chains: dict[int, tuple[list[Record], frozenset[str] | None]] = {}
+
+    def add(self, rows: Rows) -> list[Rows]:
+        """Add the next rows, and return the changes that they complete."""
+        if not rows.stubbed and self._chains.keys().isdisjoint(rows.rids):
+            return [rows]
+        groups: dict[object, Rows] = {}
+        for at, rid in enumerate(rows.rids):
+            row = slice(at, at + 1)
+            olds, names = self._chains.pop(rid, (rows.olds[row], rows.names))
+            names = None if names is None or rows.names is None else names | rows.names
+            if rows.stubbed and at in rows.stubbed:
+                self._chains[rid] = olds, names
+            elif olds or rows.raws:
+                if (net := groups.get(key := (len(olds), names))) is None:
+                    kind = rows.kind if olds else "insert"
+                    net = Rows(
+                        rows.collection, kind, [], [], [], [], [], [], [], frozenset(), names
+                    )
+                    groups[key] = net
+                net.rids.append(rid)
+                net.olds += olds
+                net.raws += rows.raws[row]
+                net.plain += rows.plain[row]
+        return list(groups.values())

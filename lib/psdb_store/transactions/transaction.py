@@ -10,7 +10,7 @@ large commit first computes its `ChangeSet` in slices (`compute_commit`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from itertools import repeat
 from typing import Any, Final, Self
@@ -31,7 +31,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.records.record import Record
 from psdb_store.records.rows import Rows, RowWriter
-from psdb_store.records.stubs import IntermediateVersions
+from psdb_store.records.stubs import IntermediateVersions, indexes_of_stubs
 from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
 from psdb_store.transactions.prepared import (
@@ -126,7 +126,7 @@ class Transaction(RowWriter):
         self._commit_writes, self._commit_bytes = 0.0, 0
         self._computed: Writes | None = None
         self._intermediate, self._settled = IntermediateVersions(), 0
-        self._stubbed: dict[Collection, object] = {}  # the `_logged_fields` that its stubs have
+        self._stubbed: dict[Collection, object] = {}  # the `_needed_keys` that its stubs have
 
     def check(self) -> None:
         """Raise NoSuchTransaction (251) if it has ended, which can happen at any `await`."""
@@ -239,22 +239,22 @@ class Transaction(RowWriter):
         steps, first, self._settled = self.steps, self._settled, len(self.steps)
         for at in range(first, len(steps)):
             step, c = steps[at], steps[at].collection
-            if (fields := self._logged_fields(c)) is None:
+            if (keys := self._needed_keys(c)) is None:
                 continue
             # The statement that has written the step still reads its lists.
             steps[at] = replace(step, olds=step.olds[:], raws=step.raws[:], plain=step.plain[:])
             freed = self._intermediate.add(steps[at], self._writer.shard_key(c))
             if steps[at].olds != step.olds:
-                self._stubbed.setdefault(c, fields)
+                self._stubbed.setdefault(c, keys)
                 if self.quota is not None:
                     self.quota.add(self, -freed)
 
-    def _logged_fields(self, c: Collection) -> Sequence[str] | None:
-        """Return the fields besides `_id` that the log takes from an old version; None for all."""
+    def _needed_keys(self, c: Collection) -> object:
+        """Return the keys that a commit takes from an old version, or None if it logs it whole."""
         if c.keeps_pre_images or self._writer.entry_format == 1:
             return None
         pattern = self._writer.shard_key(c)
-        return () if pattern is None else pattern.names
+        return () if pattern is None else pattern.names, indexes_of_stubs(c.secondary)
 
     def savepoint(self) -> int:
         """Return a savepoint for `rollback_to`. It lasts until the next one, or `__exit__`."""
@@ -362,8 +362,9 @@ class Transaction(RowWriter):
     @pausable
     def _final_rows(self) -> Iterator[Rows]:
         """Yield copies of the steps, with the record ids that `Changes` gives to the inserts."""
-        if any(self._logged_fields(c) != fields for c, fields in self._stubbed.items()):
+        if any(self._needed_keys(c) != keys for c, keys in self._stubbed.items()):
             raise write_conflict()
+        self._settled = len(self.steps)  # no version may become a stub during a pause
         final: dict[int, int] = {}
         for step in self.steps:
             self.check()

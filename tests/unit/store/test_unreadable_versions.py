@@ -13,6 +13,7 @@ from psdb_base.errors import MongoError
 from psdb_base.identifiers.session_id import SessionId
 from support.simdisk import SimDisk
 from support.store_kit import by_id, check_consistent, open_engine, put, run, state_of
+from support.work import calls_of
 
 PAD = "x" * 5000
 SESSION = SessionId(bytes(16), bytes(32))
@@ -22,6 +23,12 @@ async def indexed(engine, options=None):
     c = await engine.create_collection("d", "c", options or {})
     await engine.create_index(c, {"v": 2, "key": {"n": 1}, "name": "n"})
     await engine.create_index(c, {"v": 2, "key": {"u": 1}, "name": "u", "unique": True})
+    # It could not index a stub, which has both arrays and lacks `pad`.
+    partial = {"key": {"a": 1, "b": 1}, "partialFilterExpression": {"pad": None}}
+    await engine.create_index(c, {"v": 2, "name": "ab", **partial})
+    for name in "ab":
+        spec = {"v": 2, "key": {name: 1}, "name": name, "unique": True, "sparse": True}
+        await engine.create_index(c, spec)
     return c
 
 
@@ -29,7 +36,7 @@ def write_randomly(rng, writer, c, find):
     """Insert, update or delete one of a few documents."""
     identifier = rng.randrange(4)
     doc = {"_id": identifier, "n": rng.randrange(5), "u": identifier + 4 * (rng.random() < 0.1)}
-    raw = encode(doc | {"pad": PAD})
+    raw = encode(doc | {"a": [identifier], "b": [identifier], "pad": PAD})
     if (record := find(key(identifier))) is None:
         writer.insert(c, raw)
     elif rng.random() < 0.1:
@@ -94,6 +101,24 @@ def code_or(work):
         return work()
     except MongoError as error:
         return error.code
+
+
+def test_a_commit_generates_no_keys_for_an_unchanged_field():
+    async def main(world):
+        engine, doc = await open_engine(world), {"_id": 0, "n": list(range(2000))}
+        await put(engine, c := await indexed(engine), doc)
+
+        def calls(updates):
+            transaction = engine.transactions.begin()
+            for n in range(updates):
+                with transaction:
+                    record = transaction.state(c).by_id(key(0))
+                    transaction.update(c, record, encode(doc | {"x": n}), kind="operators")
+            return calls_of(lambda: transaction.commit("commitTransaction", SESSION, updates))
+
+        assert 2 * calls(1) > calls(2) - 500
+
+    run(main, SimDisk())
 
 
 def test_a_transaction_conflicts_with_the_keys_of_pruned_versions():
