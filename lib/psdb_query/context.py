@@ -38,7 +38,10 @@ Moment: TypeAlias = tuple[DatetimeMS, Timestamp]
 """A wall-clock time and a cluster time."""
 
 LOCAL_TIME: Final = "$localTime"
-"""The key in an `Env` of this server's `Moment`. `$$NOW` and `$$CLUSTER_TIME` may be a router's."""
+"""The key in an `Env` of this server's date, and of a function that issues a new cluster time.
+
+`$$NOW` and `$$CLUSTER_TIME` may be a router's.
+"""
 
 SCRIPT: Final = "$script"
 """A pseudo-variable that marks an expression as potentially slow for a single document.

@@ -13,6 +13,7 @@ from typing import Any, Final
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 from bson.objectid import ObjectId
+from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -89,6 +90,7 @@ class NodeBase:
             world.random,
             self.scripts,
             self._now,
+            self._tick,
             self.parameters,
             self.optimizations,
             self.role == "mongos",
@@ -318,3 +320,6 @@ class NodeBase:
 
     def _now(self) -> Moment:
         return DatetimeMS(self.world.application_ms()), self.clock.now
+
+    def _tick(self) -> Timestamp:
+        return self.clock.tick()  # a subclass may replace the clock after `contexts` is built

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
+from bson.timestamp import Timestamp
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -54,12 +55,14 @@ class QueryContexts(Struct):
     Attributes:
         scripts: Returns a new JavaScript engine, or None if scripting is disabled.
         now: Returns the server's time.
+        tick: Issues a new cluster time.
         scan_report: The file in which collection scans are listed.
     """
 
     random: Random
     scripts: Callable[[], Scripts | None]
     now: Callable[[], Moment]
+    tick: Callable[[], Timestamp]
     parameters: Parameters
     optimizations: Optimizations
     is_router: bool
@@ -168,7 +171,7 @@ class QueryContext(Struct):
         roles = () if self.op.grants is None else self.op.grants.roles
         rows = [{"_id": role.identifier, "role": role.name, "db": role.db} for role in roles]
         env = make_env(*self.moment, context.constants, rows)
-        env[LOCAL_TIME] = self.contexts.now()
+        env[LOCAL_TIME] = self.contexts.now()[0], self.contexts.tick
         return env
 
     @pausable

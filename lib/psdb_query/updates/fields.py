@@ -156,12 +156,12 @@ class CurrentDate(Leaf):
         return old if is_identical(old, new) else new
 
     def create(self, state: UpdateState, _path: Path) -> Any:
-        """Return the current date, or for a timestamp the cluster time if there is one."""
+        """Return the current date, or a timestamp that this server gives to no other field."""
         # A router's time can precede the document's previous write.
-        env = state.env
-        now, found = env.get(LOCAL_TIME) or (env["NOW"], env.get("CLUSTER_TIME"))
+        now, tick = state.env.get(LOCAL_TIME) or (state.env["NOW"], None)
         if not self.timestamp:
             return now
+        found = state.env.get("CLUSTER_TIME") if tick is None else tick()
         return Timestamp(max(int(now) // 1000, 0), 1) if found is None else found
 
 

@@ -117,6 +117,14 @@ def test_let_selects_the_shard_that_has_the_document(db, name):
         assert c.find_one(query, let={"x": script})["k"] == key
 
 
+def test_each_current_timestamp_is_unique(db):
+    stamp = {"$currentDate": {"ts": {"$type": "timestamp"}}}
+    db.stamped.insert_many({"_id": n} for n in range(100))
+    db.stamped.bulk_write([UpdateOne({"_id": n}, stamp) for n in range(10)])
+    db.stamped.update_many({"_id": {"$gte": 10}}, stamp)
+    assert len(db.stamped.distinct("ts")) == 100
+
+
 def test_the_stages_after_current_op(db):
     stages = [
         {"$currentOp": {"allUsers": True}},

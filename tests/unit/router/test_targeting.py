@@ -220,7 +220,7 @@ def test_targeting_uses_only_values_that_every_server_shares(value: Any, shards:
     parameters = Parameters({})
     optimizations = Optimizations(parameters.values)
     contexts = QueryContexts(
-        Random(1), lambda: None, lambda: moment, parameters, optimizations, True
+        Random(1), lambda: None, lambda: moment, lambda: moment[1], parameters, optimizations, True
     )
     given = 0 if "USER_ROLES" in str(value) else value  # `let` cannot read the roles
     body = {"let": {"given": given, "derived": "$$given", "other": 5}}
