@@ -17,6 +17,7 @@ a function of this module.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable
+from itertools import chain
 from typing import Any, Final
 
 from psdb_base.documents.values import MISSING, UNDEFINED, Document
@@ -82,14 +83,13 @@ def repeated_name(names: Iterable[str]) -> str | None:
 
 def has_repeated_names(value: Any) -> bool:
     """Return whether an object at any depth of a value repeats a name."""
-    pending = [value]
-    while pending:
-        if type(value := pending.pop()) is dict:
-            if repeated_name(value) is not None:
-                return True
-            pending += paced(value.values())
-        elif type(value) is list:
-            pending += paced(value)
+    level = [value]
+    while level:
+        objects = [item for item in paced(level) if type(item) is dict]
+        if RepeatedName in map(type, chain.from_iterable(objects)):
+            return True
+        arrays = [item for item in paced(level) if type(item) is list]
+        level = list(chain.from_iterable(chain(map(dict.values, objects), arrays)))
     return False
 
 
@@ -105,6 +105,14 @@ def keep_last(fields: Document) -> Document:
     if repeated_name(fields) is None:
         return fields
     return {str(name): value for name, value in paced(fields.items())}
+
+
+def with_single_id(doc: Document) -> Document:
+    """Return a stored document with the `_id` that identifies it.
+
+    Releases up to 0.6.0 accepted a repeated `_id`, of which only the last value is unique.
+    """
+    return keep_first(doc) | {"_id": keep_last(doc)["_id"]} if SECOND_ID in doc else doc
 
 
 def collapsed(value: Any) -> Any:

@@ -12,7 +12,7 @@ from typing import Final
 from bson.objectid import ObjectId
 
 from psdb_base.documents import diff as differences
-from psdb_base.documents.repeated_names import has_repeated_names
+from psdb_base.documents.repeated_names import has_repeated_names, with_single_id
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.extjson import (
@@ -69,6 +69,8 @@ def _key_lines(
     pattern: KeyPattern | None, docs: list[Document], *, are_plain: bool = False
 ) -> list[bytes]:
     """Encode the document keys: the shard key fields, then `_id`."""
+    if not are_plain:
+        docs = list(map(with_single_id, docs))
     if pattern is not None:
         keys = list(map(pattern.document_key, docs))
         if are_plain and b"null" not in (text := joined_lines(keys)):

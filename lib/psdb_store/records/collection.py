@@ -24,7 +24,7 @@ import orjson
 from bson.binary import Binary
 
 from psdb_base.documents import order
-from psdb_base.documents.repeated_names import SECOND_ID, keep_last
+from psdb_base.documents.repeated_names import with_single_id
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.memory_budget import MemoryBudget
@@ -555,9 +555,7 @@ class Collection:
         """
         if self.is_timeseries:
             return rid.to_bytes(8, "big")
-        if SECOND_ID in doc:  # up to 0.6.0 that was accepted, and only the last value is unique
-            doc = keep_last(doc)
-        return order.key(doc.get("_id", MISSING), self.collation)
+        return order.key(with_single_id(doc).get("_id", MISSING), self.collation)
 
     def keys_of(self, docs: list[Document], rids: list[int], *, are_plain: bool) -> list[bytes]:
         """Return the `key_of` each of some documents."""

@@ -506,6 +506,7 @@ async def finish(migrations: Migrations, spec: Document) -> None:
         "whenToClean": "now" if spec.get("waitForDelete") else "delayed",
         "timestamp": migrations.clock.tick(),
         stranded.ONLY_COPIES: spec.get(stranded.ONLY_COPIES, False),
+        stranded.FIRST_VALUES: spec.get(stranded.FIRST_VALUES, False),
     }
     engine = migrations.storage.engine
     with engine.unit() as unit:

@@ -186,7 +186,7 @@ class RangeDeleter:
             if self._readers.has_readers(task):
                 return False
             self._migrations.orphan_sizes.pop(bytes(task["_id"]), None)
-            suspects = stranded.suspect_indexes(collection, task)
+            was_copied = stranded.copy_test(collection, task)
             await self._announce(task)
             state = self._migrations.storage.engine.state
             undone = state.undone
@@ -195,9 +195,7 @@ class RangeDeleter:
                 async for found in records_in(collection, pattern, low, high, op.yield_point):
                     if collection.dropped:
                         break
-                    copies = found
-                    if suspects:
-                        copies = [r for r in found if stranded.was_copied(r, suspects, (low, high))]
+                    copies = found if was_copied is None else list(filter(was_copied, found))
                     if len(copies) < len(found):
                         await stranded.set_hidden(self._migrations, collection.ns, is_hidden=True)
                     await self._delete(collection, copies)

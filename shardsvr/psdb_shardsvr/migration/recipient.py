@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from bson.binary import Binary
 
-from psdb_base.documents import order
+from psdb_base.documents.repeated_names import with_single_id
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -105,6 +105,7 @@ async def _prepare(migrations: Migrations, args: Document) -> None:
                     "timestamp": migrations.clock.tick(),
                     "pending": True,
                     stranded.ONLY_COPIES: True,
+                    stranded.FIRST_VALUES: True,
                 },
             )
         ]
@@ -215,7 +216,7 @@ async def _put_large(
 ) -> bool:
     """Upsert a large document. Return False if it needs the checks of `_put_all`."""
     document = await decoded(raw)
-    id_key = collection.id_key(document["_id"])
+    id_key = collection.id_key(with_single_id(document)["_id"])
     old = collection.by_id(id_key)
     is_new = old is None or old.raw != raw
     new = raw, document
@@ -256,7 +257,7 @@ def _put_all(
             return None
         for raw in raws:
             document = bson_codec.decode(raw)
-            record = collection.by_id(order.key(document["_id"], collection.collation))
+            record = collection.by_id(collection.id_key(with_single_id(document)["_id"]))
             if record is not None and own is not None and own.owns(record.document()):
                 raise MongoError(
                     Code.DUPLICATE_KEY,

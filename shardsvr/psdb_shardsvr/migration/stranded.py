@@ -2,7 +2,8 @@
 
 Up to version 0.5.0, a migration could read its range through an implicitly sparse index. The
 documents that the index omitted were neither copied nor deleted. A write through a direct
-connection can strand a document too.
+connection can strand a document too. So can an upgrade: up to 0.6.0, a document that repeats a
+field of its shard key was placed by the last value, and now the first one counts.
 
 An unowned document is an ordinary orphan only if a range deletion accounts for it. Any other may be
 the only copy, so the range deleter keeps it, and resharding, the shard's removal and the return of
@@ -17,6 +18,7 @@ from contextlib import aclosing
 from itertools import takewhile
 from typing import Any, Final
 
+from psdb_base.documents.repeated_names import collapsed
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern, Range, Ranges, is_implicitly_sparse
@@ -30,7 +32,9 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
 
 ONLY_COPIES: Final = "onlyCopies"
-"""Marks a migration, and its range deletion, that cannot have stranded a document."""
+"""Marks a migration, and its range deletion, that has read no implicitly sparse index."""
+FIRST_VALUES: Final = "firstValues"
+"""Marks one that has taken the first value of a repeated name for the shard key."""
 
 
 def suspect_indexes(collection: Collection, task: Document) -> list[Index]:
@@ -50,12 +54,21 @@ def suspect_indexes(collection: Collection, task: Document) -> list[Index]:
     ]
 
 
-def was_copied(record: Record, suspects: list[Index], bounds: Range) -> bool:
-    """Return whether a migration of a range found a record, whichever index it read."""
-    low, high = bounds
-    return all(
-        any(low <= key < high for key in index.keys_of(record.document())) for index in suspects
-    )
+def copy_test(collection: Collection, task: Document) -> Callable[[Record], bool] | None:
+    """Return a test of whether a task's migration found a record, or None if it found all."""
+    suspects, pattern = suspect_indexes(collection, task), KeyPattern(task["keyPattern"])
+    if not suspects and (task.get(FIRST_VALUES) or task.get("pending")):
+        return None
+    low, high = pattern.range_of(task["range"])
+
+    def was_copied(record: Record) -> bool:
+        if not (record.is_plain or low <= pattern.key(collapsed(record.document())) < high):
+            return False
+        return all(
+            any(low <= key < high for key in index.keys_of(record.document())) for index in suspects
+        )
+
+    return was_copied
 
 
 async def stranded_records(
@@ -81,7 +94,7 @@ async def stranded_records(
 def _accounted(migrations: Migrations, collection: Collection, own: Ownership) -> Ranges:
     """Return the ranges that hold only owned documents or ordinary orphans."""
     tasks = migrations.sharding.tasks(own.ns)
-    copied = [own.pattern.range_of(t["range"]) for t in tasks if not suspect_indexes(collection, t)]
+    copied = [own.pattern.range_of(t["range"]) for t in tasks if not copy_test(collection, t)]
     return Ranges([*own.ranges.pairs, *copied])
 
 
@@ -93,15 +106,15 @@ def _stranded_among(
     if own is None or collection.dropped:
         return []
     deletions = [
-        (own.pattern.range_of(task["range"]), suspect_indexes(collection, task))
+        (own.pattern.range_of(task["range"]), copy_test(collection, task))
         for task in migrations.sharding.tasks(own.ns)
     ]
 
     def is_stranded(record: Record) -> bool:
         key = own.pattern.key(record.document())
         return not own.ranges.contains(key) and not any(
-            low <= key < high and was_copied(record, suspects, (low, high))
-            for (low, high), suspects in deletions
+            low <= key < high and (was_copied is None or was_copied(record))
+            for (low, high), was_copied in deletions
         )
 
     return list(filter(is_stranded, records))

@@ -14,15 +14,18 @@ from threading import Event
 
 import pytest
 from bson import DBRef
+from bson.raw_bson import RawBSONDocument
 from pymongo import MongoClient
 
 from psdb.tools import status
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.version import PSDB_VERSION
 from psdb_store.options import StoreOptions
 from support.forking import PSDB
 from support.releases import RELEASES, checkout_of
 from support.servers import Server
 from support.waiting import wait_until
+from support.wire_kit import parse_exactly
 
 TYPED = {"owner": DBRef("users", 1), "score": float("nan"), "schema": {"$ref": "#"}}
 DOCUMENTS = StoreOptions().eager_documents + 2000
@@ -235,6 +238,42 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp
         assert db.old.count_documents({}) == 1
         report = admin.command("checkMetadataConsistency", checkIndexes=True)
         assert report["cursor"]["firstBatch"] == []
+
+
+@pytest.mark.workload
+def test_migrations_keep_the_documents_that_a_release_placed_by_their_last_values(tmp_path):
+    def raw(text):
+        return RawBSONDocument(encode(parse_exactly(text)))
+
+    with ExitStack() as stack:
+        release = checkout_of(RELEASES["0.6.0"], tmp_path)
+        sets, hosts, routers = start_cluster(stack, release, tmp_path)
+        client = stack.enter_context(MongoClient(routers[0].uri))
+        c, admin = client.d.c, client.admin
+        for name in "ab":
+            admin.command("addShard", hosts[name])
+        admin.command("balancerStop")
+        admin.command("enableSharding", "d", primaryShard="a")
+        admin.command("shardCollection", "d.c", key={"k": 1})
+        c.insert_many([{"_id": 0, "k": 0}, raw('{"_id": 1, "k": 150, "k": 1}')])
+        c.insert_one(raw('{"_id": 0, "k": 1, "_id": 2}'))
+        admin.command("split", "d.c", middle={"k": 100})
+        admin.command("moveChunk", "d.c", find={"k": 100}, to="b")
+        for server in [*sets.values(), routers[0]]:
+            assert server.stop() == 0
+            server.wrapper = ()
+            server.start()
+        wait_until(lambda: all(map(is_primary, sets.values())))
+        ask(sets["a"], {"setParameter": 1, "orphanCleanupDelaySecs": 0})
+        wait_until(lambda: not ask(sets["a"], {"count": "rangeDeletions"}, "config")["n"])
+        assert admin.command("psdbRecoverStranded", "d.c")["restored"] == 1
+        c.insert_one(raw('{"_id": 3, "k": 1, "k": 150}'))
+        admin.command("moveChunk", "d.c", find={"k": 0}, to="b", _waitForDelete=True)
+        assert sorted(each["_id"] for each in c.find()) == [0, 1, 2, 3]
+        assert admin.command("checkMetadataConsistency")["cursor"]["firstBatch"] == []
+        with c.watch() as stream:
+            c.delete_many({"_id": 2})
+            assert next(stream)["documentKey"] == {"k": 1, "_id": 2}
 
 
 @pytest.mark.workload

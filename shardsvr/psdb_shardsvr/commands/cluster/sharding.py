@@ -43,6 +43,7 @@ async def move_range(request: Request[Member]) -> Reply:
         "toShard": args["toShard"],
         "toHost": args["toHost"],
         stranded.ONLY_COPIES: True,
+        stranded.FIRST_VALUES: True,
     } | {key: args[key] for key in ("bytesMax", "forceJumbo", "waitForDelete") if key in args}
     await recipient.resolve_incoming(request.node.migrations)
     running = request.node.migrations.donating
