@@ -157,12 +157,7 @@ SET_CASES: list[Case] = [
         {"$set": {"a.0.b": 2}},
         Fails(28, "Cannot create field 'b' in element {0: 1}"),
     ),
-    case(
-        SET,
-        doc(a=[1]),
-        {"$set": {"a.01": 2}},
-        Fails(28, "Cannot create field '01' in element {a: [ 1 ]}"),
-    ),
+    case(SET, doc(a=[1]), {"$set": {"a.01": 2}}, doc(a=[1, 2])),
     case(SET, doc(a=[1]), {"$set": {"a.-1": 2}}, Fails(28)),
     case(
         SET,
