@@ -144,7 +144,8 @@ def test_a_transaction_conflicts_with_the_keys_of_pruned_versions():
 def test_repeated_writes_of_a_transaction_are_committed_and_replayed(seed):
     async def main(world):
         rng, engine = random.Random(seed), await open_engine(world)
-        c = await indexed(engine, {"changeStreamPreAndPostImages": {"enabled": seed % 4 == 3}})
+        images = {"changeStreamPreAndPostImages": {"enabled": True}}
+        c = await indexed(engine, images if seed % 4 == 3 else None)
         await put(engine, c, {"_id": 0, "n": 0, "u": 0, "pad": PAD})
         view, transaction = engine.view(), engine.transactions.begin()
         before, find = seen(view, c), transaction.state(c).by_id
