@@ -49,13 +49,15 @@ class Leftovers:
         record = claims.Claims(disk, dbpath)
         claimed = record.recorded()
         listed = {file["path"]: file for file in files_of(inventory.manifest)}
-        for path in data_paths(disk, dbpath):
+        paths = data_paths(disk, dbpath)
+        namesakes = {posixpath.basename(path): path for path in paths if path in listed}
+        for path in paths:
             file = listed.get(path)
             try:
                 if file is None and path in claimed:
                     remove_data_file(disk, dbpath, path)
                 elif file is None:
-                    self._move(path)
+                    self._move(path, namesakes.get(posixpath.basename(path)))
                 elif path not in damaged and has_length(
                     disk, f"{dbpath}/{path}", file["bytes"] + 1
                 ):
@@ -91,11 +93,17 @@ class Leftovers:
                 offset += len(block)
                 yield block
 
-    def _move(self, path: str) -> None:
+    def _move(self, path: str, namesake: str | None) -> None:
+        """Set a file aside, unless a linked directory makes it the listed file `namesake`."""
         # `relocation.move_files` would leave a plan that fails every startup on a full disk.
         disk, target = self._disk, f"{self._dbpath}/{self._kept}/{path}"
         make_durable_dirs(disk, posixpath.dirname(target))
         disk.rename(f"{self._dbpath}/{path}", target)
+        if namesake and not disk.exists(f"{self._dbpath}/{namesake}"):
+            disk.rename(target, f"{self._dbpath}/{path}")
+            disk.fsync_dir(posixpath.dirname(f"{self._dbpath}/{path}"))
+            _finish_removal(disk, self._dbpath, f"{self._kept}/{path}")
+            return
         disk.fsync_dir(posixpath.dirname(target))
         self._report(path)
         _finish_removal(disk, self._dbpath, path)

@@ -210,3 +210,13 @@ def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
             text = subprocess.check_output(words, text=True)
             assert tool("import", "--dbpath", tmp_path, "-c", "c", text=text).returncode == 0
     assert export(tmp_path) == [*CURRENT, {"_id": 99}]
+
+
+def test_a_second_name_of_a_directory_does_not_displace_its_files(tmp_path):
+    with psdb.open(tmp_path) as client:
+        fill(client)
+    directory = tmp_path / "shard0/data/test"
+    directory.symlink_to(directory.rename(directory.with_name("moved")))
+    assert export(tmp_path) == CURRENT
+    assert list(directory.glob("c/*.jsonl"))
+    assert not list(tmp_path.glob("shard0/unlisted/*"))
