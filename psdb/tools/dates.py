@@ -41,18 +41,22 @@ _ISO: Final = (
 )
 _MONTH: Final = rf"(?P<month>{'|'.join(_MONTHS)})[a-z]*"
 _YEAR: Final = r"(?P<year>[1-9]\d{3}|\d\d)"
+_ZONE_HOURS: Final = {
+    "edt": -4, "est": -5, "cdt": -5, "cst": -6, "mdt": -6, "mst": -7, "pdt": -7, "pst": -8,
+}  # fmt: skip
 _CLOCK: Final = (
-    rf"(?:,? +(?P<hour>\d\d?):(?P<minute>[0-5]\d)(?::{_SECONDS})?(?: (?P<half>[AP])M\b)?"
-    r"(?P<zone> ?(?=[-+GUZ])(?:GMT|UTC|Z)?"
-    r"(?:(?P<sign>[-+])(?P<hours>[01]?\d)(?::?(?P<minutes>[0-5]\d))?)?)?(?: \([^()]*\))?)?"
+    rf",? +(?P<hour>\d\d?):(?P<minute>[0-5]\d)(?::{_SECONDS})?(?: (?P<half>[AP])M\b)?"
+    rf"(?P<zone> (?P<name>{'|'.join(_ZONE_HOURS)})| ?(?=[-+GUZ])(?:GMT|UTC?|Z)?"
+    r"(?:(?P<sign>[-+])(?P<hours>[01]?\d)(?::?(?P<minutes>[0-5]\d))?)?)?(?: \([^()]*\))?"
 )
 _INFORMAL: Final = tuple(
-    rf"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? )?{day}{_CLOCK}"
-    for day in (
-        rf"{_MONTH} +(?P<day>\d\d?),? {_YEAR}",
-        rf"(?P<day>\d\d?)[- ]{_MONTH},?[- ]{_YEAR}",
-        r"(?P<year>[1-9]\d{3})[-/](?P<month>\d\d?)[-/](?P<day>\d\d?)",
-        rf"(?P<month>\d\d?)[-/](?P<day>\d\d?)[-/]{_YEAR}",
+    rf"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? )?{layout}"
+    for layout in (
+        rf"{_MONTH} +(?P<day>\d\d?),? {_YEAR}(?:{_CLOCK})?",
+        rf"{_MONTH} +(?P<day>\d\d?){_CLOCK} (?P<year>[1-9]\d\d\d)",
+        rf"(?P<day>\d\d?)[- ]{_MONTH},?[- ]{_YEAR}(?:{_CLOCK})?",
+        rf"(?P<year>[1-9]\d\d\d)[-/](?P<month>\d\d?)[-/](?P<day>\d\d?)(?:{_CLOCK})?",
+        rf"(?P<month>\d\d?)[-/](?P<day>\d\d?)[-/]{_YEAR}(?:{_CLOCK})?",
     )
 )
 
@@ -109,6 +113,7 @@ def _time_of(found: re.Match[str]) -> int:
         year += 2000 if year < 50 else 1900
     if "half" in parts:
         hour = hour % 12 + 12 * (parts["half"] == "p")
+    hours += _ZONE_HOURS.get(parts.get("name", ""), 0)
     offset = (60 * hours + minutes) * (-1 if parts.get("sign") == "-" else 1)
     return _time(year, month, day, hour, minute - offset, second, fraction)
 

@@ -318,7 +318,7 @@ class Parser:
                 repr(one) if type(one) in (float, int, str) else "…" for one in arguments
             )
             cause = f"{given[:60]} is not a valid argument" if given else "an argument is missing"
-            self.fail(f"{name}: {cause}; write {name}{usage}")
+            self.fail(f"{name}: {cause}; write {'new ' * is_new}{name}{usage}")
 
     def _fail_for_unknown(self, name: str, end: int) -> NoReturn:
         if name == "db" and self._text.startswith((".", "["), end):

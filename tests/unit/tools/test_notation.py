@@ -55,7 +55,7 @@ def test_values(text: str, value: object) -> None:
     ("{a 1}", "expected : after a"), ("[1,,2]", "expected a value"),
     ("{a: b}", "b is not a value; strings must be quoted (column 5)"), ("{} {}", "unexpected text"),
     ("{a: 1, a: 2}", "duplicate field name"), ("{a: 'x}", "unterminated string"),
-    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("new Date({})", 'write Date("2026-01-31'),
+    ("ObjectId('x')", "ObjectId: 'x' is not a valid"), ("new Date({})", 'write new Date("2026'),
     ("[" * 200, "more than 100 levels"), ("{\n a: ?}", "(line 2, column 5)"),
     ("db.orders.find({})", "enter only what is inside find(…)"), ("a: 1", "needs braces"),
     ('{ship.city: "York"}', 'must be quoted: "ship.city"'), ("UUID(1, 2)", "1, 2 is not a valid"),
@@ -107,7 +107,7 @@ def test_no_constructor_shows_a_python_error(arguments: str) -> None:
             message = error.reason
         else:
             continue
-        assert message.endswith(f"; write {name}{CONSTRUCTORS[name].usage}")
+        assert message.endswith(f"; write new {name}{CONSTRUCTORS[name].usage}")
 
 
 EVERY_TYPE = r"""({
@@ -151,6 +151,8 @@ def in_new_york():
 @pytest.mark.usefixtures("in_new_york")
 @pytest.mark.parametrize(("text", "expected"), [
     ('new Date("Jan 15 2024 10:30 PM UTC")', "2024-01-15T22:30"),
+    ('new Date("Mon, 15 Jul 2024 10:30:00 PDT")', "2024-07-15T17:30"),
+    ('new Date("Mon Jan 15 10:30:00 +0000 2024")', "2024-01-15T10:30"),
     ('new Date("15 Jan 2024 10:30:00 GMT+2")', "2024-01-15T08:30"),
     ('new Date("15 Jan 2024 10:30:00 +02:00")', "2024-01-15T08:30"),
     ('new Date("15 Jan 55 10:30:00 GMT")', "1955-01-15T10:30"),
