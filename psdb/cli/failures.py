@@ -78,6 +78,8 @@ def describe_listen_error(error: OSError, flag: str, port: int) -> str:
 
 def _describe_driver_error(error: PyMongoError, command: str) -> str:
     summary = error_summary(error).rstrip(".")
+    if isinstance(error, libraries.pymongo.errors.NotPrimaryError):
+        return f"{summary}; give the primary's address, or a URI with ?replicaSet=NAME"
     if isinstance(error, libraries.pymongo.errors.ConnectionFailure):
         return (
             f"cannot reach the server ({summary}); start it with 'psdb up', or check the address "

@@ -18,7 +18,7 @@ from bson.int64 import Int64
 from bson.objectid import ObjectId
 from pymongo import MongoClient
 from pymongo.collection import Collection
-from pymongo.errors import CollectionInvalid, NotPrimaryError, OperationFailure
+from pymongo.errors import CollectionInvalid, ConnectionFailure, OperationFailure
 
 from psdb import tools
 from psdb.cli.columns import columns
@@ -68,7 +68,14 @@ class Session:
 
     @property
     def client(self) -> MongoClient[Document]:
-        return self.connections[self.current].client
+        """The client for names. It is `primary` once that is in use, so as to see its writes."""
+        connection = self.connections[self.current]
+        return connection.set_client or connection.client
+
+    @property
+    def primary(self) -> MongoClient[Document]:
+        """The client of the commands on documents, which work through any member's address."""
+        return self.connections[self.current].primary_client()
 
     @property
     def script_db(self) -> str:
@@ -85,7 +92,7 @@ class Session:
         """The current collection."""
         if not self.collection:
             raise UsageError("choose a collection first: use NAME")
-        return self.client[self.db][self.collection]
+        return self.primary[self.db][self.collection]
 
     def select(self, text: str) -> None:
         if not text or " " in text:
@@ -115,7 +122,7 @@ def create(session: Session, text: str) -> Iterator[str]:
     """Create a collection and switch to it."""
     session.select(text)
     try:
-        session.client[session.db].create_collection(session.collection)
+        session.primary[session.db].create_collection(session.collection)
     except CollectionInvalid:
         raise UsageError(f"{session.db}.{session.collection} already exists") from None
     yield f"created {session.db}.{session.collection}"
@@ -143,7 +150,7 @@ def _names_database(session: Session, name: str) -> bool:
     try:
         exists = name in session.client.list_database_names()
         return exists and name not in session.collection_names(session.db)
-    except (NotPrimaryError, OperationFailure):  # as before a login or `rs.initiate()`
+    except (ConnectionFailure, OperationFailure):  # as before a login or `rs.initiate()`
         return True
 
 
@@ -214,7 +221,7 @@ def query(session: Session, text: str) -> Iterator[str]:
 def update(session: Session, text: str) -> Iterator[str]:
     """Update fields of the document with the given _id."""
     key, brace, rest = text.partition("{")
-    changes = _value(brace + rest) if brace else None
+    changes = _value(brace + rest, is_data="$elemMatch" not in rest) if brace else None
     if not isinstance(changes, dict) or not changes:
         raise UsageError("expected an _id and fields: update 5 {price: 10}")
     document_id, _document = _by_id(session, key.strip())

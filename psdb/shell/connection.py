@@ -40,16 +40,25 @@ class Connection:
     def __init__(self, addresses: Addresses, login: Document) -> None:
         self.addresses, self.login = addresses, login
         self._unanswered = _Unanswered()
-        self._clients = [self._open(login)]
+        self._clients: list[MongoClient[Document]] = []
+        self._is_implicitly_direct = (
+            len(addresses) == 1 and not addresses.options.keys() & _TOPOLOGY_OPTIONS
+        )
+        self.client = self._open(login)
+        self.set_client: MongoClient[Document] | None = None
 
-    @property
-    def client(self) -> MongoClient[Document]:
-        return self._clients[-1]
+    def primary_client(self) -> MongoClient[Document]:
+        """Return a client that follows the primary, unless the URI has chosen the topology."""
+        if self.set_client is None and self._is_implicitly_direct:
+            (server,) = self.client.topology_description.server_descriptions().values()
+            if server.replica_set_name:
+                self.set_client = self._open(self.login, discovers=True)
+        return self.client if self.set_client is None else self.set_client
 
     def log_in(self, credentials: Document) -> None:
         """Change the user, which takes a new client. Open cursors keep the previous one."""
         tls = {name: value for name, value in self.login.items() if name.startswith("tls")}
-        self._clients.append(self._open(tls | credentials))
+        self.client, self.set_client = self._open(tls | credentials), None
         self.login = tls | credentials
 
     def kill_interrupted(self) -> None:
@@ -58,23 +67,23 @@ class Connection:
             return
         own: list[Document] = [
             {"$currentOp": {"localOps": True}},
-            {"$match": {"lsid.id": session_id}},
+            {"$match": {"lsid.id": session_id, "opid": {"$exists": True}}},
         ]
-        with suppress(PyMongoError), pymongo.timeout(_KILL_SECONDS):
-            for operation in self.client.admin.aggregate(own):
-                if "opid" in operation:
+        for client in filter(None, (self.client, self.set_client)):
+            with suppress(PyMongoError), pymongo.timeout(_KILL_SECONDS):
+                for operation in client.admin.aggregate(own):
                     with suppress(PyMongoError):  # it may have ended
-                        self.client.admin.command("killOp", op=operation["opid"])
+                        client.admin.command("killOp", op=operation["opid"])
 
     def close(self) -> None:
         for client in self._clients:
             client.close()
 
-    def _open(self, login: Document) -> MongoClient[Document]:
+    def _open(self, login: Document, *, discovers: bool = False) -> MongoClient[Document]:
         addresses, given = self.addresses, self.addresses.options.keys()
         settings: Document = {name: _DEFAULTS[name] for name in _DEFAULTS.keys() - given}
-        if len(addresses) == 1 and not given & _TOPOLOGY_OPTIONS:
-            settings["directConnection"] = True
+        if self._is_implicitly_direct:
+            settings["directConnection"] = not discovers
         with warnings.catch_warnings(action="error", category=UserWarning):
             try:
                 client: MongoClient[Document] = MongoClient(
@@ -90,4 +99,5 @@ class Connection:
         except BaseException:
             client.close()
             raise
+        self._clients.append(client)
         return client

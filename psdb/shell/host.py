@@ -20,6 +20,7 @@ from psdb.shell.commands import COMMANDS, Exit, Session, UsageError, format_valu
 from psdb.shell.driver import Driver
 from psdb.tools import dates
 from psdb_base.documents.values import Document
+from psdb_base.errors import Code
 
 _COMMAND_ERRORS: Final = (BSONError, OverflowError, PyMongoError, ValueError)
 _CALL_ERRORS: Final = (
@@ -38,6 +39,15 @@ def _parse_decimal(text: str) -> Decimal128:
         return Decimal128(text)
     except ArithmeticError:
         raise ValueError(f"{text} is not a number that Decimal128 holds exactly") from None
+
+
+def _compare_text(first: str, second: str) -> int:
+    from psdb_query.collation.spec import Collation  # noqa: PLC0415 -- few scripts need it
+
+    collation = Collation.parse({"locale": "en_US"})
+    assert collation is not None
+    left, right = collation.sort_key(first), collation.sort_key(second)
+    return (left > right) - (left < right)
 
 
 def _write(text: str) -> None:
@@ -63,6 +73,7 @@ def _quit(code: int | None) -> None:
 
 _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
     "ask_password": lambda: getpass.getpass("Enter password: "),
+    "compare_text": _compare_text,
     "environment": _environment,
     "format_decimal": lambda value: f"{value}",
     "from_local_time": lambda time: float(dates.from_local(int(time))),
@@ -73,6 +84,7 @@ _FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
     "random_hex": lambda size: os.urandom(size).hex(),
     "read_script": lambda path: script.read_file(path)._asdict(),
     "sleep": lambda milliseconds: time.sleep(max(0, milliseconds) / 1000),
+    "warn": lambda message: sys.stderr.write(f"warning: {message}\n"),
     "write": _write,
     "write_json": _write_json,
 }
@@ -140,4 +152,7 @@ def _script_error(error: Exception) -> Document:
     name = "MongoNetworkError" if isinstance(error, ConnectionFailure) else "MongoError"
     if isinstance(reply := getattr(error, "details", None), Mapping) and "errmsg" in reply:
         name, fields = "MongoServerError", {**fields, **reply, "errorResponse": reply}
-    return {"name": name, "message": fields.get("errmsg", error_summary(error)), "fields": fields}
+    message = fields.get("errmsg", error_summary(error))
+    if fields.get("code") == Code.NOT_WRITABLE_PRIMARY:
+        message = describe(error)
+    return {"name": name, "message": message, "fields": fields}

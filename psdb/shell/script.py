@@ -26,13 +26,17 @@ from psdb.tools.notation import NotationError, Parser
 from psdb.tools.transfer.text_encoding import SAMPLE_BYTES, detect_encoding, encoding_label
 
 _SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
+_OPERATOR: Final = r"(?:[-+*/%&|?!<>]*=|[.,?:]|&&|\|\|)"
+_ID_LIKE_CODE: Final = (
+    r"(?:(?<=_doc)|(?<=read)|(?<=update)) +(?:[.:?][\w./-]+|\(\w+\)) *(?:[\n{]|$)"
+)
 _COMMAND: Final = re.compile(
     rf"({'|'.join(COMMANDS)})(?=[\s;]|$)"
-    r"(?!\s*(?:[-+*/%&|?!<>]*=|[.,?:]|&&|\|\|)|[ \t]*(?:\(|[-+*/<>] ))"
+    rf"(?:(?={_ID_LIKE_CODE})|(?!(?>{_SPACE.pattern}){_OPERATOR}|[ \t]*(?:\(|[-+*/<>] )))"
 )
 """The name of a command, unless an operator shows it to be a variable, as in `query = {}`."""
-_MONGOSH_COMMAND: Final = re.compile(
-    r"(?:exit|help|it|quit|(?:show|use)[ \t]+[^\s;]+)(?=[ \t]*;|[ \t]+/[/*])"
+_SHORT_COMMAND: Final = re.compile(
+    r"(?:exit|help|it|quit|(?:show|use)[ \t]+[^\s;]+)(?=[ \t]*;|[ \t]+/[/*])|\w+(?=[ \t]*;)"
 )
 """These commands end at a semicolon or a comment. In the others, that may be part of an `_id`."""
 _BEFORE_DOCUMENT: Final = re.compile(r"(?:insert|query)[ \t]+(?=[\[{])|update[^{\n]*(?=\{)")
@@ -42,6 +46,8 @@ _WORD: Final = re.compile(r"""[\w$"']""")
 _DECLARATION: Final = re.compile(r"(?:const|let)(?=\s*[\[{]|\s+[\w$])")
 _CLASS: Final = re.compile(r"class\s+([\w$]+)")
 _BLOCK: Final = re.compile(r"\{|(?:async\s+)?function\b")
+_ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?![=>])")
+_RECEIVER: Final = re.compile(r"(?!db\b)[A-Za-z_$][\w$]*(?=\s*\.)")
 _CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
 _ATTEMPTS_MAX: Final = 50
 
@@ -99,7 +105,7 @@ def translate(name: str, text: str, *, may_continue: bool = False) -> Program:
         else:
             end = _statement_end(text, start)
             _check(name, line, text[start:end])
-            code = _statement_code(text[start:end])
+            code = _statement_code(text[start:end], is_last=_skip_space(text, end) == len(text))
         parts += ["\n" * newlines, f"__shell.at({line});{code};" if code != ";" else ""]
         line += text.count("\n", start, end)
         if command and command[1] in ("exit", "quit"):
@@ -135,7 +141,7 @@ def _line_end(text: str, position: int) -> int:
 
 def _command_end(text: str, start: int) -> tuple[int, bool]:
     """Return the end of a command, and whether the text ends within its document."""
-    if short := _MONGOSH_COMMAND.match(text, start):
+    if short := _SHORT_COMMAND.match(text, start):
         return short.end(), False
     end = _line_end(text, start)
     if not (before := _BEFORE_DOCUMENT.match(text, start)):
@@ -200,7 +206,7 @@ def _ends_in_comment(code: str) -> bool:
     return "//" in code.rpartition("\n")[2] and syntax.is_valid(f"{code} )")
 
 
-def _statement_code(code: str) -> str:
+def _statement_code(code: str, *, is_last: bool) -> str:
     if declaration := _DECLARATION.match(code):
         return f"var{code[declaration.end() :]}"
     expression = code.removesuffix(";")
@@ -209,4 +215,9 @@ def _statement_code(code: str) -> str:
         return f"{{{code};globalThis.{named[1]} = {named[1]}}}"
     if _BLOCK.match(code) or not syntax.is_expression(expression):
         return code
-    return f"__shell.value(({expression}))"
+    is_kept = ""  # a test of whether a variable holds the value for later statements
+    if _ASSIGNMENT.match(code):
+        is_kept = ", () => true"
+    elif (receiver := _RECEIVER.match(code)) and not is_last:
+        is_kept = f", (__value) => __value === {receiver[0]}"
+    return f"__shell.value(({expression}){is_kept})"

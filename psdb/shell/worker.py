@@ -14,10 +14,14 @@ _LOADER = """{
   const { exchange, readModule, runJob } = globalThis;
   for (const name of ["exchange", "readModule", "runJob"]) delete globalThis[name];
   const modules = {};
+  // Modules receive the built-in functions as parameters, because a script may reuse their names.
+  const names = Object.getOwnPropertyNames(globalThis).filter((name) => name !== "eval");
+  const values = names.map((name) => globalThis[name]);
+  const compile = Function.bind(null, "exports", "require", "native", ...names);
   const require = (name) => {
     if (!modules[name]) {
-      const body = new Function("exports", "require", "native", `"use strict";${readModule(name)}`);
-      body(modules[name] = {}, require, { exchange, runJob });
+      const body = compile(`"use strict";${readModule(name)}`);
+      body(modules[name] = {}, require, { exchange, runJob }, ...values);
     }
     return modules[name];
   };

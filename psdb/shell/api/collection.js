@@ -187,13 +187,13 @@ class Collection extends Explainable {
   // Inserts and bulk writes
 
   insertOne(document, options) {
-    const operation = writes.parseOperation({ insertOne: { document } });
+    const operation = writes.parseOperation(writes.insertOfCopy(document));
     return insertResult(writes.send(this, [operation], options, { isSingle: true }));
   }
 
   insertMany(documents, options) {
     if (!Array.isArray(documents)) throw invalid("insertMany needs an array of documents");
-    const operations = Array.from(documents, (document) => ({ insertOne: { document } }));
+    const operations = Array.from(documents, writes.insertOfCopy);
     const { acknowledged, insertedIds } = this.bulkWrite(operations, options);
     const line = { insertedIds: Object.values(insertedIds) };
     return withJsonLines({ acknowledged, insertedIds }, [line]);

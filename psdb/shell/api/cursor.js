@@ -8,6 +8,7 @@ const { inspectCursor, withJsonLines } = require("output");
 const { settle } = require("promises");
 
 const STAGES = { limit: "$limit", projection: "$project", skip: "$skip", sort: "$sort" };
+const COUNT_OPTION = /^(collation|hint|limit|maxTimeMS|readConcern|readPreference|session|skip)$/;
 
 class Cursor {
   #db;
@@ -161,30 +162,10 @@ class Cursor {
   }
 
   count() {
-    const {
-      find,
-      filter,
-      collation,
-      hint,
-      limit,
-      maxTimeMS,
-      skip,
-      readConcern,
-      readPreference,
-      session,
-    } = this.#finalCommand();
+    const { find, filter, ...fields } = this.#finalCommand();
     if (!find) throw invalid("count() applies to find(); use itcount(), or a $count stage");
-    const options = {
-      collation,
-      hint,
-      limit,
-      maxTimeMS,
-      skip,
-      readConcern,
-      readPreference,
-      session,
-    };
-    return Number(this.#db._read({ count: find, query: filter, ...optionsOf(options) }).n);
+    const options = new Map(Object.entries(fields).filter(([name]) => COUNT_OPTION.test(name)));
+    return this.#db.getCollection(find).count(filter, options);
   }
 
   size() {

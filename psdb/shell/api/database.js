@@ -6,6 +6,7 @@ const { collectionOf } = require("collection");
 const { Cursor, aggregate } = require("cursor");
 const { invalid, isProbe, namedError } = require("errors");
 const { withJsonLines } = require("output");
+const { catchUp } = require("promises");
 
 class Database {
   constructor(mongo, name, session) {
@@ -20,6 +21,7 @@ class Database {
 
   // Call a method of the host's `Driver`. Two options are for the driver, and not for the server.
   _send(method, { session = this._session, readPreference, ...command }, parameters) {
+    catchUp();
     readPreference ??= this._mongo._readPreference;
     if (session && session._handle === undefined) throw invalid("the session is not valid");
     const target = {

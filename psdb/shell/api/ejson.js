@@ -61,7 +61,7 @@ const READERS = {
     return binary.sub_type === 4 ? binary.toUUID() : binary;
   },
   $code: (code, { $scope }) => new types.Code(code, $scope),
-  $date: (value) => new Date(typeof value === "string" ? value : Number(value)),
+  $date: (value) => new Date(typeof value === "string" ? Date.parse(value) : Number(value)),
   $maxKey: () => new types.MaxKey(),
   $minKey: () => new types.MinKey(),
   $numberDecimal: (text) => new types.Decimal128(text),

@@ -1,10 +1,12 @@
 // Encoding of JavaScript values as BSON, with the types that mongosh chooses.
 
 const { storedPatterns } = require("decoder");
+const { warn } = require("errors");
 const { toBinaryString, toUtf8 } = require("text");
 const { BSONRegExp, Binary, BsonValue, Code, Long } = require("types");
 
 const DEPTH_MAX = 200;
+const WRAPPER = /^\$(binary|date|number[A-Z]\w+|oid|regularExpression|timestamp|uuid)$/;
 const scratch = new DataView(new ArrayBuffer(8));
 const bytes = String.fromCharCode;
 
@@ -28,6 +30,14 @@ function cstring(text) {
   return `${toUtf8(text)}\0`;
 }
 
+// The encoding of a value, which later changes to the value do not affect.
+class Snapshot extends BsonValue {
+  constructor(value) {
+    super();
+    this.encoded = element(value, 0);
+  }
+}
+
 // Each function returns the type number and the content of an element.
 const ENCODERS = {
   BSONRegExp: ({ pattern, options }) => [0x0b, cstring(pattern) + cstring(options)],
@@ -46,6 +56,7 @@ const ENCODERS = {
   MaxKey: () => [0x7f, ""],
   MinKey: () => [0xff, ""],
   ObjectId: (id) => [0x07, toBinaryString(Uint8Array.fromHex(id.toHexString()))],
+  Snapshot: ({ encoded }) => encoded,
   Timestamp: (timestamp) => [0x11, int64(timestamp)],
 };
 
@@ -88,10 +99,13 @@ const entriesOf = (value) =>
 function encode(document, depth = 0) {
   if (depth > DEPTH_MAX) throw new RangeError("the document is circular, or nested too deeply");
   const elements = entriesOf(document).map(([name, value]) => {
+    if (name[0] === "$" && WRAPPER.test(name)) {
+      warn(`${name} is an ordinary field here, as in mongosh; EJSON.deserialize(…) converts it`);
+    }
     const [type, content] = element(value, depth + 1);
     return bytes(type) + cstring(String(name)) + content;
   });
   return withSize(`${elements.join("")}\0`);
 }
 
-Object.assign(exports, { encode, entriesOf, isInt32, toBsonValue });
+Object.assign(exports, { Snapshot, encode, entriesOf, isInt32, toBsonValue });

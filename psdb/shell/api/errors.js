@@ -14,6 +14,13 @@ function unsupported(feature) {
   return namedError("UnsupportedError", `psdb shell does not support ${feature}; try mongosh`);
 }
 
+const warnings = new Set();
+
+function warn(message) {
+  if (!warnings.has(message)) require("host").call("warn", { message });
+  warnings.add(message);
+}
+
 // Return whether a property is internal, or one that generic code looks for on any object.
 const isProbe = (name) => typeof name === "symbol" || /^(_|(then|toBSON|toJSON)$)/.test(name);
 
@@ -34,4 +41,4 @@ function refusingOthers(label, object) {
   );
 }
 
-Object.assign(exports, { invalid, isProbe, namedError, refusingOthers, unsupported });
+Object.assign(exports, { invalid, isProbe, namedError, refusingOthers, unsupported, warn });

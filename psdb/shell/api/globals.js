@@ -3,7 +3,7 @@
 const host = require("host");
 const { refuseOptions } = require("arguments");
 const { encode } = require("encoder");
-const { namedError, refusingOthers, unsupported } = require("errors");
+const { namedError, refusingOthers, unsupported, warn } = require("errors");
 const { connect } = require("mongo");
 const { print, printjson, write } = require("output");
 const { clearTimeout, setTimeout, sleep } = require("promises");
@@ -26,7 +26,12 @@ defineConstructor("HexData", Binary, (subtype, text) => Binary.createFromHexStri
 defineConstructor("MD5", Binary, (text) => Binary.createFromHexString(text, 5));
 defineConstructor("NumberDecimal", Decimal128, (value = "0") => new Decimal128(value));
 defineConstructor("NumberInt", Int32, (value = 0) => new Int32(parseInt(value, 10)));
-defineConstructor("NumberLong", Long, (value = 0) => Long.fromValue(value));
+defineConstructor("NumberLong", Long, (value = 0) => {
+  if (typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
+    warn('JavaScript rounds numbers of this size; give a string, as in NumberLong("5")');
+  }
+  return Long.fromValue(value);
+});
 // In mongosh, only a UUID that came from the server has the methods of its class.
 defineConstructor("UUID", types.UUID, (text) => new Binary(new types.UUID(text).buffer, 4));
 defineConstructor("Mongo", require("mongo").Mongo, (address, options) => {

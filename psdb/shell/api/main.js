@@ -2,6 +2,7 @@
 
 const host = require("host");
 const { noteCalls } = require("collection");
+const { Cursor } = require("cursor");
 const { Database } = require("database");
 const { invalid } = require("errors");
 const { inspect, toText } = require("inspect");
@@ -9,6 +10,7 @@ const { Mongo } = require("mongo");
 const output = require("output");
 const promises = require("promises");
 require("globals");
+require("locales");
 
 const globalEval = eval;
 Error.stackTraceLimit = 50;
@@ -49,12 +51,16 @@ const programs = [];
 let nextLine = 1000;
 let running;
 
+const ASYNC_NAME = /(?<=\basync function )[\w$]+|\b\w+(?=\s*=\s*async\b)/g;
+const asyncNames = new Set();
+
 function evaluate({ name, code, path }, display, showsEach) {
   const outer = running;
   const { __dirname, __filename } = globalThis;
   running = { name, display, showsEach, offset: nextLine, line: 1 };
   programs.push(running);
   noteCalls(code);
+  if (code.includes("async")) code.match(ASYNC_NAME)?.forEach((one) => asyncNames.add(one));
   nextLine += code.split("\n").length;
   if (path) Object.assign(globalThis, { __dirname: path[0], __filename: path[1] });
   try {
@@ -75,20 +81,21 @@ Object.defineProperty(globalThis, "__shell", {
   value: {
     at(line) {
       running.line = line;
+      for (const name of asyncNames) globalThis[name] &&= promises.watching(globalThis[name]);
     },
 
-    value(value) {
-      if (!running.showsEach) {
-        promises.watch(value);
-        return value;
-      }
+    // Showing a cursor takes its first documents, which a later statement would then miss.
+    value(value, isKept) {
+      if (!running.showsEach) return promises.watch(value);
+      if (value instanceof Cursor && isKept?.(value)) return undefined;
       output.show(promises.settle(value), running.display);
-      return promises.finish();
+      return promises.catchUp(Infinity);
     },
 
     command(name, text) {
       const cursor = name === "it" && output.unfinishedCursor();
       if (cursor) return this.value(cursor);
+      promises.catchUp();
       if (host.call("run_shell_command", { name, text })) isStale = true;
       return undefined;
     },
@@ -113,13 +120,16 @@ function describe(error) {
   return `${error}${code}${hint}${details}`;
 }
 
+// End the script: the host refuses all later calls.
+exports.fail = (error) => host.exchange({ failure: { ...locate(error), message: describe(error) } });
+
 function run({ program, display, showsEach }) {
   running = undefined;
   try {
     output.show(promises.settle(evaluate(program, display, showsEach)), display);
-    promises.finish();
+    promises.catchUp(Infinity);
   } catch (error) {
-    host.exchange({ failure: { ...locate(error), message: describe(error) } });
+    exports.fail(error);
     promises.abandon();
   }
 }

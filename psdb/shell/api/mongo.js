@@ -4,7 +4,7 @@ const host = require("host");
 const { optionsOf, refuseOptions } = require("arguments");
 const { Database } = require("database");
 const { refusingOthers } = require("errors");
-const { settle } = require("promises");
+const { catchUp, settle } = require("promises");
 
 const RETRY_MILLISECONDS = 120_000; // as the drivers' specification requires
 
@@ -64,6 +64,7 @@ class Session {
   }
 
   #call(method, parameters) {
+    catchUp();
     return host.call(method, { session: this._handle, ...parameters });
   }
 

@@ -1,53 +1,113 @@
-// The event loop of scripts that use promises or timers. The shell's own methods are synchronous.
+// The event loop of scripts that use promises or timers.
+//
+// The shell's own methods are synchronous, whereas mongosh runs its event loop while one waits.
+// Each therefore calls `catchUp` first. Otherwise `copy(); sleep(500); db.c.drop()` would drop the
+// collection before an asynchronous `copy` has continued, or after it has failed.
 //
 // The binding of QuickJS does not report unhandled rejections. The shell therefore watches the
-// places where scripts discard a promise: top-level statements, timers and `forEach`.
+// promises that it can see: those of top-level statements and functions, `then`, timers, and the
+// callbacks of `forEach` and `map`.
 
 const host = require("host");
 
 const AsyncFunction = (async () => {}).constructor;
+const { then } = Promise.prototype;
 const timers = new Set();
-const failures = [];
+const rejections = new Map();
+const handled = new WeakSet();
+const wrappers = new WeakSet();
+let isInTask = false;
 
-const sleep = (milliseconds) => void host.call("sleep", { milliseconds: Number(milliseconds) });
+// `await` and `then` both read this property, which is the only sign that a promise has a handler.
+Object.defineProperty(Promise.prototype, "constructor", {
+  get() {
+    handled.add(this);
+    return Promise;
+  },
+});
 
 function watch(value) {
-  if (value instanceof Promise) value.catch((error) => failures.push(error));
+  if (value instanceof Promise && !handled.has(value)) {
+    then.call(value, undefined, (error) => rejections.set(value, error));
+    handled.delete(value);
+  }
+  return value;
 }
 
-// Run one job or timer, and return whether there was any.
-function step() {
-  if (failures.length) throw failures.shift();
-  if (native.runJob()) return true;
-  const [timer] = [...timers].sort((a, b) => a.due - b.due);
-  if (!timers.delete(timer)) return false;
-  sleep(timer.due - Date.now());
-  watch(timer.run());
-  return true;
+// A task is not interrupted by others, so its caller has time to attach handlers to them all.
+function runTask(task) {
+  const wasInTask = isInTask;
+  isInTask = true;
+  try {
+    return watch(task());
+  } finally {
+    isInTask = wasInTask;
+  }
 }
+
+// Make each call of an async function a task. Any other value is returned as it is.
+function watching(callback) {
+  if (!(callback instanceof AsyncFunction) || wrappers.has(callback)) return callback;
+  const wrapper = new Proxy(callback, {
+    apply: (...call) => runTask(() => Reflect.apply(...call)),
+  });
+  wrappers.add(wrapper);
+  return wrapper;
+}
+
+Promise.prototype.then = function (onResult, onError) {
+  return watch(then.call(this, onResult, onError));
+};
+
+for (const name of ["forEach", "map"]) {
+  const method = Array.prototype[name];
+  Array.prototype[name] = function (visit, self) {
+    return method.call(this, watching(visit), self);
+  };
+}
+
+// Run one job, or one timer that is due by the deadline, and return whether there was any.
+function step(deadline = Infinity) {
+  if (runTask(native.runJob)) return true;
+  try {
+    for (const [promise, error] of rejections) if (!handled.has(promise)) throw error;
+    rejections.clear();
+    const [timer] = [...timers].sort((a, b) => a.due - b.due);
+    if (!timer || timer.due > deadline) return false;
+    timers.delete(timer);
+    sleepUntil(timer.due);
+    runTask(timer.run);
+    return true;
+  } catch (error) {
+    require("main").fail(error); // it does not belong to any `try` block that is now running
+    throw error;
+  }
+}
+
+const sleepUntil = (time) => host.call("sleep", { milliseconds: time - Date.now() });
+
+function catchUp(deadline = Date.now()) {
+  while (!isInTask && step(deadline));
+}
+
+exports.sleep = (milliseconds) => {
+  const deadline = Date.now() + (Number(milliseconds) || 0);
+  catchUp(deadline);
+  sleepUntil(deadline);
+};
 
 // Wait for a promise, and return its result. Any other value is returned as it is.
-function settle(value) {
+exports.settle = (value) => {
   if (!(value instanceof Promise)) return value;
   let outcome;
-  value.then(
-    (result) => {
-      outcome = () => result;
-    },
-    (error) => {
-      outcome = () => {
-        throw error;
-      };
-    },
+  then.call(
+    value,
+    (result) => (outcome = { result }),
+    (error) => (outcome = { error }),
   );
   while (!outcome && step());
-  return outcome?.();
-}
-
-const { forEach } = Array.prototype;
-Array.prototype.forEach = function (visit, self) {
-  const watched = (...parts) => watch(visit.apply(self, parts));
-  forEach.call(this, visit instanceof AsyncFunction ? watched : visit, self);
+  if (outcome && "error" in outcome) throw outcome.error;
+  return outcome?.result;
 };
 
 exports.setTimeout = (callback, delay = 0, ...parts) => {
@@ -57,15 +117,11 @@ exports.setTimeout = (callback, delay = 0, ...parts) => {
 };
 exports.clearTimeout = (timer) => void timers.delete(timer);
 
-exports.finish = () => {
-  while (step());
-};
-
 // Empty the queues after an error. Jobs cannot be discarded, but the host now refuses their calls.
 exports.abandon = () => {
-  while (native.runJob());
+  while (runTask(native.runJob));
   timers.clear();
-  failures.length = 0;
+  rejections.clear();
 };
 
-Object.assign(exports, { settle, sleep, watch });
+Object.assign(exports, { catchUp, watch, watching });

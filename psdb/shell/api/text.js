@@ -1,8 +1,6 @@
 // Binary strings, which have one character for each byte. QuickJS searches and joins them natively,
 // and has no TextEncoder.
 
-const { escape, unescape } = globalThis; // a script may reuse these names
-
 exports.toBinaryString = (bytes) => atob(bytes.toBase64());
 exports.toUtf8 = (text) => unescape(encodeURIComponent(text.toWellFormed()));
 exports.fromUtf8 = (binary) => {

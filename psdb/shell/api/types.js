@@ -19,14 +19,14 @@ const toHex = (number, digits) => number.toString(16).padStart(digits, "0");
 class ObjectId extends BsonValue {
   static #process;
   static #counter;
-  #hex;
+  _hex; // enumerable, or a script that removes empty objects would take the value for one
 
   constructor(value) {
     super();
     value ??= Date.now() / 1000;
     if (typeof value === "number") value = ObjectId.#generate(value);
     if (!ObjectId.isValid(value)) throw new TypeError("an ObjectId needs 24 hexadecimal digits");
-    this.#hex = String(value).toLowerCase();
+    this._hex = String(value).toLowerCase();
   }
 
   static #generate(seconds) {
@@ -46,19 +46,19 @@ class ObjectId extends BsonValue {
   }
 
   equals(other) {
-    return ObjectId.isValid(other) && String(other).toLowerCase() === this.#hex;
+    return ObjectId.isValid(other) && String(other).toLowerCase() === this._hex;
   }
   getTimestamp() {
-    return new Date(parseInt(this.#hex.slice(0, 8), 16) * 1000);
+    return new Date(parseInt(this._hex.slice(0, 8), 16) * 1000);
   }
   toHexString() {
-    return this.#hex;
+    return this._hex;
   }
   toJSON() {
-    return this.#hex;
+    return this._hex;
   }
   toString() {
-    return this.#hex;
+    return this._hex;
   }
 }
 
@@ -115,7 +115,8 @@ class Long extends BsonValue {
     if (Math.abs(value) >= 2 ** 63) return new Long(value > 0 ? 2n ** 63n - 1n : 2n ** 63n);
     return new Long(BigInt(Math.trunc(value) || 0));
   }
-  static fromString(text) {
+  static fromString(text, ...settings) {
+    if (settings.some((one) => one && one !== 10)) throw unsupported("a radix or an unsigned Long");
     return new Long(String(text));
   }
   static fromValue(value) {

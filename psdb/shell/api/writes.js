@@ -1,7 +1,7 @@
 // Inserts, updates and deletes. Each is a bulk write, which the driver divides and retries.
 
 const { documentOf, optionsOf, refuseOptions } = require("arguments");
-const { entriesOf } = require("encoder");
+const { Snapshot, entriesOf } = require("encoder");
 const { invalid, namedError, refusingOthers } = require("errors");
 const { withJsonLines } = require("output");
 const { ObjectId } = require("types");
@@ -20,9 +20,16 @@ function replacementOf(change) {
   return change;
 }
 
+const copyOf = (document) => new Map(entriesOf(documentOf(document, "each inserted value")));
+
+// As in mongosh, a bulk write adds an `_id` to the caller's document. Other inserts pass a copy.
+const insertOfCopy = (document) => ({ insertOne: { document: copyOf(document) } });
+
 function insertStatement(document) {
-  const copy = new Map(entriesOf(documentOf(document, "each inserted value")));
-  return copy.set("_id", copy.get("_id") ?? new ObjectId());
+  const copy = copyOf(document);
+  copy.set("_id", copy.get("_id") ?? new ObjectId());
+  if (!(document instanceof Map)) Reflect.set(document, "_id", copy.get("_id"));
+  return copy;
 }
 
 function updateStatement(
@@ -123,8 +130,11 @@ class Bulk {
     this.#ordered = ordered;
   }
 
+  // A loop may reuse its objects for the next operation.
   #add(operation) {
-    this.#statements.push(parseOperation(operation));
+    const [kind, statement] = parseOperation(operation);
+    const fixed = ([name, value]) => [name, name === "_id" ? value : new Snapshot(value)];
+    this.#statements.push([kind, new Map(entriesOf(statement).map(fixed))]);
     return this;
   }
 
@@ -170,4 +180,12 @@ class Bulk {
 }
 refusingOthers("Bulk", Bulk.prototype);
 
-Object.assign(exports, { Bulk, parseOperation, replacementOf, send, splitOptions, updateOf });
+Object.assign(exports, {
+  Bulk,
+  insertOfCopy,
+  parseOperation,
+  replacementOf,
+  send,
+  splitOptions,
+  updateOf,
+});

@@ -43,6 +43,9 @@ def test_the_helpers_and_options_of_a_replica_set(tmp_path):
         uri = f"mongodb://{second}/?replicaSet=rs0"
         assert value(f"{uri}&w=2", "db.c.insertOne({}); db.hello().me") == first
         assert value(second, "[db.hello().me, db.c.find().itcount()]") == [second, 1]
+        commands = 'create shop.d\ninsert {_id: 7}\nquery lambda d: d["_id"] > 5\ndb.hello().me'
+        assert shell(second, text=commands).stdout.endswith(f'{{"_id": 7}}\n"{second}"\n')
+        assert "?replicaSet=" in shell(f"{second}/?directConnection=true", text=commands).stderr
         host = "db.c.aggregate({$collStats: {}}).next().host.split(':')[1]"
         assert value(f"{uri}&readPreference=secondary", host) == second.split(":")[1]
         for write in ("db.c.insertOne({})", "db.createCollection('d')"):

@@ -30,9 +30,9 @@ class Shell:
         self.db = self.session.client.scripted
         self.db.c.insert_one({"_id": 1})
 
-    def run(self, text):
+    def run(self, text, *, as_file=False):
         with suppress(Exit):
-            self.engine.run(translate("stdin", text), "lines", shows_each=True)
+            self.engine.run(translate("stdin", text), "lines", shows_each=not as_file)
 
     def close(self):
         self.engine.close()
@@ -46,15 +46,35 @@ def piped(server):
         yield opened
 
 
-def test_a_copy_precedes_its_deletion(piped):
-    piped.run("db.c.find().forEach(d => db.archive.insertOne(d));\ndb.c.deleteMany({});")
-    assert (list(piped.db.c.find()), list(piped.db.archive.find())) == ([], [{"_id": 1}])
+COPIES = (
+    "db.c.find().forEach(save);",
+    "rows = db.c.find(); rows.forEach(save)",
+    "const all = []\nall[0] = db.c.find()\nall[0].forEach(save)",
+    "let rows = db.c.find()\nrows.sort({_id: 1})\nrows.forEach(save)",
+    "list; db.c.find().forEach(save)",
+    "async function copy() { save(await db.c.findOne(await {})) }\nif (true) copy()",
+    "{ setTimeout(() => save(db.c.findOne()), 1) }\nsleep(2)",
+    "function atob() {}\nconst Map = 1\nsave(db.c.findOne())",
+    """const add = async c => db[c].insertOne({_id: 1})
+    Promise.allSettled([add("c"), add("archive")])""",
+    "(async () => { try { await add('c') } catch { await add('archive') } })()",
+    "const added = add('c')\nadded.catch(() => add('archive'))",
+)
+
+
+@pytest.mark.parametrize("as_file", [False, True])
+def test_a_copy_precedes_its_deletion(piped, as_file):
+    piped.run("const save = d => db.archive.insertOne(d)")
+    for copy in COPIES:
+        piped.run(f"{copy}\ndb.c.deleteMany({{}});", as_file=as_file)
+        assert (list(piped.db.c.find()), list(piped.db.archive.find())) == ([], [{"_id": 1}]), copy
+        piped.db.archive.rename("c", dropTarget=True)
 
 
 @pytest.mark.parametrize("line", [
     'var db = db.getSiblingDB("other");', 'const db = db.getMongo().getDB("other")',
     'let name = "other"\nuse(name);', "try { if (db.c.countDocuments()) quit() } catch {}",
-    "use other; 1", "exit",
+    "use other; 1", "exit", "exit\n//====",
 ])  # fmt: skip
 def test_a_line_redirects_or_ends_the_script(piped, line):
     piped.run(f"{line}\ndb.c.drop()")
@@ -120,16 +140,23 @@ ERRORS = {
     "db.c.dropIndex()": "use dropIndexes",
     "db.c.find().forEach(async d => { await db.c.insertOne(d) })": "E11000",
     "[1].forEach(async _id => { db.c.insertOne({_id}) })": "E11000",
-    "(async () => { await new Promise(go => setTimeout(go, 1)); null.x })()": "TypeError",
+    "(async () => { await new Promise(go => setTimeout(go, 1)); null.x })(); sleep(2)": "TypeError",
+    "async function main() { null.x }; try { main(); sleep(1) } catch {}": "TypeError",
+    "const go = async () => { await 1; null.x }; const started = go()": "TypeError",
+    "const all = [1].map(async _id => db.c.insertOne({_id}))": "E11000",
+    "if (true) Promise.resolve().then(() => null.x)": "TypeError",
+    "'a10'.localeCompare('a9', 'en-US', {numeric: true})": "try mongosh",
+    "Long.fromString('10', 16)": "a radix",
     "(function f() { f() })()": "call stack",
     "db = 5": "only be set to a database",
 }
 
 
-def test_an_uncaught_error_ends_the_script_with_its_line(piped):
+@pytest.mark.parametrize("as_file", [False, True])
+def test_an_uncaught_error_ends_the_script_with_its_line(piped, as_file):
     for line, message in ERRORS.items():
         with pytest.raises(ScriptError, match="stdin, line 3: ") as raised:
-            piped.run(f"query {{\n}}\n{line}\ndb.c.drop()\nclear")
+            piped.run(f"query {{\n}}\n{line}\ndb.c.drop()\nclear", as_file=as_file)
         assert message in str(raised.value)
         assert list(piped.db.c.find()) == [{"_id": 1}], line
 
@@ -143,6 +170,22 @@ def test_there_is_no_db_after_a_failed_use(piped):
 def test_a_failed_command_takes_only_its_own_lines(piped):
     piped.run("insert {\n_id: ObjectId('x'),\nread: 1\n}\ninsert {\ninsert [{\n_id: 2.0}]\n1")
     assert list(map(repr, piped.db.c.distinct("_id"))) == ["1", "2.0"]
+
+
+def test_the_arguments_of_commands_are_not_javascript(piped):
+    piped.run("""insert [{_id: ".env"}, {_id: "(a)"}]
+        delete_doc (a)
+        query
+        /*====*/
+        update .env {r: {$regex: "a", $options: "i"}}""")
+    assert list(piped.db.c.find()) == [{"_id": 1}, {"_id": ".env", "r": Regex("a", "i")}]
+
+
+def test_a_value_that_is_not_what_it_resembles_causes_one_warning(piped, capsys):
+    piped.run("db.c.insertOne({a: [{$date: 1}, {$date: 2}], n: NumberLong(9007199254740993)})")
+    rounded, wrapped = capsys.readouterr().err.splitlines()
+    assert "give a string" in rounded
+    assert "$date is an ordinary field" in wrapped
 
 
 def test_types_are_printed_and_written_back(piped, capsys):

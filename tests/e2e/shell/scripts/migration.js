@@ -44,3 +44,20 @@ function finish() {
   if (accounts.countDocuments()) quit();
 }
 accounts.drop();
+
+// Objects that a bulk write changes, or that change while it is built.
+const parent = { tags: ["first"] };
+const reusing = db.reused.initializeOrderedBulkOp();
+reusing.insert(parent);
+parent.tags.push("later");
+const reusedChange = { $set: { parent: parent._id } };
+for (const _id of [1, 2]) {
+  reusedChange.$set.n = _id;
+  reusing.find({ _id }).upsert().updateOne(reusedChange);
+}
+reusing.execute();
+db.reused.insertOne({
+  isEmpty: Object.keys(parent._id).length === 0,
+  names: ["b", "A", "a", "é", "z", "_"].sort((a, b) => a.localeCompare(b)),
+  totals: [1234567.8912, -1000, 12].map((n) => n.toLocaleString()),
+});
