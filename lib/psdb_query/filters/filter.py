@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from copy import copy
+from itertools import takewhile
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -186,9 +187,10 @@ class Filter:
     def without_scripts(self, env: Env) -> Filter:
         """Return a filter without scripts that matches a superset of this filter's documents.
 
-        It also lacks the conditions that can fail, because a scripted one may protect them.
+        It also lacks the conditions that can fail and follow a script, which may protect them.
         """
-        plain = tuple(_plain_parts(self.tree, env))
+        leading = takewhile(lambda n: not any(map(_is_scripted, walk(n))), conjuncts(self.tree))
+        plain = tuple(_plain_parts(self.tree, env, set(map(id, leading))))
         return Filter(self.spec, plain[0] if len(plain) == 1 else tree.And(plain), self._ctx)
 
     def guarded(self, rule: tree.GuardRule) -> Filter:
@@ -332,13 +334,16 @@ _MATCHABLE_TYPES: Final = (2, 11, 14)
 """The type codes of the values that a regular expression can match: string, regex and symbol."""
 
 
-def _plain_parts(node: tree.Node, env: Env) -> Iterator[tree.Node]:
-    """Yield what a node implies without scripts or errors, so that indexes stay eligible."""
-    if not any(map(_is_scripted, walk(node))) and not can_fail(node, env):
+def _plain_parts(node: tree.Node, env: Env, leading: set[int]) -> Iterator[tree.Node]:
+    """Yield what a node implies without scripts or errors, so that indexes stay eligible.
+
+    `leading` has the identities of the conditions that precede every script. They stay whole.
+    """
+    if id(node) in leading or not (any(map(_is_scripted, walk(node))) or can_fail(node, env)):
         yield node
     elif isinstance(node, tree.And):
         for child in paced(node.children):
-            yield from _plain_parts(child, env)
+            yield from _plain_parts(child, env, leading)
     elif isinstance(node, tree.ExprNode):
         yield from (each.node for each in required_conditions(node) if not each.can_fail(env))
     elif isinstance(node, tree.Regex):

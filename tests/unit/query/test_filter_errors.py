@@ -12,7 +12,7 @@ from bson.regex import Regex
 
 from psdb_base.documents.values import UNDEFINED
 from psdb_base.errors import MongoError
-from psdb_query.context import CompileContext
+from psdb_query.context import DEFAULT_CONTEXT, CompileContext
 from psdb_query.filters import compile_filter
 from support.expression_kit import Err
 from support.filter_kit import CTX, agrees, find, table
@@ -325,3 +325,10 @@ def test_where_goes_through_the_script_engine() -> None:
 def test_sample_rate_without_randomness_is_refused() -> None:
     with pytest.raises(MongoError, match=r"\$sampleRate"):
         compile_filter({"$sampleRate": 0.5}, CompileContext())
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_only_a_condition_ahead_of_a_costly_one_selects_its_candidates(is_first):
+    parts = [{"$expr": {"$toInt": "$v"}}, {"$jsonSchema": {"required": ["v"]}}]
+    chosen = compile_filter({"$and": parts if is_first else parts[::-1]}, DEFAULT_CONTEXT)
+    assert chosen.without_scripts({}).matches({"v": "0"}, {}) != is_first
