@@ -7,7 +7,8 @@ removed; views depend on that.
 Only errors and the order of ties in a sort may differ. A condition that can fail never passes
 another condition, which may be what protects it: `{t: "number"}` before a `$toInt`, for example.
 As in MongoDB, it does pass `$unwind`, and is then also evaluated on the documents that `$unwind`
-drops.
+drops. A comparison with a computed variable, such as a week before `$$NOW`, fails for all documents
+or for none, so only a condition on variables protects it.
 
 `_RULES` lists the rules, and `psdb_query.switches` describes each.
 """
@@ -33,10 +34,15 @@ from psdb_query.accumulators.core import cannot_fail
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import tree
-from psdb_query.filters.conditions import can_fail, normal_form, required_conditions
+from psdb_query.filters.conditions import (
+    can_fail,
+    fails_only_by_variables,
+    normal_form,
+    required_conditions,
+)
 from psdb_query.filters.filter import Filter, compile_filter, evaluation_rank, walk
 from psdb_query.numeric import fits_long
-from psdb_query.projection import compile_add_fields
+from psdb_query.projection import compile_add_fields, compile_project
 from psdb_query.projections.tree import Compute
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.grouping.group import GroupStage
@@ -59,8 +65,16 @@ _ROUNDS_PER_STAGE: Final = 64
 
 def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
     """Return an equivalent list of stages that runs faster."""
-    result = [stage for stage in stages if not _is_trivial(stage)]
-    at = 0
+    result = _apply_rules([stage for stage in stages if not _is_trivial(stage)], context)
+    if moved := _sort_before_joins(result, context):
+        result = _apply_rules(moved, context)
+    result = _drop_tie_breaker(result, context)
+    _note_stored_order(result, context)
+    return _mark_limited_joins(_prune_fields(result, context))
+
+
+def _apply_rules(stages: list[Stage], context: StageContext) -> list[Stage]:
+    result, at = list(stages), 0
     budget = _ROUNDS_PER_STAGE * (len(result) + 1) ** 2
     while at + 1 < len(result) and budget:
         budget -= 1
@@ -70,9 +84,7 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
         else:
             result[at : at + 2] = replaced
             at = max(0, at - 1)
-    result = _drop_tie_breaker(result, context)
-    _note_stored_order(result, context)
-    return _mark_limited_joins(_prune_fields(result, context))
+    return result
 
 
 def _mark_limited_joins(stages: list[Stage]) -> list[Stage]:
@@ -138,12 +150,16 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
     ]
     if can_fail(match.filter.tree):  # a condition is protected by all that are evaluated before it
         filters = paced_sorted(filters, lambda each: evaluation_rank(each.tree))
+    guards_variables = False
     for conjunct in paced(filters, 50):
         # MongoDB moves nothing past a new root, so an earlier `$unwind` protects what follows that.
         may_fail = not remaining and not isinstance(first, ReplaceRootStage)
+        may_fail = may_fail or (not guards_variables and fails_only_by_variables(conjunct.tree))
         if earlier := _rewrite_for_input(first, inputs, conjunct, context, may_fail=may_fail):
             moved.append(earlier)
-        elif "$expr" in conjunct.spec:
+            continue
+        guards_variables |= conjunct.dependencies.reads_any(context.expressions.variables)
+        if "$expr" in conjunct.spec:
             before, after = _split_expression(first, inputs, conjunct, context, may_fail=may_fail)
             moved += before
             remaining.append(after if before else conjunct.spec)
@@ -412,6 +428,62 @@ def _may_skip_documents(stage: Stage) -> bool:
         cannot_fail(leaf.expression) if isinstance(leaf, Compute) else "." not in path
         for path, leaf in paced(stage.projection.leaves)
     )
+
+
+def _sort_before_joins(stages: list[Stage], context: StageContext) -> list[Stage] | None:
+    """Move a top-k sort ahead of the projections that separate it from a join, and of that join."""
+    joins: list[int] = []
+    for end, stage in enumerate(stages):
+        if isinstance(stage, SortStage):
+            for start in paced(joins, 50):
+                passed = stages[start:end]
+                order = _order_of_input(passed, stage, context.expressions)
+                narrowing = _narrowing(passed, stages[start:], context) if order else None
+                if order and narrowing is not None and context.expressions.uses("moveTopK"):
+                    page = [*narrowing, SortStage(order, stage.limit)]
+                    return [*stages[:start], *page, *passed, *stages[end + 1 :]]
+        if not stage.one_to_one:
+            joins = []
+        elif stage.foreign:
+            joins.append(end)
+    return None
+
+
+def _narrowing(passed: list[Stage], rest: list[Stage], context: StageContext) -> list[Stage] | None:
+    """Return a projection, if any, without the top-level fields that some stages remove unread.
+
+    Return None if the `rest` of the pipeline sets one again, because it then keeps its position.
+    """
+    used: set[str] = set()
+    removed: set[str] = set()
+    replaced: set[str] = set()
+    for stage in passed:
+        used.update(path.partition(".")[0] for path in paced(stage.reads))
+        if "" in used:
+            return None
+        if stage.reads_exhaustive:
+            return _projection((used - replaced) | {"_id"}, 1, context)
+        if isinstance(stage, ProjectionStage):
+            unread = {path for path, _ in paced(stage.projection.leaves)} - used
+            replaced |= unread
+            removed |= unread - _assigned(stage)
+    if any(path.partition(".")[0] in removed for stage in rest for path in paced(_assigned(stage))):
+        return None
+    return _projection(removed, 0, context) if removed else []
+
+
+def _assigned(stage: Stage) -> set[str]:
+    if not isinstance(stage, ProjectionStage):
+        return set(stage.modified().paths)
+    leaves = paced(stage.projection.leaves)
+    return {path for path, leaf in leaves if isinstance(leaf, Compute) and not _is_removal(leaf)}
+
+
+def _projection(names: set[str], flag: int, context: StageContext) -> list[Stage] | None:
+    if any(name.startswith("$") or "." in name for name in paced(names)):
+        return None
+    spec = dict.fromkeys(paced_sorted(list(names)), flag)
+    return [ProjectionStage("$project", spec, compile_project(spec, context.expressions))]
 
 
 def _note_stored_order(stages: list[Stage], context: StageContext) -> None:

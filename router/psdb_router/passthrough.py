@@ -79,9 +79,10 @@ class Passthrough:
         examined: The work of the shards' cursors, as far as their replies show it.
         op: The operation that owns the subrequests; for a cursor, the latest getMore.
         query: The context of the client's command, also during a getMore.
+        reached: The shards on which it has opened cursors.
     """
 
-    __slots__ = ("_name", "body", "connection", "examined", "op", "query")
+    __slots__ = ("_name", "body", "connection", "examined", "op", "query", "reached")
 
     def __init__(self, request: Request[Any], body: Document, name: str) -> None:
         self._name = name
@@ -89,6 +90,7 @@ class Passthrough:
         self.connection = request.connection
         self.body = body | {"let": let} if (let := self.query.literal_let()) else body
         self.examined = 0
+        self.reached: set[Shard] = set()
         self.op: Operation = request.op
         self.op.cancel_when_killed()
 

@@ -17,6 +17,10 @@ VIEWS = {
     "few": [RARE],
     "short": [{"$unset": "rare"}],
     "fragile": [{"$set": {"q": {"$divide": [1, {"$subtract": ["$k", 19]}]}}}, RARE],
+    "matched": [
+        {"$lookup": {"from": "c", "localField": "k", "foreignField": "_id", "as": "c"}},
+        {"$match": {"c": {"$ne": []}}},
+    ],
     "joining": [{"$lookup": {"from": "e", "pipeline": [RARE], "as": "all"}}],
 }
 SAME_K, ABOVE = {"$eq": ["$k", "$$k"]}, {"$gt": ["$u", "$$i"]}
@@ -29,6 +33,8 @@ def read(request):
     commands = [
         {"insert": "e", "documents": EVENTS},
         {"createIndexes": "e", "indexes": [{"key": {name: 1}, "name": name} for name in "ku"]},
+        {"createIndexes": "wide", "indexes": [{"key": {"k": 1, "_id": -1}, "name": "k"}]},
+        {"insert": "wide", "documents": [each | {"s": "x" * 20_000} for each in EVENTS[:1000]]},
         {"insert": "c", "documents": [{"_id": n, "k": n % 19} for n in range(LOCAL)]},
         *({"create": name, "viewOn": "e", "pipeline": each} for name, each in VIEWS.items()),
     ]
@@ -44,6 +50,9 @@ def read(request):
             return next(rows)
 
         yield aggregate
+
+
+on_a_member = pytest.mark.parametrize("read", [False], indirect=True)
 
 
 def where(expression):
@@ -116,6 +125,71 @@ def test_a_join_keeps_its_cheap_queries(read, name):
     assert cost["documents"] <= 5 * LOCAL
 
 
+@pytest.mark.parametrize(
+    ("stage", "ids"),
+    [
+        (join("few", where(ABOVE), {"$limit": 2}), [4990, 4491]),
+        (join("e", RARE, where(ABOVE), {"$project": {"k": 1}}), list(range(4990, 0, -499))),
+        (join("e", RARE, where(ABOVE), localField="keys", foreignField="k"), [998, 499]),
+        (join("wide", where(ABOVE), {"$limit": 1}, {"$project": {"k": 1}}, **BY_K), [998]),
+    ],
+)
+@on_a_member
+def test_the_matches_of_a_join_keep_the_order_of_its_index(read, stage, ids):
+    found, _ = read("c", {"$set": {"k": 18, "keys": [19, 18]}}, stage)
+    assert [[match["_id"] for match in each["j"]] for each in found] == [ids] * LOCAL
+
+
+@on_a_member
+def test_a_few_cheap_queries_do_not_pay_for_the_joins_of_a_whole_view(read):
+    found, cost = read("c", {"$limit": 8}, join("matched", where({"$lt": ["$_id", "$$i"]})))
+    assert joined_ids(found) == [list(range(i)) for i in range(8)]
+    assert not cost["uses", "fullRead"]
+
+
+def test_a_few_cheap_queries_do_not_pay_for_all_large_documents(read):
+    following = where({"$gt": ["$_id", "$$i"]}), {"$sort": {"_id": 1}}, {"$limit": 1}
+    found, cost = read("c", {"$limit": 12}, join("wide", *following))
+    assert joined_ids(found) == [[i + 1] for i in range(12)]
+    assert not cost["uses", "prefixCache"]
+
+
+def test_a_full_read_involves_no_shard_that_the_queries_leave_alone():
+    stage = join("e", where(ABOVE), {"$count": "n"}, **BY_K)
+    script = [
+        ("admin", {"shardCollection": "d.e", "key": {"k": "hashed"}}),
+        ("d", {"insert": "e", "documents": EVENTS[:2000]}),
+    ]
+    with simulated(sharded=True) as (deployment, _):
+        send = scripts.sender(deployment)
+        list(scripts.run(send, script))
+        query = {"aggregate": "e", "pipeline": [{"$match": {"k": 1}}, stage], "cursor": {}}
+        ((found, cost),) = scripts.run_measured(
+            send, [("d", query)], lambda: scripts.work_and_uses(deployment)
+        )
+    assert found[0]["j"] == [{"n": 96}]
+    assert cost["uses", "plannedSubqueries"]
+    assert not cost["uses", "fullRead"]
+
+
+def test_a_comparison_with_a_computed_variable_passes_the_join_of_a_view(read):
+    found, cost = read("matched", where({"$lt": ["$_id", {"$add": ["$$x", 1]}]}), let={"x": 1})
+    assert sorted(each["_id"] for each in found) == [0, 1]
+    assert cost["documents"] <= 2 * LOCAL
+
+
+def test_a_computed_variable_stays_behind_a_condition_on_variables(read):
+    guard = {"$set": {"z": {"$abs": "$k"}}}, where({"$lt": ["$z", "$$i"]})
+    stage = join("c", *guard, where({"$eq": ["$_id", {"$divide": [19, "$$i"]}]}))
+    assert joined_ids(read("c", {"$limit": 2}, stage)[0]) == [[], [19]]
+
+
+@on_a_member
+def test_a_broad_range_is_counted_instead_of_queried(read):
+    _, cost = read("c", join("few", where(ABOVE)))
+    assert cost["documents"] == COUNT + LOCAL
+
+
 def test_a_failed_full_read_leaves_the_join_to_its_queries(read):
     found, cost = read("c", join("fragile", where({"$and": [SAME_K, ABOVE]})))
     assert joined_ids(found) == list(map(SAME_AND_ABOVE, range(LOCAL)))
@@ -161,6 +235,24 @@ def test_the_pages_of_a_projection_have_each_document_once(read):
     stages = {"$project": {"k": 1}}, {"$sort": {"k": -1}}
     pages = [read("e", *stages, {"$skip": at}, {"$limit": 50})[0] for at in range(0, 500, 50)]
     assert len({each["_id"] for page in pages for each in page}) == 500
+
+
+@pytest.mark.parametrize(
+    "shape", [{"$project": {"u": 1, "j": 1}}, {"$unset": "s"}, {"$project": {"u": "$u", "j": 1}}]
+)
+def test_a_page_behind_a_projection_joins_only_its_own_documents(read, shape):
+    stages = join("e", localField="_id", foreignField="_id"), shape, {"$sort": {"u": -1}}
+    found, cost = read("wide", {"$limit": 500}, *stages, {"$skip": 1}, {"$limit": 2})
+    assert joined_ids(found) == [[498], [497]]
+    assert cost["documents"] < 600
+
+
+def test_a_page_follows_an_index_if_most_documents_match(read):
+    found, cost = read(
+        "e", {"$match": {"rare": False}}, {"$unset": "k"}, {"$sort": {"_id": 1}}, {"$limit": 2}
+    )
+    assert [each["_id"] for each in found] == [1, 2]
+    assert cost["documents"] < 100
 
 
 def test_a_page_walks_no_index_for_an_unindexed_filter(read):

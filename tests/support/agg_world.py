@@ -61,6 +61,9 @@ class MemoryForeign:
     async def size(self) -> int:
         return len(self.docs)
 
+    async def index_order(self, path: str) -> dict[str, Any]:
+        return {}
+
     async def view(self) -> None:
         return None
 

@@ -54,8 +54,15 @@ class ForeignSource(Protocol):
         """A counter that every query raises by the documents and index entries that it examines."""
         ...
 
-    async def size(self) -> int:
-        """Return the approximate number of stored documents that a full read examines."""
+    async def size(self) -> int | None:
+        """Return the approximate number of stored documents that a full read examines.
+
+        Return None if some are on a shard that the operation has not needed, which may be down.
+        """
+        ...
+
+    async def index_order(self, path: str, /) -> Document:
+        """Return the order of an indexed query on a path as a sort, which is empty if unknown."""
         ...
 
     def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:

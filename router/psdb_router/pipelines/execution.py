@@ -26,7 +26,7 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
-from psdb_query.stages.joins.subqueries import equals_any, may_serve
+from psdb_query.stages.joins.subqueries import equals_any, may_serve, order_of_index
 from psdb_query.stages.model import Run, empty
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
@@ -174,13 +174,15 @@ class RouterForeign:
     def examined(self) -> int:
         return self._ports.passthrough.examined
 
-    async def size(self) -> int:
+    async def size(self) -> int | None:
         routing = self._ports.routing
         placement = await routing.find(self._db, self._name)
         if isinstance(placement, ChunkMap):
             channels = [await routing.shard(name) for name in placement.owners]
         else:
             channels = [placement.channel]
+        if not self._ports.passthrough.reached.issuperset(channels):
+            return None
         replies = [await each.command(self._db, {"count": self._name}) for each in channels]
         return sum(int(reply["n"]) for reply in replies)
 
@@ -281,6 +283,9 @@ class RouterForeign:
     async def is_indexed(self, path: str, values: list[Any], collation: Collation | None) -> bool:
         specs = await self._ports.indexes.of(self._db, self._name)
         return any(may_serve(spec, path, values, collation) for spec in specs)
+
+    async def index_order(self, path: str) -> Document:
+        return order_of_index(await self._ports.indexes.of(self._db, self._name), path)
 
     async def lookup(
         self, path: str, values: list[Any], context: CompileContext, run: Run

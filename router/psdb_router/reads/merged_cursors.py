@@ -221,6 +221,7 @@ def _streams(
             errors.append(without_traceback(error))
             continue
         streams.append(ShardCursor(passthrough, channel, db, collection, cursor_id, batch))
+        passthrough.reached.add(channel)
         passthrough.examined += max(len(batch), _examined(body) if is_for_stages(command) else 0)
     return streams, errors
 

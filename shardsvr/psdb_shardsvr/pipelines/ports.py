@@ -15,7 +15,7 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.bounds.ranges import PREFIX_END
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.pipeline_compiler import compile_pipeline
-from psdb_query.stages.joins.subqueries import equals_any, may_serve
+from psdb_query.stages.joins.subqueries import equals_any, may_serve, order_of_index
 from psdb_query.stages.model import Run, empty
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
@@ -318,6 +318,10 @@ class Foreign:
             )
         plan = ports.plan(collection, read_of(pipeline, run.env), is_nested=True)
         return ports.run(collection, pipeline, plan, run)
+
+    async def index_order(self, path: str) -> Document:
+        indexes = () if (collection := self._collection) is None else ready_indexes(collection)
+        return order_of_index([index.spec for index in indexes], path)
 
     @pausable
     async def index_entries(

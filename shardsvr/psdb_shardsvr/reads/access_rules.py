@@ -13,6 +13,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.filters.conditions import can_fail
+from psdb_query.sorting import Sorter
 from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
 from psdb_shardsvr.planning.indexes import ready_indexes
@@ -23,9 +25,12 @@ from psdb_shardsvr.reads.geo_near import plan_nearest_first
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
+from psdb_store.records.record import documents_of
 
 _SOURCE_BYTES_MAX: Final = 64 * 1024
 """Larger inputs of a pipeline are cheaper as columns, or as stored BSON, than from a lookup."""
+_SAMPLE: Final = 32
+"""A page follows an index if a quarter of this many first documents match its unindexed filter."""
 _OF_RECORDS: Final = frozenset(("indexKey", "recordId"))
 _WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
 
@@ -130,21 +135,44 @@ def _push_sort(source: Source, read: Read) -> ReadPlan | None:
 def _push_later_sort(source: Source, read: Read) -> ReadPlan | None:
     """Select the documents of a top-k sort that follows projections, as a page of a view does.
 
-    An index must serve both the filter and the order, so that the plan neither holds the removed
-    fields nor walks an index for a few matches. The stages then sort the selected documents again.
+    An index must serve the order, so that the plan does not hold the removed fields. The stages
+    then sort the selected documents again.
     """
     later = next((stage for stage in read.stages if not stage.one_to_one), None)
     if not isinstance(later, SortStage) or (sort := later.stored_order) is None:
         return None
+    if not _suits_index(source, read, sort):
+        return None
+    needed = read.needed and read.needed.union(sort.spec)
+    page = replace(read, sort=sort, limit=later.limit, needed=needed)
+    may_look_up = "cachedLookup" not in read.context.disabled
+    return (may_look_up and _cached_lookup(source, page)) or _push_sort(source, page)
+
+
+@pausable
+def _suits_index(source: Source, read: Read, sort: Sorter) -> bool:
+    """Return whether an index yields the matches in an order without a long search for them.
+
+    The limit plays no part, because all pages must have the same order of ties.
+    """
+    patterns = [list(index.key_pattern) for index in ready_indexes(source.state.collection)]
     filtered = read.filter.paths.difference(sort.spec) if read.filter else NOTHING
-    for index in ready_indexes(source.state.collection):
-        fields, count = list(index.key_pattern), len(filtered)
-        if {*fields[:count]} == filtered and fields[count:][: len(sort.spec)] == [*sort.spec]:
-            needed = read.needed and read.needed.union(sort.spec)
-            page = replace(read, sort=sort, limit=later.limit, needed=needed)
-            may_look_up = "cachedLookup" not in read.context.disabled
-            return (may_look_up and _cached_lookup(source, page)) or _push_sort(source, page)
-    return None
+    count, fields = len(filtered), list(sort.spec)
+    if any({*p[:count]} == filtered and p[count:][: len(fields)] == fields for p in patterns):
+        return True
+    if read.filter is None or not any(each[: len(fields)] == fields for each in patterns):
+        return False
+    if any(each[0] in filtered for each in patterns):
+        return "_id" in fields  # the winner of the trial depends on the limit
+    if read.filter.text or read.filter.is_costly or can_fail(read.filter.tree, read.env):
+        return False
+    if read.hint is not None or not read.context.table_scans or read.context.report_scan:
+        return False
+    first = source.plan(replace(read, spec={}, filter=None), sort=sort, limit=_SAMPLE)
+    if not first.sorted_by_index:
+        return False
+    sample = documents_of(first.resume().next_batch(_SAMPLE))
+    return 4 * sum([read.filter.matches(doc, read.env) for doc in sample]) >= _SAMPLE
 
 
 @pausable

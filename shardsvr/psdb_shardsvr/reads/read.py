@@ -75,11 +75,7 @@ class Read(Struct):
             return self.is_unordered
         if self.sort is not None or self.is_sliced:
             return self.has_total_order
-        # On a shard, the subquery of a router is an internal pipeline with variables.
-        is_correlated = self.pipeline.dependencies.reads_any(self.context.variables)
-        is_subquery = is_correlated and self.pipeline.context.place in ("$lookup", "internal")
-        # A join may replace its subqueries with a full read, so their order is open anyway.
-        return _ignores_order(self.stages, at_end=is_subquery)
+        return _ignores_order(self.stages)
 
     @property
     @pausable
@@ -91,17 +87,14 @@ class Read(Struct):
         return _cached_inclusion(self.needed) if is_short else _inclusion(self.needed)
 
 
-def _ignores_order(stages: tuple[Stage, ...], *, at_end: bool) -> bool:
-    """Return whether stages treat each document by itself, up to a `$group` that needs no order.
-
-    `at_end` says whether the consumer of their results needs none either.
-    """
+def _ignores_order(stages: tuple[Stage, ...]) -> bool:
+    """Return whether stages treat each document by itself, up to an unordered `$group`."""
     for stage in stages:
         if isinstance(stage, GroupStage):
             return all(each.name in UNORDERED for each in stage.accumulators.values())
         if not stage.one_to_one and stage.name not in ("$lookup", "$match", "$unwind"):
             return False
-    return at_end
+    return False
 
 
 @pausable

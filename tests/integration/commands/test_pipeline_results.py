@@ -75,6 +75,19 @@ def test_a_costly_guard_protects_a_later_condition(db, guard):
     assert [row["v"] for row in found] == ["12"]
 
 
+@pytest.mark.parametrize(
+    ("shape", "names"),
+    [
+        ([{"$unset": "k"}, {"$set": {"k": 5}}], ["_id", "k", "t", "j"]),
+        ([{"$set": {"k": 5}}, {"$project": {"j": 1, "k": 1, "t": 1}}], ["_id", "t", "j", "k"]),
+    ],
+)
+def test_a_page_of_a_join_keeps_the_order_of_fields(db, shape, names):
+    db.c.insert_one({"k": 1, "t": 1})
+    join = {"$lookup": {"from": "c", "localField": "_id", "foreignField": "_id", "as": "j"}}
+    assert list(db.c.aggregate([join, *shape, {"$sort": {"t": 1}}, {"$limit": 1}]).next()) == names
+
+
 def test_a_match_cannot_read_the_text_score(db):
     db.c.insert_one({"s": "cat"})
     db.c.create_index([("s", "text")])
@@ -85,13 +98,17 @@ def test_a_match_cannot_read_the_text_score(db):
     assert len(list(db.c.aggregate([*stages, {"$match": {"score": {"$gt": 0.6}}}]))) == 1
 
 
-@pytest.mark.parametrize("removal", [{"$unset": "blob"}, {"$set": {"blob": "$$REMOVE"}}])
-def test_a_sort_does_not_hold_a_removed_field(db, removal):
+@pytest.mark.parametrize(
+    "removal", [{"$unset": "blob"}, {"$set": {"blob": "$$REMOVE"}}, {"$project": {"t": 1}}]
+)
+@pytest.mark.parametrize("joins", [[], [{"$lookup": {"from": "f", "pipeline": [], "as": "j"}}]])
+def test_a_sort_does_not_hold_a_removed_field(db, joins, removal):
     db.c.insert_many({"_id": n, "t": n, "blob": "x" * 10_000} for n in range(30))
     name, command = "internalQueryMaxBlockingSortMemoryUsageBytes", db.client.admin.command
     before = command("setParameter", **{name: 100_000})["was"]
     try:
-        found = db.c.aggregate([removal, {"$sort": {"t": -1}}, {"$limit": 20}], allowDiskUse=False)
+        stages = [*joins, removal, {"$sort": {"t": -1}}, {"$limit": 20}]
+        found = db.c.aggregate(stages, allowDiskUse=False)
         assert [row["t"] for row in found] == list(range(29, 9, -1))
     finally:
         command("setParameter", **{name: before})

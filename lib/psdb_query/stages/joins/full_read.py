@@ -5,14 +5,16 @@ thirty documents. A join therefore starts with queries, and counts their work. O
 cost of a full read, it makes the read, and so spends about twice the better choice at most.
 
 Work is counted in documents. The cost of a full read depends on its result, which is unknown in
-advance, so it is attempted twice at most:
+advance, so there can be several attempts:
 
-1. At the cost of a column scan, if the read has stages that may drop or group documents. This
-   attempt is abandoned when it has returned more documents than the join has spent.
+1. At the cost of a column scan, if the read has stages that may drop or group documents, and no
+   join. This attempt is abandoned when it has returned more documents than the join has spent.
 2. At the cost of decoding every document.
+3. If the documents were too large for the work spent, whenever that has quadrupled.
 
+A router reads only from shards that the queries have needed, because another may be down.
 The join continues with queries if the result does not fit in memory, or if the read fails: it may
-have met a document or a shard that no query needs. But an error on a shard aborts a
+have met a document that no query needs. But an error on a shard aborts a
 transaction, so there a router attempts only a read that cannot fail.
 """
 
@@ -23,11 +25,14 @@ from contextlib import contextmanager
 from math import inf
 from typing import Final
 
+from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
+from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_query.accumulators.core import cannot_fail
 from psdb_query.context import CompileContext
 from psdb_query.filters.conditions import can_fail
 from psdb_query.projections.tree import Compute
+from psdb_query.sorting import compile_sort
 from psdb_query.stages.grouping.group import GroupStage
 from psdb_query.stages.model import SELECTING_STAGES, Run, Stage, collect
 from psdb_query.stages.ports import Batch, ForeignSource
@@ -38,6 +43,8 @@ QUERY_WORK: Final = 128
 """Planning and starting a query costs about as much as a full read of this many documents."""
 COLUMN_SPEEDUP: Final = 16
 """The number of documents that vectorized stages handle for the cost of decoding one."""
+_DOCUMENT_BYTES: Final = 1024
+"""Reading this many bytes of a large document costs about as much as a small document."""
 
 
 class FullRead:
@@ -58,7 +65,7 @@ class FullRead:
         self._stages = stages
         self._query_work = QUERY_WORK * foreign.query_cost
         self._spent = self._served = 0
-        self._expected = 0.0
+        self._expected = self._least = 0.0
         self._size = 0
         self._is_first = True
         # A client that forbids or reports scans wants to learn whether its indexes suffice.
@@ -89,20 +96,26 @@ class FullRead:
         """Return whether to call `attempt`. The expected work of `waiting` documents counts too."""
         # The read is a query itself, and so is a router's request for the size.
         self._expected = self._spent + waiting * self.mean - 2 * self._query_work
-        if not self._is_open or self._expected <= 0:
+        if not self._is_open or self._expected <= self._least:
             return False
         if not self._size:
             with self._optional():
-                self._size = max(1, await self._foreign.size())
+                if (size := await self._foreign.size()) is None:
+                    return False
+                self._size = max(1, size)
         speedup = COLUMN_SPEEDUP if self._is_first else 1
         return self._is_open and self._expected * speedup >= self._size
 
     async def attempt(
-        self, read: Callable[[], AsyncIterator[Batch]], useful: float = inf
+        self,
+        read: Callable[[], AsyncIterator[Batch]],
+        useful: float = inf,
+        order: Document | None = None,
     ) -> Batch | None:
         """Return the documents of a read, or None if the join is to continue with queries.
 
         `useful` is the largest result that would serve the join better than its queries.
+        `order` is that of the queries' index, which clients see in unsorted matches.
         """
         is_last, self._is_first = self._expected >= self._size, False
         most = useful if is_last else min(self._expected, useful)
@@ -110,14 +123,24 @@ class FullRead:
         stages = self._stages + (() if view is None else view.stages)
         if most < self._size and all(each.one_to_one or each.name == "$sort" for each in stages):
             return None
+        joined = [self._run.ports.foreign(*ns) for each in stages for ns in each.foreign]
+        if joined and not is_last:
+            return None
         self._is_open = self._foreign.survives_errors or not any(map(_can_fail, stages))
         if not self._is_open or not self._context.uses("fullRead"):
             return None
-        found = None
+        self._least = 4 * self._expected if is_last else 0
+        bytes_max = min(self._run.memory_bytes, int(self._expected * _DOCUMENT_BYTES))
         with self._optional():
-            found = await collect(read(), self._run.memory_bytes, most)
-            self._is_open = found is None and not is_last
-        return found
+            if None in [await each.size() for each in joined]:
+                return None
+            found = await collect(read(), bytes_max, most)
+            self._is_open = found is None and (not is_last or bytes_max < self._run.memory_bytes)
+            if found and order:
+                sorter = compile_sort(order, self._context)
+                return paced_sorted(found, lambda doc: sorter.key(doc, self._run.env))
+            return found
+        return None
 
     @contextmanager
     def _optional(self) -> Iterator[None]:

@@ -28,7 +28,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from functools import cached_property, partial
-from itertools import chain, takewhile
+from itertools import chain, compress, takewhile
 from math import inf
 from typing import Any, Final, Protocol
 
@@ -45,7 +45,7 @@ from psdb_query.bounds.expr import comparisons
 from psdb_query.context import Env
 from psdb_query.dependencies import Dependencies
 from psdb_query.expressions.core import Expr
-from psdb_query.filters.conditions import Condition, Junction, required_conditions
+from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.joins.cached_input import CachedInput, EqualityKey, equalities, run_over
 from psdb_query.stages.joins.full_read import COLUMN_SPEEDUP, QUERY_WORK, FullRead
@@ -56,7 +56,12 @@ from psdb_query.stages.joins.hash_join import (
     single_values,
 )
 from psdb_query.stages.joins.lookahead import Lookahead
-from psdb_query.stages.joins.subqueries import equals_any, has_many_matches, restricted
+from psdb_query.stages.joins.subqueries import (
+    KEEPING_ORDER,
+    equals_any,
+    has_many_matches,
+    restricted,
+)
 from psdb_query.stages.joins.views import ExpandedView, open_foreign
 from psdb_query.stages.model import Run, StageContext, collect, empty, rechunk
 from psdb_query.stages.pipeline import Pipeline
@@ -120,6 +125,8 @@ class Join:
         self._repeats_values = False
         self._prefix: list[Document] = []
         """The leading stages of the sub-pipeline that a full read applies."""
+        self._order: Document = {}
+        """The order of the index whose queries a full read replaces."""
 
     async def matches(self, batch: Batch, envs: list[Env]) -> list[Batch]:
         """Return the foreign documents for each local document, whose environment is in `envs`."""
@@ -140,7 +147,7 @@ class Join:
         """Return the stage, if any, that keeps only the join path and the input of a pipeline."""
         if reader.paths is None:
             return []
-        needed = reader.paths | {self._path} if self._path else reader.paths
+        needed = reader.paths.union(self._order, [self._path] if self._path else [])
         roots = paced_sorted(list({path.partition(".")[0] for path in paced(needed)}))
         if not roots or any(root[:1] in ("", "$") for root in roots):
             return []  # a projection cannot name them
@@ -213,6 +220,17 @@ class Join:
     def _repeats_work(self) -> bool:
         """Whether its queries by equality do more than fetch each document once."""
         return self._repeats_values or isinstance(self.foreign, ExpandedView)
+
+    async def _attempt_full_read(
+        self, reader: Pipeline, path: str, *, is_equality: bool, useful: float = inf
+    ) -> Batch | None:
+        """Try to read the input of a pipeline, in the order of the queries on an indexed path."""
+        if path and all(map(KEEPING_ORDER.issuperset, self._prefix)):
+            self._order = await self.foreign.index_order(path)
+        read = partial(self._read_all, self._prefix, reader)
+        # The matches of one value are ordered only by the later fields of the index.
+        fields = list(self._order.items())[is_equality:]
+        return await self._full_read.attempt(read, useful, dict(fields))
 
     def _read_all(self, leading: list[Document], reader: Pipeline) -> AsyncIterator[Batch]:
         """Read the output of some stages, with only the fields that a pipeline needs."""
@@ -304,8 +322,8 @@ class EqualityJoin(Join):
 
     async def _consider_full_read(self, waiting: int) -> None:
         if self._mode == "index" and self._repeats_work and await self._full_read.is_due(waiting):
-            read = partial(self._read_all, self._prefix, self._pipeline)
-            if (found := await self._full_read.attempt(read)) is not None:
+            found = await self._attempt_full_read(self._pipeline, self._path, is_equality=True)
+            if found is not None:
                 self._table = await self._new_table().load(rechunk(found), self._run, None, inf)
                 self._mode, self.builds_results, self._cache = "hash", False, {}
 
@@ -339,7 +357,14 @@ class EqualityJoin(Join):
                 self._mode, self.block_documents = "scan", _SCAN_BLOCK
         table = self._table or await self._scan({key for keys in wanted for key in keys}, inf)
         assert table is not None
-        return [table.find(keys) for keys in wanted]
+        return [self._find(table, *each) for each in zip(values, wanted, strict=True)]
+
+    def _find(self, table: HashTable, values: list[Any], keys: list[Any]) -> Batch:
+        """Return the matches of one document, by value if the table replaces an index."""
+        if len(keys) == 1 or not self._order:
+            return table.find(keys)
+        found = self._by_value(values, keys, table.find_one)
+        return list({id(doc): doc for doc in paced(found)}.values())
 
     async def _fetch(self, pairs: Iterable[tuple[Any, Any]]) -> bool:
         """Cache the matches for each key and its value. Return False if there is no index."""
@@ -382,11 +407,14 @@ class EqualityJoin(Join):
         """Return the cached matches of one document's values, in ascending order of value."""
         if len(keys) == 1:
             return list(self._cache[keys[0]])
+        return _deduplicate(self._by_value(values, keys, self._cache.__getitem__))
+
+    def _by_value(self, values: list[Any], keys: list[Any], find: Callable[[Any], Batch]) -> Batch:
         ranks = [order.key(value, self._collation) for value in paced(values, 2)]
         found: Batch = []
         for at in paced(paced_sorted(range(len(keys)), ranks.__getitem__)):
-            found += self._cache[keys[at]]
-        return _deduplicate(found)
+            found += find(keys[at])
+        return found
 
     async def _filter(self) -> list[Document]:
         """Return a stage that selects the matches of all remaining documents, if those are few."""
@@ -464,7 +492,8 @@ class EqualityPipelineJoin(EqualityJoin):
         """Join one document by a subquery, or from the full read if that is cheaper."""
         await self._consider_full_read(waiting)
         if self._table is not None:
-            found = self._table.find([key_of(value, self._collation) for value in paced(values)])
+            keys = [key_of(value, self._collation) for value in paced(values)]
+            found = self._find(self._table, values, keys)
             if self._full_read.is_cheaper(len(found)):
                 return await self._over(env, values, found)
         with self._full_read.counting():
@@ -523,6 +552,7 @@ class CorrelatedJoin(Join):
         self._index_keys = equalities(self._conditions, "$eq", self._collation)
         self._compiled_rest: Pipeline | None = None
         self._has_index: bool | None = None
+        self._range_path = ""
         self._cache: CachedInput | None = None
         # Cached documents have neither an index nor metadata.
         self._may_cache = "prefixCache" not in self._context.disabled and not (
@@ -541,10 +571,37 @@ class CorrelatedJoin(Join):
         if self._has_index is None:
             indexed = [await self._is_indexed(each, bound[0]) for each in self._conditions]
             self._has_index = any(indexed)
+            served = compress(self._conditions, indexed)
+            self._range_path = next((each.path for each in served if type(each) is Comparison), "")
+            if self._may_cache and self._range_path and len(bound) > 1:
+                await self._count_range(bound[0])
             if self._may_cache and not self._has_index:  # a single query would read as much
                 source = self._read_all(self._prefix, self._rest)
                 self._keep(await collect(source, self._run.memory_bytes))
         return await self._join_each(bound)
+
+    async def _count_range(self, env: Env) -> None:
+        """Count the first query's index entries, because it alone can cost several full reads."""
+        source, path = self.foreign, self._range_path
+        if source.query_cost > 1 or any(s.name not in KEEPING_ORDER for s in self._pipeline.stages):
+            return  # a router's count could need another shard, and a limit ends a query early
+        if (await source.size() or 0) < QUERY_WORK * COLUMN_SPEEDUP:
+            return
+        bounds: Document = {}
+        for each in self._conditions:
+            if type(each) is not Comparison or each.path != path or each.op in ("$in", "$ne"):
+                return
+            if not (values := each.values(env)) or type(values[0]) not in SCALAR_TYPES:
+                return
+            bounds[each.op] = values[0]
+        if isinstance(source, ExpandedView):
+            path = source.stored_path(path) or path
+            source = source.stored
+        elif not self._prefix:
+            return  # a full read would drop nothing
+        count = compile_slice(self._stage, [{"$match": {path: bounds}}, {"$count": "n"}])
+        with self._full_read.counting():
+            await collect(source.run(count, self._run))
 
     async def _join_each(self, envs: list[Env]) -> list[Batch]:
         return [await self._join(env, len(envs) - at) for at, env in enumerate(envs)]
@@ -581,8 +638,11 @@ class CorrelatedJoin(Join):
             if await self._full_read.is_due(waiting):
                 # Without a key, every local document filters the whole result.
                 useful = inf if self._key else self._full_read.mean * COLUMN_SPEEDUP
-                read = partial(self._read_all, self._prefix, self._rest)
-                self._keep(await self._full_read.attempt(read, useful))
+                path = self._index_keys[0].path if self._index_keys else self._range_path
+                found = await self._attempt_full_read(
+                    self._rest, path, is_equality=bool(self._index_keys), useful=useful
+                )
+                self._keep(found)
 
     @property
     def _rest(self) -> Pipeline:

@@ -7,6 +7,7 @@ reach the index. The number of index entries for a sample of the join values dec
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 from bson.regex import Regex
@@ -29,6 +30,10 @@ MATCHES_MIN: Final = 24
 """Planning a subquery costs about as much as reading this many documents."""
 _SAMPLED_DOCUMENTS: Final = 8
 _SAMPLED_VALUES: Final = 16
+KEEPING_ORDER: Final = frozenset(
+    ("$addFields", "$lookup", "$match", "$project", "$set", "$unset", "$unwind")
+)
+"""The stages whose output shows the order of the index that selected their input."""
 
 
 def may_serve(index: Document, path: str, values: list[Any], collation: Collation | None) -> bool:
@@ -45,6 +50,17 @@ def may_serve(index: Document, path: str, values: list[Any], collation: Collatio
     if (collations.Collation.parse(own) if (own := index.get("collation")) else None) != collation:
         unindexed |= COLLATABLE_TYPES
     return not unindexed or (bool(values) and unindexed.isdisjoint(map(type, values)))
+
+
+def order_of_index(indexes: Iterable[Document], path: str) -> Document:
+    """Return the order of the shortest ordinary index that begins with a path, if there is one."""
+    patterns = [
+        index["key"]
+        for index in indexes
+        if next(iter(index["key"])) == path and not index.get("hidden")
+        if all(way in (1, -1) and "$" not in name for name, way in index["key"].items())
+    ]
+    return dict(min(patterns, key=len, default=()))
 
 
 async def has_many_matches(

@@ -12,11 +12,11 @@ from typing import Any, Final
 from bson.objectid import ObjectId
 from msgspec.structs import replace
 
-from psdb_base.documents.values import SCALAR_TYPES
+from psdb_base.documents.values import SCALAR_TYPES, Document
 from psdb_query.context import Collation, CompileContext
 from psdb_query.filters import tree
 from psdb_query.filters.filter import conjuncts
-from psdb_query.stages.joins.subqueries import restricted
+from psdb_query.stages.joins.subqueries import KEEPING_ORDER, restricted
 from psdb_query.stages.model import Run, StageContext, collect
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource
@@ -44,7 +44,7 @@ class ExpandedView:
     ) -> None:
         self._source = source
         self._view = view
-        self._stored = stored
+        self.stored = stored
         self._context = replace(context, place="$lookup", depth=context.depth + 1)
         self.query_cost = source.query_cost
         self.survives_errors = source.survives_errors
@@ -53,9 +53,9 @@ class ExpandedView:
     def examined(self) -> int:
         return self._source.examined
 
-    async def size(self) -> int:
+    async def size(self) -> int | None:
         await self._source.view()  # see `_indexed_path`
-        return await self._stored.size()
+        return await self.stored.size()
 
     def run(self, pipeline: Any, run: Any) -> AsyncIterator[Batch]:
         return self._source.run(pipeline, run)
@@ -91,7 +91,14 @@ class ExpandedView:
         self, path: str, values: list[Any], collation: Collation | None, /
     ) -> bool:
         stored = await self._indexed_path(path, values)
-        return stored is not None and await self._stored.is_indexed(stored, values, collation)
+        return stored is not None and await self.stored.is_indexed(stored, values, collation)
+
+    async def index_order(self, path: str, /) -> Document:
+        keeps_order = all(stage.name in KEEPING_ORDER for stage in self._view.stages)
+        if not keeps_order or (stored := await self._indexed_path(path, [])) is None:
+            return {}
+        order = await self.stored.index_order(stored)
+        return {path if name == stored else name: way for name, way in order.items()}
 
     async def index_entries(
         self, path: str, values: list[Any], collation: Collation | None, /
@@ -100,7 +107,7 @@ class ExpandedView:
             return None  # the entries are not the view's matches
         if (stored := await self._indexed_path(path, values)) is None:
             return None
-        return await self._stored.index_entries(stored, values, collation)
+        return await self.stored.index_entries(stored, values, collation)
 
     async def lookup(
         self, path: str, values: list[Any], context: CompileContext, run: Any
