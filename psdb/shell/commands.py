@@ -103,6 +103,10 @@ class Session:
         else:
             self.collection = text
 
+    def format(self, value: Any) -> str:
+        """Format a command's result. In a script it is valid JSON, for programs such as `jq`."""
+        return format_value(value) if self.is_interactive else _json(value)
+
     def confirm(self, question: str) -> bool:
         """Ask a yes-or-no question. In a script, the answer is always yes."""
         return not self.is_interactive or input(f"{question} [y/N] ").strip().lower() in (
@@ -196,13 +200,13 @@ def insert(session: Session, text: str) -> Iterator[str]:
     if not rows or not all(isinstance(row, dict) for row in rows):
         raise UsageError('expected a document: insert {name: "lamp", price: 12}')
     for key in session.documents.insert_many(rows).inserted_ids:
-        yield f"inserted {format_value(key)}"
+        yield f"inserted {session.format(key)}"
 
 
 def read(session: Session, text: str) -> Iterator[str]:
     """Show the document with the given _id."""
     _key, document = _by_id(session, text)
-    yield format_value(document)
+    yield session.format(document)
 
 
 def query(session: Session, text: str) -> Iterator[str]:
@@ -213,7 +217,7 @@ def query(session: Session, text: str) -> Iterator[str]:
     if not isinstance(query_filter, dict):
         raise UsageError('expected a lambda or a filter: query lambda d: d["price"] < 20')
     rows = session.documents.find(query_filter)
-    yield from map(format_value, islice(rows, RESULTS_MAX))
+    yield from map(session.format, islice(rows, RESULTS_MAX))
     if next(rows, None) is not None:
         yield f"… {session.documents.count_documents(query_filter) - RESULTS_MAX} more"
 
@@ -227,14 +231,14 @@ def update(session: Session, text: str) -> Iterator[str]:
     document_id, _document = _by_id(session, key.strip())
     changed = changes if next(iter(changes)).startswith("$") else {"$set": changes}
     session.documents.update_one({"_id": document_id}, changed)
-    yield format_value(session.documents.find_one({"_id": document_id}))
+    yield session.format(session.documents.find_one({"_id": document_id}))
 
 
 def delete_doc(session: Session, text: str) -> Iterator[str]:
     """Delete the document with the given _id."""
     key, _document = _by_id(session, text)
     session.documents.delete_one({"_id": key})
-    yield f"deleted {format_value(key)}"
+    yield f"deleted {session.format(key)}"
 
 
 def clear(session: Session, _text: str) -> Iterator[str]:
@@ -320,12 +324,16 @@ def format_value(value: Any, indent: str | None = None) -> str:
     elif isinstance(value, Int64):
         return f'Long("{int(value)}")'
     else:
-        options = json_util.RELAXED_JSON_OPTIONS
-        return _printable(json_util.dumps(value, json_options=options, ensure_ascii=False))
+        return _json(value)
     start, end = "[]" if isinstance(value, list) else "{}"
     if indent is None or not items:
         return start + ", ".join(items) + end
     return f"{start}\n{inner}" + f",\n{inner}".join(items) + f"\n{indent}{end}"
+
+
+def _json(value: Any) -> str:
+    text = json_util.dumps(value, json_options=json_util.RELAXED_JSON_OPTIONS, ensure_ascii=False)
+    return _printable(text)
 
 
 def _printable(text: str) -> str:

@@ -192,7 +192,8 @@ def test_types_are_printed_and_written_back(piped, capsys):
     document = {"_id": Int64(5), "patterns": [Regex("a/b", "sx"), Regex("(?i)a++")]}
     piped.db.c.insert_one(document)
     piped.run("read 5\nd = db.c.findOne({_id: 5})\nprint(d._id)\ndb.copy.insertOne(d)")
-    assert capsys.readouterr().out.replace("'", '"').count('Long("5")') == 4
+    printed = capsys.readouterr().out.replace("'", '"')
+    assert (printed.count('{"_id": 5, '), printed.count('Long("5")')) == (1, 3)
     assert piped.db.copy.find_one() == document
 
 
