@@ -51,7 +51,8 @@ def test_ids_give_the_answers_and_counts_of_records(monkeypatch):
         async def answer(pipeline, disabled):
             batches.clear()
             one.member.engine.record_cache.make_room(10**9)
-            await run("admin", setParameter=1, disabledOptimizations=disabled)
+            # These ranges are broad enough for a column scan to replace the index.
+            await run("admin", setParameter=1, disabledOptimizations=[*disabled, "broadScans"])
             reply = await run(aggregate="c", pipeline=pipeline, cursor={"batchSize": COUNT + 1})
             profile = await run(find="system.profile", filter={"ns": "db.c"})
             noted = profile["cursor"]["firstBatch"][-1]
