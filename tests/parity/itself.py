@@ -65,6 +65,8 @@ def compare(seed, uses, version=None):
         SORT_MEMORY: rng.choice([1000, 10**8]) if area == "queries" else 10**8,
         **selected,
     }
+    if area == "bulk":  # its examined documents are compared, and a column scan examines more
+        parameters["disabledOptimizations"].append("broadScans")
     options = {"parameters": parameters, "store_options": draw_store_options(rng)}
     differences = []
     # Small thresholds make most documents large, and some shortcuts serve only small ones.

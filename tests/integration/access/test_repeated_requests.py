@@ -227,11 +227,11 @@ def test_a_user_moves_a_document_to_another_shard(deployment):
     assert c.count_documents({}) == KEYS
 
 
-def test_a_merge_sorts_large_documents_by_the_last_of_a_repeated_field(deployment):
+def test_a_merge_sorts_large_documents_by_the_first_of_a_repeated_field(deployment):
     c = deployment.root.db[deployment.sharded()]
     c.delete_many({})
-    for k, (first, last) in {0: (9, 1), KEYS: (0, 2), 1: (0, 3), KEYS + 1: (0, 4)}.items():
+    for k, (first, last) in {0: (1, 9), KEYS: (2, 8), 1: (3, 7), KEYS + 1: (4, 6)}.items():
         head = bson.encode({"_id": k, "k": k, "v": first, "text": "v\0" * 500})[4:-1]
         rest = head + bson.encode({"v": last})[4:]
         c.insert_one(RawBSONDocument((len(rest) + 4).to_bytes(4, "little") + rest))
-    assert [each["v"] for each in c.find().sort("v")] == [1, 2, 3, 4]
+    assert [each["k"] for each in c.find().sort("v")] == [0, KEYS, 1, KEYS + 1]
