@@ -806,6 +806,11 @@ class ShardedScenario(ReplicaScenario):
             self.group = group
             await self.same_state()
         self.group = None
+        # A transaction whose abort was lost keeps its old versions until its lifetime ends.
+        for _ in range(120):
+            if not any(len(node.member.engine.transactions) for node in self.nodes):
+                break
+            await asyncio.sleep(1)
         for node in self.nodes:
             node.member.engine.set_history_window(0)  # which snapshot reads made it retain
             check_consistent(node.member.engine)
