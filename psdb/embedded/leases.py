@@ -26,7 +26,7 @@ class Leases:
         tool_request: What a command-line tool sends instead. It has the same length.
         reply: What it receives in return.
         stop: Called when the last lease ends.
-        on_use: Told whether an application holds a lease, whenever that changes.
+        on_use: Receives whether an application holds a lease, whenever that changes.
     """
 
     def __init__(

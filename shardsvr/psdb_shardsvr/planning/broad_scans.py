@@ -3,7 +3,7 @@
 MongoDB always prefers an index, and clients see that in the order of unsorted results. A column
 scan therefore replaces the index plans only of a query whose answer is the same in any order, such
 as the input of a `$group` that sums. An index counts the entries in a range from the sizes of its
-blocks, so the decision needs no statistics and is made anew for each execution.
+blocks, so the decision needs no statistics and is repeated for each execution.
 """
 
 from __future__ import annotations
