@@ -16,7 +16,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay soak compat \
-  parity tools lint format docs bench bench-scale lock clean
+  parity jstests tools lint format docs bench bench-scale lock clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
@@ -35,6 +35,7 @@ help:
 	@echo "make soak         run the randomized tests for hours"
 	@echo "make compat       run PyMongo's own test suite against PSDB"
 	@echo "make parity       send generated work to PSDB and MongoDB, and show the differences"
+	@echo "make jstests      run MongoDB's own tests from a checkout (JSTESTS=DIR)"
 	@echo "make tools        install mongosh and the MongoDB database tools for the tests"
 	@echo "make lint         check style, import layers, types and the coding rules"
 	@echo "make format       format the code and apply safe lint fixes"
@@ -168,6 +169,9 @@ compat: install
 
 parity: install
 	PYTHONPATH=tests $(BIN)/python -m parity.run $(ARGS)
+
+jstests: install
+	PYTHONPATH=tests $(BIN)/python -m jstests.run --root "$(or $(JSTESTS),$(error Set JSTESTS=DIR; see tests/jstests/README.md))" $(ARGS)
 
 docs: install
 	$(BIN)/python docs/tools/generate.py

@@ -1,0 +1,47 @@
+"""Gaps, which are tests that fail on PSDB and pass on MongoDB, and their accepted reasons."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+
+REASONS = Path(__file__).with_name("reasons")
+KINDS = ("internal", "bug", "plan", "difference")
+
+
+def read_reasons(path: Path) -> dict[str, str]:
+    """Return each test's kind of reason, from lines of the form `TEST KIND: EXPLANATION`."""
+    kinds = {}
+    for line in filter(None, path.read_text().splitlines() if path.exists() else ()):
+        head, _, explanation = line.partition(": ")
+        test, _, kind = head.partition(" ")
+        if kind not in KINDS or not explanation:
+            raise ValueError(f"{path}: expected a test, one of {KINDS} and an explanation: {line}")
+        kinds[f"jstests/{test}"] = kind
+    return kinds
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The outcome of a suite. Every gap counts against PSDB, whatever its reason."""
+
+    total: int
+    passed: set[str]
+    gaps: set[str]
+    reasons: dict[str, str]
+
+    @property
+    def unexplained(self) -> list[str]:
+        return sorted(self.gaps - self.reasons.keys())
+
+    def report(self) -> str:
+        passed, counted = len(self.passed), len(self.passed) + len(self.gaps)
+        share = f" ({passed / counted:.1%})" if counted else ""
+        kinds = Counter(self.reasons[test] for test in self.gaps if test in self.reasons)
+        obsolete = sorted(self.passed & self.reasons.keys())
+        lines = [f"{passed} of {counted} pass{share}, and {self.total - counted} fail on both"]
+        lines += [f"gaps of the kind '{kind}': {kinds[kind]}" for kind in KINDS if kinds[kind]]
+        lines += [f"passes, so its reason is obsolete: {test}" for test in obsolete]
+        lines += [f"gap without a reason: {test}" for test in self.unexplained]
+        return "\n  ".join(lines)
