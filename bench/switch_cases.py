@@ -108,6 +108,11 @@ def _insert(db: Database, documents: list[Document]) -> None:
     db.inserted.drop()
 
 
+def _insert_and_read_oplog(db: Database) -> None:
+    db.logged.insert_many({"n": n} for n in range(200))
+    db.client.local["oplog.rs"].find_one({}, {"ts": 1}, sort=[("$natural", -1)])
+
+
 def _update_and_group(db: Database) -> None:
     db.changed.update_many({"_id": {"$in": list(range(0, 4000, 500))}}, INCREMENT)
     list(db.changed.aggregate([total("$k", "$g")]))
@@ -155,6 +160,9 @@ CASES = {
     "combinedBatches": pipeline("Group 2 KB documents", total(by="$k"), on="long"),
     "fastPath": Case("Find by `_id`", lambda db: db.large.find_one(7)),
     "gatheredColumns": pipeline("Group a third of an index", A_THIRD, total(by="$g")),
+    "oplogShortcuts": Case(
+        "Insert 200 documents, and read the time of the last oplog entry", _insert_and_read_oplog
+    ),
     "keptColumns": Case("Update one field, and group by others", _update_and_group),
     "plainMerges": Case(
         "Sorted `find`",

@@ -47,7 +47,9 @@ class WriteUnit(RowWriter):
         "effects",
     )
 
-    def __init__(self, writer: LogWriter, by: str, unsharded: Collection | None = None) -> None:
+    def __init__(
+        self, writer: LogWriter, by: str, unsharded: Collection | None = None, at: int = 0
+    ) -> None:
         if writer.refusal is not None:
             raise writer.refusal.copy()
         assert not writer.unit_open, "another write unit is open: was there an await within it?"
@@ -55,7 +57,7 @@ class WriteUnit(RowWriter):
         self._by = by
         self._cached_key: tuple[Collection | None, KeyPattern | None] = unsharded, None
         self._writer = writer
-        self._at = writer.clock.next()
+        self._at = at or writer.clock.next()
         self._open = True
         self._applied: list[Applied] = []
         self.effects: list[bytes] = []

@@ -41,7 +41,6 @@ from psdb_store.log.segments import (
     entry_index,
     is_catalog,
 )
-from psdb_world.hybrid_clock import timestamp_to_int
 
 _AUTOMATIC: Final = ("capped", "migration", "rangeDeletion", "ttl")
 _RECORD_CHANGES: Final = {"d": "delete", "u": "update"}
@@ -240,7 +239,7 @@ class _Listing:
         return self.operations.setdefault(("coordinated", change.began), operation)
 
     def add(self, entry: LogEntry, command: Hashable, log: MemberLog) -> None:
-        at, effects = timestamp_to_int(entry.commit_time), entry.effects
+        at, effects = entry.span.first, entry.effects
         changes: Counter[tuple[str, str]] = Counter()
         for effect in effects if entry.kind != "prepare" else ():
             if (found := _change_of(effect)) is None:

@@ -29,6 +29,7 @@ from psdb_store.log.entry import LogEntry
 from psdb_store.log.history import entry_times
 from psdb_store.log.recovery import JournalContents
 from psdb_store.log.segments import START, WITH_CAUSAL_TIMES, is_catalog
+from psdb_store.log.spans import span_of
 
 _EMPTY: Final = Inventory("", None, manifests.empty(), True, JournalContents(START, START))
 """What a backup holds of a shard that was added after it."""
@@ -219,7 +220,7 @@ def _named_change(sets: dict[str, _Set], until: Limit) -> CoordinatedChange | No
     """
     changes = catalog_log.coordinated_changes(sets[CONFIG].lines if CONFIG in sets else ())
     for line in (line for one in sets.values() for line in one.lines) if changes else ():
-        if is_catalog(line) and until.is_time_of(*entry_times(line)):
+        if is_catalog(line) and until.is_time_of(span_of(line).first, *entry_times(line)):
             at, effects = entry_times(line)[0], LogEntry.parse(line).effects
             for change in changes:
                 if any(change.includes(at, effect.ns) for effect in effects):

@@ -26,9 +26,9 @@ class Limit(NamedTuple):
         """Return whether an entry with these times is at or after the limit."""
         return (wall_ms if self.is_wall else at) >= self.value
 
-    def is_time_of(self, at: int, wall_ms: int) -> bool:
-        """Return whether the limit is exactly the time of an entry."""
-        return (wall_ms if self.is_wall else at) == self.value
+    def is_time_of(self, first: int, last: int, wall_ms: int) -> bool:
+        """Return whether the limit is exactly one of the times of an entry."""
+        return wall_ms == self.value if self.is_wall else first <= self.value <= last
 
     def __str__(self) -> str:
         return wall_text(self.value) if self.is_wall else cluster_text(self.value)

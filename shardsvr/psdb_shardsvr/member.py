@@ -16,6 +16,7 @@ from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_base.former_behavior import Former
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
@@ -58,6 +59,7 @@ from psdb_shardsvr.migration import recovery
 from psdb_shardsvr.migration.context import Migrations
 from psdb_shardsvr.migration.range_deletion import RangeDeleter
 from psdb_shardsvr.pipelines import spill
+from psdb_shardsvr.reads.oplog import NewestEntry
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.oplog.local_collections import LocalCollections
 from psdb_shardsvr.search.registry import SearchIndexes
@@ -143,6 +145,7 @@ class Member(Node):
         self.settings = Settings(self.storage, self.catalog)
         self.accounts: AccountStore = AccountStore(self.storage, self.catalog)
         self.backups = Backups()
+        self.newest_entry = NewestEntry()
         self.change_streams = ChangeStreams(self.storage, self.settings, world.clock)
         self.search_indexes = SearchIndexes(
             self.parameters, self.operations, self.tasks, self.fsync_lock
@@ -511,6 +514,9 @@ class Member(Node):
         self.proofs.stored_key = lambda: time_key.stored(engine)
         engine.record_cache.uses_blocks = lambda: self.optimizations.attempts("bsonBlocks")
         engine.writer.shard_key = self.sharding.shard_key
+        engine.writer.batches_inserts = not Former.SINGLE_INSERT_ENTRIES.applies(
+            self.parameters.version
+        )
         self.change_streams.follow(engine)
         self.search_indexes.follow(engine)
 

@@ -79,6 +79,9 @@ def test_the_catalog_follows_the_members_of_the_sets() -> None:
         found = await client.command("admin", {"getShardMap": 1})
         assert found["map"]["shard1"] == wanted
         assert found["map"]["config"] == f"config/config-1:{PORT},config-2:{PORT}"
+        for node in trial.groups[CONFIG][1:]:
+            answer = await trial.direct(node).command("admin", {"getShardMap": 1})
+            assert answer["hosts"] == found["hosts"]
 
     # The router was configured with all config servers, and the shards with only the first.
     run(script, first=1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bson.int64 import Int64
 
 from psdb_base.identifiers.namespaces import check_database_name
+from psdb_base.sharding.shard_map import shard_map_reply
 from psdb_configsvr.catalog import engines
 from psdb_configsvr.catalog.sharding_catalog import CONFIG_SHARD, create_database, register
 from psdb_configsvr.commands import key_analysis, security
@@ -66,6 +67,12 @@ async def get_shards(request: Request[ConfigMember]) -> Reply:
     }
 
 
+async def shard_map(request: Request[ConfigMember]) -> Reply:
+    """`getShardMap`, by which backup tools find the members of a cluster."""
+    shards = request.node.cluster.store.documents("shards")
+    return shard_map_reply(request.node.config_host, {row["_id"]: row["host"] for row in shards})
+
+
 async def get_database(request: Request[ConfigMember]) -> Reply:
     """Return a database's catalog document. With `create`, create the database if it is missing."""
     cluster = request.node.cluster
@@ -114,5 +121,6 @@ COMMANDS = (
     bind("_configsvrListDatabases", list_databases),
     bind("_configsvrReportRouter", report_router),
     bind("addShard", detached(add_shard)),
+    bind("getShardMap", shard_map),
     bind("transitionFromDedicatedConfigServer", detached(become_shard)),
 )

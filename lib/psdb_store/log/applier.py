@@ -47,6 +47,7 @@ from psdb_store.log.history import entry_times, position_at
 from psdb_store.log.lines import line_hash
 from psdb_store.log.record_effects import changes_of
 from psdb_store.log.segments import Position, entry_commit, entry_previous, is_catalog
+from psdb_store.log.spans import span_of
 from psdb_store.records.catalog import Catalog, attach_index
 from psdb_store.records.change_set import ChangeSet
 from psdb_store.records.mvcc import TailEntry
@@ -254,7 +255,7 @@ class Applier:
         if len(changes) < len(effects):
             if computed is None or not computed.is_current:
                 computed = changes_of(self._catalog, [e for e in effects if e["op"] != "c"])
-            entry.applied = computed.publish(at)
+            entry.applied = computed.publish(span_of(line).first if "count" in body else at)
         if changes:
             entry.on_commit = lambda: self._apply_catalog_changes(changes, body["wall"])
             entry.changes_catalog = True

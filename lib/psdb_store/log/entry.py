@@ -1,8 +1,9 @@
 """The format of log entries, with their encoder and parser.
 
-There are five formats. Format 1 has no `v` field, format 2 adds the detail that change streams
+There are six formats. Format 1 has no `v` field, format 2 adds the detail that change streams
 need, and format 3 adds prepared transactions. Format 4 adds `command`, and is written by servers
 that gossip the cluster time on every request. Format 5 needs the exact form for fewer documents.
+Format 6 adds `count` and `batch`.
 Older formats remain readable, and are written while a member of the set supports nothing newer.
 
 After the checksum (see `lines` and `segments`) an entry has these fields, in this order:
@@ -13,12 +14,13 @@ After the checksum (see `lines` and `segments`) an entry has these fields, in th
 | `time` | cluster time, `{"$timestamp":{"t","i"}}`, strictly increasing |
 | `wall` | the leader's wall clock, in ms since 1970 |
 | `commit` | the leader's commit index when it created the entry |
-| `v` | 2 to 5; absent in format 1 |
+| `v` | 2 to 6; absent in format 1 |
 | `kind` | `noop`, `config`, `write`, `catalogue`; since format 3 `prepare`, `commit`, `abort` |
 | `by` | origin: a command name, `migration`, `rangeDeletion` or `ttl`; absent if internal |
+| `count`, `batch` | the number of effects, if several, and how many share a time; see `spans` |
 | `effects` | the list of changes, see below |
 | `lsid`, `txnNumber`, `statements` | retryable write: session, number, `[first, last, result]`s |
-| `commitTime` | `commit` only: the commit timestamp, which is earlier than `time` |
+| `commitTime` | `commit` only: the commit timestamp, earlier than `time` if it was prepared |
 | `undecided` | time of the oldest earlier `prepare` that is still undecided, if any |
 | `command` | the client command that the entry continues; see `commands` |
 | `previous` | hash of the previous entry's line |
@@ -53,6 +55,7 @@ from psdb_base.encoding.extjson import EXACT, from_json, raw_from_line
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.scheduling.pausing import BYTES_PER_STEP, LARGE_BYTES, declare_pure, pace, paced
+from psdb_store.log.spans import Span
 from psdb_store.records.sessions import Run, read_runs, runs_json, unpack_runs
 
 declare_pure(__name__)
@@ -172,10 +175,13 @@ class LogEntry(Struct, frozen=True):
 
     @property
     def effects(self) -> list[Effect]:
+        return self.effects_in(slice(None))
+
+    def effects_in(self, positions: slice) -> list[Effect]:
         by = self.body.get("by", "")
         return [
             Effect(body["op"], body["ns"], bytes.fromhex(body["ui"]), body, body.get("by", by))
-            for body in paced(self.body["effects"], 2)
+            for body in paced(self.body["effects"][positions], 2)
         ]
 
     @property
@@ -199,12 +205,11 @@ class LogEntry(Struct, frozen=True):
         return read_runs(self.body.get("statements", []))
 
     @property
-    def commit_time(self) -> Timestamp:
-        """The time at which the effects become visible, equal on all shards of a transaction."""
-        if "commitTime" not in self.body:
-            return self.time
-        stamp = self.body["commitTime"]["$timestamp"]
-        return Timestamp(stamp["t"], stamp["i"])
+    def span(self) -> Span:
+        """The times of the effects. A transaction has one, which is equal on all its shards."""
+        body = self.body
+        stamp = body.get("commitTime", body["time"])["$timestamp"]
+        return Span(stamp["t"] << 32 | stamp["i"], body.get("count", 1), body.get("batch", 1))
 
     @property
     def undecided(self) -> int:
@@ -218,10 +223,25 @@ class LogEntry(Struct, frozen=True):
         return unpack_runs(self.runs)
 
 
+def parse_head(line: bytes) -> dict[str, Any]:
+    """Parse the fields before the effects, and leave those empty."""
+    head: dict[str, Any] = json.decode(line[: line.index(_EFFECTS) + len(_EFFECTS)] + b"]}")
+    return head
+
+
+def parse_last_effect(line: bytes) -> dict[str, Any] | None:
+    """Parse a line with only the last of its several effects, or return None if that is unclear."""
+    rest = memoryview(line)[line.rindex(_NEXT_EFFECT) + 2 :]
+    try:
+        return {**parse_head(line), **json.decode(b"".join((b"{", _EFFECTS, rest)))}
+    except DecodeError:  # the text that looked like an effect is inside a document
+        return None
+
+
 def parse_in_slices(line: bytes) -> dict[str, Any]:
     """Parse a long line one effect at a time, so that no library call exceeds one document."""
     start = line.index(_EFFECTS) + len(_EFFECTS)
-    body: dict[str, Any] = json.decode(line[:start] + b"]}")
+    body = parse_head(line)
     effects, view = body["effects"], memoryview(line)
     while end := line.find(_NEXT_EFFECT, start) + 1:
         try:
@@ -295,16 +315,18 @@ def entry_fields(
     session: SessionPart | None,
     by: str,
     format_: int,
+    span: bytes = b"",
 ) -> list[bytes]:
     """Encode all fields before `previous`, which the journal adds. `effects` is comma-separated.
 
     The result is in parts, so that long effects are not copied. Raises UnsupportedFormat (12) for a
     session id that format 1 cannot represent.
     """
+    kind_fields = _kind_fields(format_, kind, by)
     head = (
         b'"index":%d,"term":%d,"time":{"$timestamp":{"t":%d,"i":%d}},"wall":%d,"commit":%d,'
-        b'%b,"effects":['
-        % (index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, _kind_fields(format_, kind, by))
+        b'%b%b,"effects":['
+        % (index, term, at >> 32, at & 0xFFFFFFFF, wall_ms, commit, kind_fields, span)
     )
     if session is None:
         return [head, effects, b"]"]

@@ -11,6 +11,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_store.errors import DiskFullError, StorageDamagedError
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
@@ -19,12 +20,13 @@ from psdb_store.log.entry import LogEntry, SessionPart, entry_fields
 from psdb_store.log.journal import Journal
 from psdb_store.log.lines import LONG_LINE_BYTES, line_hash, seal_parts
 from psdb_store.log.sealing import LINK
-from psdb_store.log.segments import WITH_COMMANDS, entry_commit, entry_format
+from psdb_store.log.segments import WITH_COMMANDS, WITH_SPANS, entry_commit, entry_format
+from psdb_store.log.spans import BATCH_DELETES, BATCH_INSERTS, batch_size, span_fields
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import Applied, TailEntry
 from psdb_store.state_machine import StateMachine
-from psdb_store.transactions.prepared import PreparedTransaction, Writes
-from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
+from psdb_store.transactions.prepared import COMMITTED, OUTCOME, PreparedTransaction, Writes
+from psdb_world.hybrid_clock import HybridClock, int_to_timestamp, timestamp_to_int
 from psdb_world.ports import Clock, World
 
 
@@ -36,6 +38,7 @@ class LogWriter:
         term: The term of new entries.
         entry_format: The format of new entries. It increases once all members of the replica set
             support a newer one, and never decreases.
+        batches_inserts: Whether inserts share timestamps, as they do since MongoDB 8.0.
         failure: The error of a failed, full or damaged disk; nothing can be appended meanwhile.
         refusal: The error that writes currently get (not primary, or `failure`), if any.
         unit_open: Whether a write unit is in progress.
@@ -59,6 +62,7 @@ class LogWriter:
     ) -> None:
         self.term = term
         self.entry_format = 1
+        self.batches_inserts = True
         self.failure: MongoError | None = None
         self.refusal: MongoError | None = None
         self.unit_open = False
@@ -97,7 +101,8 @@ class LogWriter:
         """Append the entry of a write unit whose effects were applied with timestamp `at`."""
         if wall_ms is None:
             wall_ms = self._wall.now_ms()
-        entry = self._append("write", effects, session, wall_ms, at, by)
+        batch = self._batch_size(effects, applied, session, by) if len(effects) > 1 else 1
+        entry = self._append("write", effects, session, wall_ms, at, by, batch)
         entry.applied = applied
         held = 0
         for _, _, old in applied:
@@ -114,6 +119,28 @@ class LogWriter:
             entry.session = (session.lsid, before)
         return entry.index
 
+    def _batch_size(
+        self, effects: list[bytes], applied: list[Applied], session: SessionPart | None, by: str
+    ) -> int:
+        """Return how many consecutive effects of a write share a timestamp in MongoDB."""
+        if session is not None and session.runs and session.runs[0][0] == OUTCOME:
+            return len(effects)
+        if by in ("bulkWrite", "insert") and self.batches_inserts:
+            has_only_inserts = all(old is None for _, _, old in applied)
+            return batch_size(effects, BATCH_INSERTS) if has_only_inserts else 1
+        # Each statement of a retryable delete removes one document, and is logged separately.
+        if by in ("delete", "ttl") and session is None and not applied[0][0].keeps_pre_images:
+            return batch_size(effects, BATCH_DELETES)
+        return 1
+
+    def transaction_time(self, effects: int) -> int:
+        """Return the time for the entry that commits a transaction.
+
+        The oplog shows a large transaction in parts, at most one for each effect. They take the
+        timestamps that are left unused before this one.
+        """
+        return self.clock.next() + max(0, effects - 1)
+
     def append_catalog(
         self,
         effects: list[bytes],
@@ -124,7 +151,7 @@ class LogWriter:
     ) -> int:
         """Append a catalog entry, which takes effect when it is committed."""
         self.check_writable()
-        entry = self._append("catalogue", effects, None, wall_ms, by=by)
+        entry = self._append("catalogue", effects, None, wall_ms, by=by, batch=1)
         entry.on_commit, entry.on_undo = on_commit, on_undo
         entry.changes_catalog = True
         self._state.catalog_index = entry.index
@@ -143,8 +170,20 @@ class LogWriter:
         if session.commit_time is not None:
             kind, at = "commit", timestamp_to_int(session.commit_time)
             self.clock.restore(session.commit_time)  # the entry's own time must be later
-        entry = self._append(kind, writes.encoded(), session, self._wall.now_ms(), by=by)
+        effects = writes.encoded()
+        time = self.transaction_time(len(effects))
+        entry = self._append(kind, effects, session, self._wall.now_ms(), time, by, len(effects))
         self._state.prepared.decide(entry, session.lsid, session.txn_number, at, writes)
+        return entry.index
+
+    def append_commit(self, lsid: SessionId, txn_number: int, writes: Writes, by: str) -> int:
+        """Append the `commit` entry of an unprepared transaction, which commits at its time."""
+        self.check_writable()
+        effects = writes.encoded()
+        at = self.transaction_time(len(effects))
+        session = SessionPart(lsid, txn_number, COMMITTED, int_to_timestamp(at))
+        entry = self._append("commit", effects, session, self._wall.now_ms(), at, by, len(effects))
+        self._state.prepared.decide(entry, lsid, txn_number, at, writes)
         return entry.index
 
     def advance_to_next_second(self) -> None:
@@ -196,17 +235,26 @@ class LogWriter:
         wall_ms: int,
         at: int = 0,
         by: str = "",
+        batch: int = 0,
     ) -> TailEntry:
-        """Append an entry. `at` is its timestamp, if the effects already have one."""
+        """Append an entry.
+
+        Args:
+            at: Its first timestamp, if the effects already have one.
+            batch: How many effects share a timestamp, or 0 if the oplog does not show them.
+        """
         assert not self.is_closed, "append to a closed engine"
         if self.before_append is not None:
             self.before_append()
         journal, state = self._journal, self._state
         before = journal.end
         index = before.index + 1
-        at = at or self.clock.next()
-        # Reserve one timestamp per effect, since each appears in the oplog with its own.
-        self.clock.advance(at + len(effects) - 1 if len(effects) > 1 else at)
+        at, span = at or self.clock.next(), b""
+        if len(effects) > 1 and self.entry_format < WITH_SPANS:
+            self.clock.advance(at + len(effects) - 1)  # its oplog documents follow its time
+        elif len(effects) > 1 and batch:
+            at, span = at + (len(effects) - 1) // batch, span_fields(len(effects), batch)
+        self.clock.advance(at)
         # Raft assigns the position of a set's first configuration, which therefore cannot wait.
         is_deferred = journal.unsealed or (
             sum(map(len, effects)) > LONG_LINE_BYTES and kind != "config"
@@ -222,6 +270,7 @@ class LogWriter:
             session,
             by,
             self.entry_format,
+            span,
         )
         undecided = state.prepared.oldest_undecided() if state.prepared.known else 0
         if undecided:

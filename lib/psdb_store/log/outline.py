@@ -43,6 +43,8 @@ class Outline(Struct, gc=False):
     effects: list[EffectOutline] = []
     format: int = field(name="v", default=1)
     by: str = ""
+    count: int = 1
+    batch: int = 1
 
     @property
     def time(self) -> int:

@@ -28,7 +28,7 @@ from psdb_base.offset_index import OffsetIndex
 from psdb_store.errors import StorageDamagedError, newer_format
 from psdb_store.log.lines import HASH_ZERO, PREFIX_BYTES, has_valid_checksum, line_hash, seal
 
-FORMAT: Final = 5
+FORMAT: Final = 6
 """The newest entry format; `entry` describes the differences."""
 WITH_PREPARED: Final = 3
 """The first entry format that supports prepared transactions."""
@@ -40,6 +40,8 @@ WITH_COMMANDS: Final = 4
 """The first entry format that has the field `command`."""
 WITH_DOLLAR_NAMES: Final = 5
 """The first entry format whose plain documents may have `$` names, NaN and infinity."""
+WITH_SPANS: Final = 6
+"""The first entry format whose effects have timestamps of their own; see `spans`."""
 NAME: Final = re.compile(r"\d{16}\.jsonl")
 ONLY_PADDING: Final = "the file ends in padding"
 

@@ -81,7 +81,7 @@ class TailEntry(Struct):
         before: The log position before it.
         line: Its line, kept because another leader may commit it after a step-down.
         wall: The leader's wall time in milliseconds.
-        at: Its cluster time as an integer, which is the timestamp of the versions it created.
+        at: Its cluster time as an integer. No version that it created has a later timestamp.
         applied: Its effects, in order.
         session: The session id, and that session's record before the entry.
         on_commit: Applies an entry whose effects are deferred until the commit. It sets `applied`

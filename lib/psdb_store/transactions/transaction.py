@@ -34,13 +34,7 @@ from psdb_store.records.rows import Rows, RowWriter
 from psdb_store.records.stubs import IntermediateVersions, indexes_of_stubs
 from psdb_store.state_machine import StateMachine
 from psdb_store.transactions.created_collections import CollectionCreator, namespace_conflict
-from psdb_store.transactions.prepared import (
-    COMMITTED,
-    OUTCOME,
-    PreparedTransaction,
-    Writes,
-    writes_of,
-)
+from psdb_store.transactions.prepared import OUTCOME, PreparedTransaction, Writes, writes_of
 from psdb_store.transactions.quota import StagingQuota
 from psdb_store.transactions.staged import FIRST_TEMPORARY_RID, StagedCollection
 from psdb_store.transactions.write_intents import write_conflict
@@ -325,8 +319,7 @@ class Transaction(RowWriter):
             self.check()
             try:
                 self._check_names()
-                session = SessionPart(lsid, txn_number, COMMITTED, self._writer.clock.tick())
-                index = self._writer.append_decision(session, self._writes(), by)
+                index = self._writer.append_commit(lsid, txn_number, self._writes(), by)
                 self.is_committed = True
                 return index
             finally:
@@ -393,7 +386,8 @@ class Transaction(RowWriter):
         try:
             index = self._writer.end
             if self.steps:
-                with WriteUnit(self._writer, by) as unit:
+                at = self._writer.transaction_time(len(self._times))
+                with WriteUnit(self._writer, by, at=at) as unit:
                     unit.apply(self._changes(computed))
                     unit.statement(OUTCOME, {"committed": True})
                     index = unit.commit(lsid=lsid, txn_number=txn_number)

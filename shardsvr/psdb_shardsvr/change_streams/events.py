@@ -30,7 +30,7 @@ from psdb_shardsvr.sharding.documents import KEYS
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.log.outline import Outline
 from psdb_store.transactions.prepared import OUTCOME
-from psdb_world.hybrid_clock import timestamp_to_int
+from psdb_world.hybrid_clock import int_to_timestamp
 
 _MOVES: Final = ("migration", "rangeDeletion")
 _INTERNAL: Final = ("admin", "config", "local")
@@ -46,8 +46,8 @@ class Change:
 
     Attributes:
         kind: The event's `operationType`.
-        time: The cluster time as an integer. For a transaction this is the commit timestamp, which
-            is the same on all shards and earlier than the entry's own time.
+        time: The cluster time as an integer. For a prepared transaction this is the commit
+            timestamp, which is the same on all shards and earlier than the entry's own time.
         db, collection: The namespace. `collection` is empty for a change to a whole database.
         uuid: The collection's UUID, if it has one.
         data: The event's resume token.
@@ -89,7 +89,7 @@ class Change:
         uuid: bytes | None = None,
     ) -> None:
         self.kind = kind
-        self.time = timestamp_to_int(entry.commit_time)
+        self.time = entry.span.time_of(place % (1 << _PLACE_BITS))
         self.db, _, self.collection = effect.ns.partition(".")
         self.effect = effect
         self.details: Document = details or {}
@@ -143,7 +143,7 @@ class Change:
             event["to"] = self.details["to"]
         event["_id"] = resume_tokens.document(self.data)
         event["operationType"] = self.kind
-        event["clusterTime"] = entry.commit_time
+        event["clusterTime"] = int_to_timestamp(self.time)
         if expanded and self.uuid is not None:
             event["collectionUUID"] = Binary(self.uuid, UUID_SUBTYPE)
         event["wallTime"] = DatetimeMS(entry.wall)
@@ -181,7 +181,7 @@ class Change:
         return {
             "_id": resume_tokens.document(resume_tokens.invalidate_token(self.data)),
             "operationType": "invalidate",
-            "clusterTime": self._entry.time,
+            "clusterTime": int_to_timestamp(self.time),
             "wallTime": DatetimeMS(self._entry.wall),
         }
 
@@ -277,7 +277,7 @@ def _place(entry: LogEntry, effect: Effect, at: int) -> int:
     staged: int = effect.body.get("operation", 0)
     if not staged:
         return at
-    committed: int = entry.commit_time.time
+    committed = entry.span.last >> 32
     seconds = (staged >> 32) - committed + _STAGED_SECONDS_MAX
     number = min(staged & 0xFFFFFFFF, (1 << _STAGED_BITS) - 1)
     seconds = max(0, min(seconds, _STAGED_SECONDS_MAX))

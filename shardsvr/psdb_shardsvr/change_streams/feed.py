@@ -30,8 +30,8 @@ from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.change_streams.events import Change, changes_of, headers_of
 from psdb_store.log.entry import LogEntry
 from psdb_store.log.outline import decode_outline, outline_of
+from psdb_store.log.spans import Span, span_of
 from psdb_store.transactions.prepared import KINDS
-from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_store.engine import Engine
@@ -60,7 +60,7 @@ class ParsedEntry:
 
     Attributes:
         index, time: The entry's log index and its cluster time as an integer.
-        commit_time: The time of its changes, which is earlier for a prepared transaction.
+        span: The times of its changes, which are earlier for a prepared transaction.
         headers: The kinds and namespaces of its changes, or None if one is not to a document.
         size: An estimate of its memory in bytes.
         is_mark: The entry may advance a stream's high-water mark even without an event.
@@ -69,8 +69,8 @@ class ParsedEntry:
     """
 
     __slots__ = (
-        "_changes", "_entry", "_line", "commit_time", "headers", "index", "is_mark", "prepares",
-        "size", "time", "transaction",
+        "_changes", "_entry", "_line", "headers", "index", "is_mark", "prepares",
+        "size", "span", "time", "transaction",
     )  # fmt: skip
 
     @pausable
@@ -84,14 +84,15 @@ class ParsedEntry:
             raise history_lost()
         self._changes: list[Change] | None = None
         self.index = index
-        self.time = self.commit_time = outline.time
+        self.time = outline.time
+        self.span = Span(self.time, outline.count, outline.batch)
         self.is_mark = kind in ("abort", "commit", "noop") or _NOTE in line
         self.transaction: Any = None
         self.prepares = _NO_SCOPES
         if kind in KINDS:
             entry = self._parsed()
             self.transaction = entry.lsid, entry.txn_number
-            self.commit_time = timestamp_to_int(entry.commit_time)
+            self.span = entry.span
         if kind == "prepare":
             names = {effect.ns for effect in outline.effects}
             self.prepares = frozenset(names | {ns.partition(".")[0] for ns in names} | {""})
@@ -206,8 +207,8 @@ class Feed:
         engine = self._engine
         oldest = engine.journal.first_index
         if 1 < oldest <= engine.commit_index:
-            (first,) = await engine.log_reader.read(oldest - 1, 1)
-            if timestamp_to_int(first.time) > time:
+            (first,) = await engine.log_reader.read_lines(oldest - 1, 1)
+            if span_of(first).first > time:
                 raise history_lost()
         index = await engine.log_reader.index_before(time)
         # A transaction prepared before this point and decided after it may commit at `time`.

@@ -216,7 +216,7 @@ class ChangeStreamSource:
         If the log lacks the event, `fetch` fails in place of the first later one, as MongoDB does.
         """
         token = self._resumed
-        entries = [entry for entry in entries if entry.commit_time == self._start_time]
+        entries = [one for one in entries if one.span.first <= self._start_time <= one.span.last]
         found = [change for entry in entries for change in entry.changes() if change.data == token]
         if not found:
             return
@@ -239,7 +239,7 @@ class ChangeStreamSource:
         if entry.headers is None:
             return False
         # A router checks the event that it resumes after against its stages, so it must get it.
-        may_reject = entry.commit_time > self._start_time
+        may_reject = entry.span.first > self._start_time
         for kind, ns in entry.headers:
             db, _, collection = ns.partition(".")
             if watches(self._wanted, db, collection):

@@ -6,8 +6,7 @@ starting at its filter's bound on `ts`. Any other query runs as a pipeline over 
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from bson.int64 import Int64
@@ -17,15 +16,16 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.limits import YIELD_BYTES, YIELD_DOCUMENTS
 from psdb_base.mongodb_versions import Version
-from psdb_base.scheduling.pausing import BYTES_PER_STEP, pace, pausable
+from psdb_base.scheduling.pausing import pace, pausable
 from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
 from psdb_query.stages.ports import Batch
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.reads.await_data import wait_for_next_commit
-from psdb_shardsvr.replication.oplog.entries import documents_of
-from psdb_store.log.entry import LogEntry
+from psdb_shardsvr.replication.oplog.view import EntryView, header_covers, header_decides
+from psdb_store.log.segments import WITH_SPANS, entry_format, entry_index
+from psdb_store.log.spans import FITTING_BYTES
 from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
@@ -33,14 +33,25 @@ if TYPE_CHECKING:
 
 _LAST: Final = (1 << 64) - 1
 _ORDERS: Final = ({"$natural": 1}, {"ts": 1}, {"$natural": -1}, {"ts": -1})
+_STEPS_PER_DOCUMENT: Final = 50
+
+
+class NewestEntry:
+    """Caches the view of the last committed entry, which all tailing and polling clients read."""
+
+    def __init__(self) -> None:
+        self._view: EntryView | None = None
+
+    def view_of(self, line: bytes, version: Version) -> EntryView:
+        view = self._view
+        if view is None or view.line != line:
+            view = EntryView(line, version)
+            self._view = view if len(line) <= FITTING_BYTES else None
+        return view
 
 
 class LogScan:
-    """Scans the oplog between two timestamps.
-
-    Attributes:
-        done: The scan has reached the end of its range.
-    """
+    """Scans the oplog between two timestamps."""
 
     def __init__(
         self,
@@ -50,6 +61,7 @@ class LogScan:
         *,
         backwards: bool = False,
         tails: bool = False,
+        newest: NewestEntry | None = None,
     ) -> None:
         """Start a scan.
 
@@ -65,32 +77,52 @@ class LogScan:
         self._backwards = backwards
         self._at: int | None = None
         self._count = 1
-        self.done = False
+        self._newest = newest
+        self._rows: Iterator[tuple[EntryView, int]] | None = None
+        self._has_read_all = False
+
+    @property
+    def done(self) -> bool:
+        """Whether the scan has reached the end of its range."""
+        return self._has_read_all and self._rows is None
 
     @property
     def at_end(self) -> bool:
-        """Whether a forward scan has read all committed entries."""
-        return self._at is not None and self._at >= self._engine.commit_index
+        """Whether a forward scan has returned all committed entries."""
+        is_current = self._at is not None and self._at >= self._engine.commit_index
+        return is_current and self._rows is None
+
+    async def next(self) -> Iterator[tuple[EntryView, int]]:
+        """Return the next documents, which may be none, each as its entry and its timestamp.
+
+        The next call returns those that the caller has not consumed. Raises CappedPositionLost
+        (136) if the log no longer contains the scan's position.
+        """
+        if self._rows is None:
+            lines = await self._next_lines()
+            self._rows = self._rows_of(lines[::-1] if self._backwards else lines)
+        return self._rows
 
     @pausable
-    async def next(self) -> list[Document]:
-        """Return the next documents, which may be none.
+    def _rows_of(self, lines: list[bytes]) -> Iterator[tuple[EntryView, int]]:
+        rows = (
+            (view, time)
+            for view in map(self._view_of, lines)
+            for time in view.times(backwards=self._backwards)
+        )
+        for view, time in rows:
+            if self._low <= time <= self._high:
+                pace(_STEPS_PER_DOCUMENT)
+                yield view, time
+            if time <= self._low if self._backwards else time >= self._high:
+                self._has_read_all = True
+                break
+        self._rows = None
 
-        Raises CappedPositionLost (136) if the log no longer contains the scan's position.
-        """
-        shown: list[Document] = []
-        for line in await self._next_lines():
-            pace(len(line) // BYTES_PER_STEP)
-            shown += documents_of(LogEntry.parse(line), self._version)
-        times = [timestamp_to_int(document["ts"]) for document in shown]
-        if times and (times[0] <= self._low if self._backwards else times[-1] >= self._high):
-            self.done = True
-        found = [
-            document
-            for document, time in zip(shown, times, strict=True)
-            if self._low <= time <= self._high
-        ]
-        return found[::-1] if self._backwards else found
+    def _view_of(self, line: bytes) -> EntryView:
+        if self._newest is not None and entry_index(line) == self._engine.commit_index:
+            return self._newest.view_of(line, self._version)
+        return EntryView(line, self._version)
 
     async def _next_lines(self) -> list[bytes]:
         """Read twice as many entries as last time, so that a scan pays for what it has needed."""
@@ -103,12 +135,12 @@ class LogScan:
         lines = await engine.log_reader.read_lines(after, count, YIELD_BYTES) if count > 0 else []
         if not self._backwards:
             self._at += len(lines)
-            self.done = self._ends and self._at >= end
+            self._has_read_all = self._ends and self._at >= end
         elif 0 < len(lines) < count:  # the limit on bytes has cut off the entries that come first
             self._count = len(lines)
             return []
         else:
-            self._at, self.done = after, after < first or not lines
+            self._at, self._has_read_all = after, after < first or not lines
         self._count = min(2 * self._count, YIELD_DOCUMENTS)
         return lines
 
@@ -117,11 +149,15 @@ class LogScan:
         engine = self._engine
         first = engine.journal.first_index
         if not self._backwards:
-            # The preceding entry may have several documents, with timestamps later than its own.
-            return max(first - 1, await engine.log_reader.index_before(self._low) - 1)
+            before = await engine.log_reader.index_before(self._low) if self._low else first - 1
+            if before < engine.journal.first_index:
+                return before
+            # Before format 6, the documents of the preceding entry may be later than its time.
+            (line,) = await engine.log_reader.read_lines(before - 1, 1)
+            return before - (entry_format(line) < WITH_SPANS)
         if self._high == _LAST:
             return engine.commit_index
-        return await engine.log_reader.index_before(self._high + 1)
+        return min(engine.commit_index, await engine.log_reader.index_before(self._high) + 1)
 
 
 class OplogSource:
@@ -135,7 +171,11 @@ class OplogSource:
         env: Env,
         projection: Projection | None,
         args: Document,
+        *,
+        uses_headers: bool,
     ) -> None:
+        self._filters_headers = uses_headers and header_decides(args.get("filter") or {})
+        self._projects_headers = uses_headers and header_covers(args.get("projection") or {})
         self._scan = scan
         self._engine = engine
         self._filter = chosen
@@ -145,7 +185,6 @@ class OplogSource:
         self._left: int | None = args.get("limit") or None
         self._shows_number: bool = args.get("showRecordId", False)
         self._tails: bool = args.get("tailable", False)
-        self._held: deque[bytes] = deque()
         self.exhausted = False
 
     @pausable
@@ -154,33 +193,39 @@ class OplogSource:
         wanted = min(
             count or YIELD_DOCUMENTS, YIELD_DOCUMENTS if self._left is None else self._left
         )
-        held = self._held
-        while not held and not self._scan.done and not (self._tails and self._scan.at_end):
-            documents = await self._scan.next()
-            held.extend(
-                [
-                    self._shown(document)
-                    for document in documents
-                    if self._filter.matches(document, self._env)
-                ]
-            )
-            while self._skip and held:
-                held.popleft()
-                self._skip -= 1
+        found: list[bytes] = []
+        size = 0
+        while not found and not self._scan.done and not (self._tails and self._scan.at_end):
+            for view, time in await self._scan.next():
+                if not self._matches(view, time):
+                    continue
+                if self._skip:
+                    self._skip -= 1
+                    continue
+                found.append(self._shown(view, time))
+                size += len(found[-1])
+                if len(found) == wanted or size >= YIELD_BYTES:
+                    break
             await op.yield_point()
-        found = [held.popleft() for _ in range(min(wanted, len(held)))]
         if self._left is not None:
             self._left -= len(found)
-        self.exhausted = self._left == 0 or (not held and self._scan.done)
+        self.exhausted = self._left == 0 or self._scan.done
         return found
 
     @pausable
-    def _shown(self, document: Document) -> bytes:
-        number = timestamp_to_int(document["ts"])
+    def _matches(self, view: EntryView, time: int) -> bool:
+        read = view.header if self._filters_headers else view.document
+        return self._filter.is_trivial or self._filter.matches(read(time), self._env)
+
+    @pausable
+    def _shown(self, view: EntryView, time: int) -> bytes:
+        if self._projection is None and not self._shows_number:
+            return view.encoded(time)
+        document = view.header(time) if self._projects_headers else view.document(time)
         if self._projection is not None:
             document = self._projection.apply(document, self._env)
         if self._shows_number:
-            document = {**document, "$recordId": Int64(number)}
+            document = {**document, "$recordId": Int64(time)}
         return bson_codec.encode(document)
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
@@ -196,7 +241,6 @@ class OplogSource:
 
     async def close(self) -> None:
         self.exhausted = True
-        self._held.clear()
 
 
 def direction_of(args: Document) -> int:
@@ -207,11 +251,12 @@ def direction_of(args: Document) -> int:
     return 0 if order not in _ORDERS else next(iter(order.values()))
 
 
+@pausable
 async def batches(engine: Engine, version: Version, chosen: Any) -> AsyncIterator[Batch]:
     """Yield the committed oplog documents as the source of a pipeline."""
     scan = LogScan(engine, version, chosen)
     while not scan.done:
-        yield await scan.next()
+        yield [view.document(time) for view, time in await scan.next()]
 
 
 def _bounds(chosen: Any, low: int, high: int) -> tuple[int, int]:

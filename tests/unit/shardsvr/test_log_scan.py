@@ -21,7 +21,7 @@ def test_batches_begin_small_and_are_limited_by_size(backwards, monkeypatch):
             await put(engine, c, {"_id": n, "pad": "x" * 3000 * (25 < n < 35)})
         scan, batches = LogScan(engine, LATEST, {}, backwards=backwards), []
         while not scan.done:
-            batches.append([entry["o"] for entry in await scan.next()])
+            batches.append([view.document(time)["o"] for view, time in await scan.next()])
         assert list(map(len, batches[:3])) == [1, 2, 4]
         assert max(sum(len(o.get("pad", "")) for o in batch) for batch in batches) == 6000
         inserted = [o["_id"] for batch in batches for o in batch if "pad" in o]

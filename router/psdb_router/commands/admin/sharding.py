@@ -7,6 +7,7 @@ from typing import Any
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
+from psdb_base.sharding.shard_map import shard_map_reply
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.write_block import check_writable, check_write_block
 from psdb_router.commands.admin.settings import copy_settings_to
@@ -87,14 +88,8 @@ async def shard_map(request: Request[Router]) -> Reply:
     """`getShardMap`: return the hosts of each shard and the shard of each host."""
     router = request.node
     shards = await router.routing.shards()
-    hosts = {"config": router.config_host} | {
-        name: router.routing.host_of(name) for name, _ in shards
-    }
-    by_host: dict[str, str] = {}
-    for name, host in hosts.items():
-        for item in host.rpartition("/")[2].split(","):
-            by_host[item] = name
-    return {"map": hosts, "hosts": by_host, "connStrings": {h: n for n, h in hosts.items()}}
+    hosts = {name: router.routing.host_of(name) for name, _ in shards}
+    return shard_map_reply(router.config_host, hosts)
 
 
 async def shard_version(request: Request[Router]) -> Reply:

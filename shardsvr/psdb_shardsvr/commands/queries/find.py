@@ -290,14 +290,19 @@ def _open_log(request: Request[Member], collection: Collection) -> Any:
         return views.open_find(request, collection)
     read = compile_find(request, collection)
     assert read.filter is not None
+    has_shortcuts = request.node.optimizations.attempts("oplogShortcuts")
     scan = LogScan(
         engine,
         read.filter.context.version,
         args.get("filter"),
         backwards=direction < 0,
         tails=args.get("tailable", False),
+        newest=request.node.newest_entry if has_shortcuts else None,
     )
-    return OplogSource(scan, engine, read.filter, read.env, read.options["projection"], args)
+    projection = read.options["projection"]
+    return OplogSource(
+        scan, engine, read.filter, read.env, projection, args, uses_headers=has_shortcuts
+    )
 
 
 async def first_batch(

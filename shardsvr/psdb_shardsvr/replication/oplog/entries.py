@@ -2,8 +2,8 @@
 
 A transaction becomes one `applyOps` document, as does each batch of an insert or a multi-delete.
 A transaction that exceeds the size of a document becomes several, which `prevOpTime` links.
-Any other entry becomes one document per effect, with consecutive timestamps that `LogWriter`
-reserved for this purpose.
+Any other entry becomes one document per effect. The documents have consecutive timestamps, which
+end at the entry's time (see `psdb_store.log.spans`). Before format 6, they begin at it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents import diff
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.encoding.extjson import from_json
 from psdb_base.former_behavior import Former
 from psdb_base.limits import DOCUMENT_BYTES_MAX
 from psdb_base.mongodb_versions import Version
@@ -27,6 +28,8 @@ from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.replication.oplog import catalog_entries
 from psdb_shardsvr.replication.oplog.catalog_entries import note
 from psdb_store.log.entry import Effect, LogEntry
+from psdb_store.log.segments import WITH_SPANS
+from psdb_store.log.spans import BATCH_BYTES, BATCH_INSERTS
 from psdb_store.transactions.prepared import OUTCOME
 from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
@@ -37,11 +40,10 @@ _MOVES: Final = ("migration", "rangeDeletion")
 _BATCHED: Final = [
     {(by, op)} for by, op in (("bulkWrite", "i"), ("delete", "d"), ("insert", "i"), ("ttl", "d"))
 ]
-_BATCH_COUNT: Final = 500
-_BATCH_BYTES: Final = 256 * 1024
 _ELEMENT_BYTES: Final = 8
 """The type and the index that precede an operation in an array."""
 _STEPS_PER_EFFECT: Final = 20
+_VERSION: Final = Int64(2)
 _NO_TIME: Final[Document] = {"ts": Timestamp(0, 0), "t": Int64(-1)}
 _NOTES: Final = {
     "abort": "abortTransaction",
@@ -50,45 +52,76 @@ _NOTES: Final = {
 }
 
 
-def documents_of(entry: LogEntry, version: Version) -> list[Document]:
-    """Return the oplog documents for a log entry, in `ts` order."""
-    operations = _operations(entry, version)
-    first = timestamp_to_int(entry.time)
-    if entry.kind == "catalogue" and "built" in entry.effects[0].body["o"]:
-        operations, first = catalog_entries.index_build(operations[0], first), first - 1
-    written = {"t": Int64(entry.term), "v": Int64(2), "wall": DatetimeMS(entry.wall)}
-    return [
-        {**shown, "ts": int_to_timestamp(first + at), **written}
-        for at, shown in enumerate(operations)
-    ]
-
-
-def _operations(entry: LogEntry, version: Version) -> list[Document]:
+def documents_of(entry: LogEntry, version: Version) -> dict[int, Document]:
+    """Return the oplog documents for a log entry, in the order of their timestamps."""
     effects = [] if entry.kind == "prepare" else entry.effects  # shown with the commit instead
+    writes = Writes(entry, len(effects))
     if not effects:
-        return [note(_NOTES.get(entry.kind, "no-op"))]
-    session = _session(entry)
-    if session and (entry.kind == "commit" or OUTCOME in entry.statements):
-        shown = [operation for operation in _shown(effects) if operation["op"] != "n"]
-        return [session | part for part in _transaction(entry, shown)]
-    operations, statements = _shown(effects), entry.statements
-    if len(statements) == len(operations):
-        for operation, (number, result) in zip(operations, statements.items(), strict=True):
-            operation["stmtId"] = number
-            if result.get("before") is not None:
-                operation["needsRetryImage"] = "postImage" if "new" in result else "preImage"
-    elif statements:
-        operations[-1]["stmtId"] = list(statements)
-    if _is_batch(entry) and (
-        not Former.SINGLE_INSERT_ENTRIES.applies(version) or effects[0].op != "i"
-    ):
-        count = max(1, min(_BATCH_COUNT, _BATCH_BYTES * len(effects) // len(entry.line)))
-        batches = (operations[at : at + count] for at in range(0, len(operations), count))
-        operations = [_batch(batch, is_retryable=bool(session)) for batch in batches]
-    return [
-        {**session, **operation, "prevOpTime": _NO_TIME} if session else operation
-        for operation in operations
-    ]
+        shown = [note(_NOTES.get(entry.kind, "no-op"))]
+    elif writes.session and (entry.kind == "commit" or writes.is_transaction):
+        operations = [operation for operation in _shown(effects) if operation["op"] != "n"]
+        shown = [writes.session | part for part in _transaction(entry, operations)]
+    elif entry.kind == "write":
+        span = entry.span
+        size = span.batch if entry.format >= WITH_SPANS else _older_batch(entry, version)
+        return {
+            time: writes.document(effects[start : start + size], start, time)
+            for time, start in enumerate(
+                paced(range(0, len(effects), size), _STEPS_PER_EFFECT), span.first
+            )
+        }
+    else:
+        shown = _shown(effects)
+    first = _first_time(entry, len(shown))
+    if entry.kind == "catalogue" and "built" in effects[0].body["o"]:
+        shown, first = catalog_entries.index_build(shown[0], first), first - 1
+    return {time: stamped(one, entry, time) for time, one in enumerate(shown, first)}
+
+
+def _first_time(entry: LogEntry, documents: int) -> int:
+    time = timestamp_to_int(entry.time)
+    return time - documents + 1 if entry.format >= WITH_SPANS else time
+
+
+def stamped(operation: Document, entry: LogEntry, time: int) -> Document:
+    """Return an operation with the fields that end each document of the oplog."""
+    ts, wall = int_to_timestamp(time), DatetimeMS(entry.wall)
+    return {**operation, "ts": ts, "t": Int64(entry.term), "v": _VERSION, "wall": wall}
+
+
+def apply_ops(operations: list[Document]) -> Document:
+    return {"op": "c", "ns": "admin.$cmd", "o": {"applyOps": operations}}
+
+
+class Writes:
+    """Converts the batches of an entry that has `count` inserts, updates and deletes."""
+
+    def __init__(self, entry: LogEntry, count: int) -> None:
+        self._entry = entry
+        self._count = count
+        self.session = _session(entry)
+        self._results: dict[int, Document] = {}
+        for first, last, result in entry.body.get("statements", ()):
+            self._results |= dict.fromkeys(range(first, last + 1), result)
+        self._numbers = list(self._results)
+        self.is_transaction = OUTCOME in self._results
+
+    def document(self, effects: list[Effect], start: int, time: int) -> Document:
+        """Return the document for a batch, which begins at position `start` of the entry."""
+        operations, numbers = _shown(effects), self._numbers
+        if len(numbers) == self._count:
+            for position, operation in enumerate(operations, start):
+                operation["stmtId"] = numbers[position]
+            result = from_json(self._results[numbers[start]])
+            if result.get("before") is not None:  # of a `findAndModify`, which is never batched
+                operations[0]["needsRetryImage"] = "postImage" if "new" in result else "preImage"
+        elif numbers and start + len(effects) == self._count:
+            operations[-1]["stmtId"] = numbers
+        shown = operations[0] if len(operations) == 1 else apply_ops(operations)
+        if self.session:
+            grouping = {"multiOpType": 1} if len(operations) > 1 else {}
+            shown = {**self.session, **shown, **grouping, "prevOpTime": _NO_TIME}
+        return stamped(shown, self._entry, time)
 
 
 def _transaction(entry: LogEntry, operations: list[Document]) -> list[Document]:
@@ -104,7 +137,7 @@ def _transaction(entry: LogEntry, operations: list[Document]) -> list[Document]:
         size += added
     parts: list[Document] = []
     previous = _NO_TIME
-    for time, group in enumerate(groups, timestamp_to_int(entry.time)):
+    for time, group in enumerate(groups, _first_time(entry, len(groups))):
         change: Document = {"applyOps": group}
         if group is not groups[-1]:
             change["partialTxn"] = True
@@ -115,22 +148,19 @@ def _transaction(entry: LogEntry, operations: list[Document]) -> list[Document]:
     return parts
 
 
-def _is_batch(entry: LogEntry) -> bool:
-    """Return whether an entry is a batch of inserts or deletes, which MongoDB groups."""
-    if len(entry.line) > DOCUMENT_BYTES_MAX // 4:  # a group might exceed the size limit
-        return False
-    if "before" in entry.effects[0].body:  # deletes that keep their pre-images
-        return False
-    kinds = {(effect.by, effect.op) for effect in entry.effects}
-    # Each statement of a retryable delete removes one document, and is logged separately.
-    return kinds in _BATCHED and not (entry.lsid is not None and ("delete", "d") in kinds)
-
-
-def _batch(operations: list[Document], *, is_retryable: bool) -> Document:
-    if len(operations) == 1:
-        return operations[0]
-    batch: Document = {"op": "c", "ns": "admin.$cmd", "o": {"applyOps": operations}}
-    return {**batch, "multiOpType": 1} if is_retryable else batch
+def _older_batch(entry: LogEntry, version: Version) -> int:
+    """Return the batch size of an entry before format 6, as the versions that wrote it show it."""
+    effects = entry.effects
+    kinds = {(effect.by, effect.op) for effect in effects}
+    if (
+        kinds not in _BATCHED
+        or len(entry.line) > DOCUMENT_BYTES_MAX // 4
+        or "before" in effects[0].body
+        or (entry.lsid is not None and ("delete", "d") in kinds)
+        or (effects[0].op == "i" and Former.SINGLE_INSERT_ENTRIES.applies(version))
+    ):
+        return 1
+    return max(1, min(BATCH_INSERTS, BATCH_BYTES * len(effects) // len(entry.line)))
 
 
 def _session(entry: LogEntry) -> Document:
