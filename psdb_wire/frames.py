@@ -95,6 +95,8 @@ class Message(Struct):
     """What the request was authorized for. Over a socket it is sent in the body instead."""
     internal: bool = False
     """Whether an in-process router, not the connection's client, created the message."""
+    replayed: Any = None
+    """From `applyOps`: the compiled update of an `update`, or the UUID that a collection gets."""
 
 
 def _protocol_error(message: str) -> MongoError:

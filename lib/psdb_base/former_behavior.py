@@ -34,6 +34,7 @@ class Former(_Row):
     DENSIFIED_BOUND = V8_0, "`$densify` with equal bounds adds a document."
     FALSE_FILTER_SCANS = V8_0, "A filter such as `{a: {$in: []}}` scans, and goes to all shards."
     SINGLE_INSERT_ENTRIES = V8_0, "The oplog has an entry for each inserted document."
+    APPLY_OPS_UPSERTS = V8_3, "`applyOps` accepts `alwaysUpsert`, which is true by default."
     NO_NAMESPACE_TYPE = V8_0, "A `create` event has no `nsType`."
     ONLY_RAW_RESULTS = V8_0, "A router reports the results of index commands only in `raw`."
     READERS_PREPARE = V8_0, "A transaction that reads from a second shard creates no collection."

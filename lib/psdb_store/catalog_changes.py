@@ -35,6 +35,7 @@ from psdb_store.indexes.kinds import make_index
 from psdb_store.indexes.specifications import is_true, same_or_conflict
 from psdb_store.log.journal import Journal
 from psdb_store.log.log_writer import LogWriter
+from psdb_store.log.segments import WITH_SPANS
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection, join_options
 from psdb_store.state_machine import StateMachine
@@ -181,7 +182,12 @@ class CatalogChanges:
         check_new_namespace(db, name)
         async with self.lock:
             c = await self._new_collection(db, name, options, uuid)
-            await self._log([(c, _create(c, options))], [], by=by)
+            change, others = _create(c, options), self._catalog.by_name.get(db, {}).values()
+            if c.is_view and self._writer.entry_format >= WITH_SPANS:
+                if not any(other.is_view for other in others):
+                    change["firstView"] = True
+                    self._clock.tick()  # the oplog shows the creation of `system.views` before it
+            await self._log([(c, change)], [], by=by)
             return self._catalog.by_name[db][name]
 
     async def create_with_indexes(self, db: str, name: str, specs: list[Document]) -> Collection:
@@ -212,7 +218,14 @@ class CatalogChanges:
         await self._state.prepared.settled(f"{db}.{name}")
         if self._catalog.by_name.get(db, {}).get(name) is not None:
             raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {db}.{name} already exists.")
-        return make_collection(db, name, uuid or self._world.random.uuid(), options)
+        return make_collection(db, name, self._unused_uuid(uuid), options)
+
+    def _unused_uuid(self, chosen: bytes | None) -> bytes:
+        if chosen is None:
+            return self._world.random.uuid()
+        if bytes(chosen) in self._catalog.by_uuid:
+            raise MongoError(Code.INVALID_UUID, f"another collection has the UUID {chosen.hex()}")
+        return chosen
 
     async def drop(self, c: Collection, ns: str, by: str = "") -> None:
         """Drop a collection. Its files are removed after the next checkpoint."""
@@ -243,8 +256,9 @@ class CatalogChanges:
         drop_target: bool,
         by: str = "",
         check: TargetCheck | None = None,
+        uuid: bytes | None = None,
     ) -> None:
-        """Rename a collection. It keeps its UUID unless it moves to another database.
+        """Rename a collection. In another database it gets a new UUID, by default a random one.
 
         Raises NamespaceExists (48) if the target exists and may not be dropped.
         """
@@ -260,7 +274,7 @@ class CatalogChanges:
                 raise MongoError(Code.NAMESPACE_EXISTS, "target namespace exists")
             change: Document = {"renameCollection": c.ns, "to": f"{to_db}.{to_name}"}
             if to_db != c.db:
-                change["uuid"] = self._world.random.uuid()
+                change["uuid"] = self._unused_uuid(uuid)
             changes: list[tuple[Collection, Document]] = [(c, change)]
             busy = [c]
             if target is not None:

@@ -392,12 +392,13 @@ class Engine:
         drop_target: bool = False,
         by: str = "",
         check: TargetCheck | None = None,
+        uuid: bytes | None = None,
     ) -> Change:
         """Rename a collection.
 
         Raises NamespaceExists (48) if the target exists and `drop_target` is not set.
         """
-        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check)
+        return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check, uuid)
 
     def set_options(
         self, c: Collection, options: Document, requested: Document | None = None, by: str = ""

@@ -25,7 +25,7 @@ HOMONYMS = {
     "change events": "psdb.sync.follower psdb_configsvr.foreign.copying",
     "verbs of log entries": """
         psdb.cli.tool_options psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
-        psdb_shardsvr.commands.writes.apply_ops psdb_store.catalog_changes
+        psdb_shardsvr.commands.replay.entries psdb_store.catalog_changes
         psdb_store.records.catalog
     """,
 }

@@ -161,10 +161,12 @@ class CollectionAccess:
         self.check_granted(op, db, "", Access.METADATA)
         return self._storage.collections(db)
 
-    async def create(self, op: Operation, db: str, name: str, options: Document) -> Collection:
+    async def create(
+        self, op: Operation, db: str, name: str, options: Document, uuid: bytes | None = None
+    ) -> Collection:
         """Create a collection outside a transaction. Raises NamespaceExists (48) if it exists."""
         self.check_granted(op, db, name, Access.METADATA)
-        return await self._catalog.create(db, name, options)
+        return await self._catalog.create(db, name, options, uuid)
 
     async def create_with_indexes(
         self, op: Operation, db: str, name: str, specs: list[Document]

@@ -94,12 +94,14 @@ class LocalCatalog:
                     f"create [{db}]",
                 )
 
-    async def create(self, db: str, name: str, options: Document) -> Collection:
+    async def create(
+        self, db: str, name: str, options: Document, uuid: bytes | None = None
+    ) -> Collection:
         """Create a collection, and the default index if it is a time series collection.
 
         Raises NamespaceExists (48) if it exists.
         """
-        made = await self.change(self._storage.engine.create_collection(db, name, options))
+        made = await self.change(self._storage.engine.create_collection(db, name, options, uuid))
         if made.is_timeseries:
             spec = first_index(options)
             if spec is not None:

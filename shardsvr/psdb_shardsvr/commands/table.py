@@ -31,7 +31,7 @@ _QUERIES: Final = modules(
 _DEFINITIONS: Final = modules(_PACKAGE, "ddl.collections", "ddl.indexes", "ddl.search_indexes")
 _OTHERS: Final = modules(
     _PACKAGE,
-    "writes.apply_ops",
+    "replay.apply_ops",
     "maintenance.backup",
     "writes.bulk_write",
     "settings.cluster_parameters",

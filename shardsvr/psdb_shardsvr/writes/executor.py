@@ -81,6 +81,7 @@ class StatementExecutor(Struct):
             request.generic,
             self.validators,
             self.new_documents,
+            request.message.replayed,
         )
 
     def open(self, request: Request, name: str) -> tuple[Collection | None, Scope]:

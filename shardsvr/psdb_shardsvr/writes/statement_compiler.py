@@ -55,7 +55,10 @@ class StatementCompiler:
         generic: Generic,
         validators: Validators,
         new_documents: NewDocuments,
+        replayed: Update | None = None,
     ) -> None:
+        """`replayed` is the update of an oplog entry, which takes the place of the field `u`."""
+        self._replayed = replayed
         enforced = None if args.get("bypassDocumentValidation") else validators
         in_transaction = generic.autocommit is not None
         is_retryable = generic.txn_number is not None and not in_transaction
@@ -101,7 +104,9 @@ class StatementCompiler:
             raise MongoError(Code.FAILED_TO_PARSE, "Cannot specify sort with multi=true")
         statement = self.selection(c, scope, source)
         statement.multi, statement.upsert = multi, source.get("upsert", False)
-        if (update := self._repeated(source, statement.context)) is None:
+        if (update := self._replayed) is not None:
+            statement.needs_env = statement.may_be_slow = True
+        elif (update := self._repeated(source, statement.context)) is None:
             update = self._compile_update(statement, source)
         statement.update = update
         if multi and update.kind == "replacement":

@@ -62,7 +62,9 @@ async def create(request: Request[Member]) -> Reply:
         if name != PROFILE:
             request.op.check_write_block(request.db)
         try:
-            await member.collections.create(request.op, request.db, name, options)
+            await member.collections.create(
+                request.op, request.db, name, options, request.message.replayed
+            )
         except MongoError as error:
             if error.code != Code.NAMESPACE_EXISTS:
                 raise
@@ -252,7 +254,9 @@ async def rename_collection(request: Request[Member]) -> Reply:
     check = None
     if "targetDefinition" in request.args:
         check = still_defined_as(request.args["targetDefinition"], request.args["to"])
-    change = member.engine.rename_collection(collection, to_db, to_name, drop_target, check=check)
+    change = member.engine.rename_collection(
+        collection, to_db, to_name, drop_target, check=check, uuid=request.message.replayed
+    )
     await member.catalog.change(change, request.op)
     source, uuid = f"{source_db}.{source_name}", collection.uuid.as_uuid()
     await member.cursors.fail(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, Final
+from uuid import UUID
 
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.int64 import Int64
@@ -12,6 +13,7 @@ from bson.int64 import Int64
 from psdb_base import index_options
 from psdb_base.documents.values import Document
 from psdb_store.log.entry import Effect
+from psdb_store.records.catalog import ID_INDEX_SPEC
 
 VIEWS: Final = "system.views"
 _LONGS: Final = ("cappedMax", "cappedSize", "expireAfterSeconds")
@@ -52,6 +54,16 @@ def index_build(entry: Document, time: int) -> list[Document]:
     ]
 
 
+def first_view(entry: Document) -> list[Document]:
+    """Precede a database's first view with `system.views`, which a replay on MongoDB needs."""
+    ns, change = (
+        entry["ns"].removesuffix(VIEWS) + "$cmd",
+        {"create": VIEWS, "idIndex": ID_INDEX_SPEC},
+    )
+    shared = {name: value for name, value in entry.items() if name != "o2"}
+    return [shared | {"op": "c", "ns": ns, "o": change}, entry]
+
+
 def state_before(uuid: bytes, change: Document, requested: Document) -> Document:
     """Return the options that a `collMod` replaced. `requested` is the client's request."""
     before = change["before"]
@@ -73,7 +85,7 @@ def dropped_count(change: Document) -> Document:
 
 def _derived_uuid(name: str) -> Binary:
     """Return an identifier, the same on every member, for something that PSDB does not store."""
-    return Binary(blake2b(name.encode(), digest_size=16).digest(), UUID_SUBTYPE)
+    return Binary.from_uuid(UUID(bytes=blake2b(name.encode(), digest_size=16).digest(), version=4))
 
 
 def _view(ns: str, verb: str, change: Document) -> Document:
@@ -126,7 +138,10 @@ def _drop_index(change: Document, _uuid: bytes) -> Document:
 
 def _rename(change: Document, _uuid: bytes) -> Document:
     names = {name: change[name] for name in ("renameCollection", "to")}
-    return {"o": {**names, "stayTemp": False}}
+    shown: Document = {"o": {**names, "stayTemp": False}}
+    if "uuid" in change:  # in another database it has a new UUID, which the later entries use
+        shown["o2"] = {"uuid": Binary(change["uuid"], UUID_SUBTYPE)}
+    return shown
 
 
 _COMMANDS: Final[dict[str, Callable[[Document, bytes], Document]]] = {

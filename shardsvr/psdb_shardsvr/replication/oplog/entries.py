@@ -75,6 +75,8 @@ def documents_of(entry: LogEntry, version: Version) -> dict[int, Document]:
     first = _first_time(entry, len(shown))
     if entry.kind == "catalogue" and "built" in effects[0].body["o"]:
         shown, first = catalog_entries.index_build(shown[0], first), first - 1
+    elif entry.kind == "catalogue" and "firstView" in effects[0].body["o"]:
+        shown, first = catalog_entries.first_view(shown[0]), first - 1
     return {time: stamped(one, entry, time) for time, one in enumerate(shown, first)}
 
 
@@ -181,7 +183,8 @@ def _shown(effects: list[Effect]) -> list[Document]:
         operation = _operation(effect)
         if at and operation["op"] == "c" and "renameCollection" in operation["o"]:
             operation["o"]["dropTarget"] = Binary(effects[at - 1].uuid, UUID_SUBTYPE)
-            operation |= catalog_entries.dropped_count(effects[at - 1].body["o"])
+            if count := catalog_entries.dropped_count(effects[at - 1].body["o"]):
+                operation["o2"] = count["o2"] | operation.get("o2", {})
         found.append(operation)
     return found
 

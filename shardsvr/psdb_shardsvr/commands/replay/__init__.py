@@ -1,0 +1,1 @@
+"""`applyOps`, by which backup tools replay an oplog."""
