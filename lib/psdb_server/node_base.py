@@ -269,6 +269,10 @@ class NodeBase:
     def is_arbiter(self) -> bool:
         return False
 
+    def reported_options(self) -> Document:
+        """Return the options for `getCmdLineOpts`."""
+        return dict(self.options)
+
     def status_sections(self) -> Document:
         """Return the role's own sections of `serverStatus`."""
         return {}

@@ -711,6 +711,13 @@ class Member(Node):
     def is_arbiter(self) -> bool:
         return self.storage.engine.is_witness
 
+    def reported_options(self) -> Document:
+        """`psdb shardsvr` also runs plain replica sets, which tools must not take for shards."""
+        options = super().reported_options()
+        if options.get("argv", [])[:2] == ["psdb", "shardsvr"] and not self.identity.is_shard:
+            options.pop("sharding", None)
+        return options
+
     def needs_default_write_concern(self) -> bool:
         """Return whether this replica set decides its own default write concern, and has none."""
         concern = default_concern(self.settings, "defaultWriteConcern")

@@ -60,7 +60,7 @@ async def host_info(request: Request) -> Reply:
 
 async def get_cmd_line_opts(request: Request) -> Reply:
     """Return the command line, as given and as parsed."""
-    options = dict(request.node.options)
+    options = request.node.reported_options()
     argv = options.pop("argv", [])
     return {"argv": list(argv), "parsed": options}
 

@@ -206,7 +206,7 @@ class OplogSource:
                 size += len(found[-1])
                 if len(found) == wanted or size >= YIELD_BYTES:
                     break
-            await op.yield_point()
+            await op.yield_point(len(found) or None)
         if self._left is not None:
             self._left -= len(found)
         self.exhausted = self._left == 0 or self._scan.done

@@ -122,6 +122,7 @@ def test_a_server_runs_on_a_file(tmp_path: Path) -> None:
         assert client.test.command("profile", -1)["slowms"] == 33
         parsed = client.admin.command("getCmdLineOpts")["parsed"]
         assert parsed["config"] == path
+        assert "sharding" not in parsed  # it belongs to no cluster
         assert parsed["operationProfiling"] == {"slowOpThresholdMs": 33}
     assert (tmp_path / "data" / "journal").is_dir()
 

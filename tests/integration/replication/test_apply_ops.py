@@ -47,10 +47,12 @@ def test_generated_entries(client, kind):
 @pytest.mark.long
 def test_the_recorded_outcomes_are_those_of_mongodb():
     mongod = find_mongod(install=False) or pytest.skip("MongoDB is not installed")
-    with Launcher(mongod) as launcher:
-        with MongoClient("127.0.0.1", launcher.replica_set("rs0", 1), w=1) as client:
-            for kind in KINDS:
-                compare(client, kind, 1)
+    with (
+        Launcher(mongod) as launcher,
+        MongoClient("127.0.0.1", launcher.replica_set("rs0", 1), w=1) as client,
+    ):
+        for kind in KINDS:
+            compare(client, kind, 1)
 
 
 def test_logged_entries_apply_to_newer_data(client, db):

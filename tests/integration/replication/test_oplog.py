@@ -73,6 +73,8 @@ def test_the_entries_of_a_view_can_be_applied(source: Client, target: Client) ->
     source.views.command("collMod", "kept", viewOn="b", pipeline=[{"$limit": 1}])
     source.views.gone.drop()
     entries = list(oplog(source).find({"ts": {"$gt": start}, "ns": "views.system.views"}))
+    assert oplog(source).count_documents({"ns": "views.$cmd", "o.create": "system.views"}) == 1
+    target.views.command("create", "system.views")  # as Percona Backup does
     assert target.admin.command("applyOps", entries)["applied"] == 4
     views = target.views.list_collections(filter={"type": "view"})
     assert [(row["name"], row["options"]["viewOn"]) for row in views] == [("kept", "b")]

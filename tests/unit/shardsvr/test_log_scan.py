@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from psdb_base.mongodb_versions import LATEST
+from psdb_shardsvr.change_streams.events import changes_of
 from psdb_shardsvr.reads.oplog import LogScan
+from psdb_world.hybrid_clock import int_to_timestamp
 from support.simdisk import SimDisk
 from support.store_kit import open_engine, put, run
 
@@ -26,5 +28,31 @@ def test_batches_begin_small_and_are_limited_by_size(backwards, monkeypatch):
         assert max(sum(len(o.get("pad", "")) for o in batch) for batch in batches) == 6000
         inserted = [o["_id"] for batch in batches for o in batch if "pad" in o]
         assert inserted == sorted(range(60), reverse=backwards)
+
+    run(main, SimDisk())
+
+
+@pytest.mark.parametrize(
+    ("entry_format", "events", "documents"),
+    [(5, [0, 0, 0], [0, 1, 2]), (6, [-2, -1, 0], [-2, -1, 0])],
+)
+def test_only_the_new_format_gives_effects_earlier_times(entry_format, events, documents):
+    """Older members derive the same resume tokens and oplog from the entries that they read."""
+
+    async def main(world):
+        engine = await open_engine(world)
+        c = await engine.create_collection("d", "c", {})
+        engine.writer.entry_format = entry_format
+        with engine.unit("update") as unit:
+            for n in range(3):
+                unit.put(c, {"_id": n})
+            index = unit.commit()
+        await engine.committed(index)
+        (entry,) = await engine.log_reader.read(index - 1, 1)
+        time = engine.state.last_at
+        assert [change.time - time for change in changes_of(entry)] == events
+        for offset in documents:
+            scan = LogScan(engine, LATEST, {"ts": int_to_timestamp(time + offset)})
+            assert [found - time for _, found in await scan.next()] == [offset]
 
     run(main, SimDisk())

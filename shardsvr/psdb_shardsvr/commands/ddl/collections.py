@@ -44,6 +44,8 @@ from psdb_store.statistics import storage_size
 async def create(request: Request[Member]) -> Reply:
     """Create a collection, a view or a time-series collection."""
     member, name = request.node, name_of(request)
+    if name == VIEWS and request.op.snapshot is None and not checked_options(request):
+        return {}  # it appears with the first view, before which restore tools create it
     check_new_collection_name(request.db, name)
     options = checked_options(request)
     if request.op.snapshot is not None:

@@ -87,7 +87,9 @@ def _view_command(member: Member, entry: Entry) -> Document:
     name = str(view["_id"]).removeprefix(f"{entry.db}.")
     if entry.op == "d":
         return {"drop": name}
-    fields = {field: view[field] for field in ("viewOn", "pipeline", "collation") if field in view}
+    fields: Document = {
+        key: view[key] for key in view if key in ("collation", "pipeline", "viewOn")
+    }
     if (known := member.engine.collection(entry.db, name)) is None or not known.is_view:
         return {"create": name, **fields}
     fields.pop("collation", None)

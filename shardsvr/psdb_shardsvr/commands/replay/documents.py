@@ -44,7 +44,7 @@ async def apply_write(request: Request[Member], entry: Entry) -> bool:
     query = {"_id": {"$eq": key["_id"]}}
     same = {"collectionUUID": c.uuid} if has_uuid and c is not None else {}
     if c is None or entry.op == "d":
-        command = {"delete": entry.name, "deletes": [{"q": query, "limit": 1}], **same}
+        command: Document = {"delete": entry.name, "deletes": [{"q": query, "limit": 1}], **same}
         await Step(entry.db, command).run(request)
         return True
     update = compile_logged(key["_id"], entry.change)

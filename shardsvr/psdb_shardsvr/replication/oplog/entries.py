@@ -8,6 +8,7 @@ end at the entry's time (see `psdb_store.log.spans`). Before format 6, they begi
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final
 
 from bson.binary import UUID_SUBTYPE, Binary
@@ -169,7 +170,7 @@ def _session(entry: LogEntry) -> Document:
     lsid = entry.lsid
     if lsid is None:
         return {}
-    named = {"id": Binary(lsid.id, UUID_SUBTYPE), "uid": lsid.uid}
+    named = {"id": _as_uuid(lsid.id), "uid": lsid.uid}
     return {"lsid": named, "txnNumber": Int64(entry.txn_number or 0)}
 
 
@@ -182,15 +183,20 @@ def _shown(effects: list[Effect]) -> list[Document]:
                 continue
         operation = _operation(effect)
         if at and operation["op"] == "c" and "renameCollection" in operation["o"]:
-            operation["o"]["dropTarget"] = Binary(effects[at - 1].uuid, UUID_SUBTYPE)
+            operation["o"]["dropTarget"] = _as_uuid(effects[at - 1].uuid)
             if count := catalog_entries.dropped_count(effects[at - 1].body["o"]):
                 operation["o2"] = count["o2"] | operation.get("o2", {})
         found.append(operation)
     return found
 
 
+@lru_cache(maxsize=64)
+def _as_uuid(raw: bytes) -> Binary:
+    return Binary(raw, UUID_SUBTYPE)
+
+
 def _operation(effect: Effect) -> Document:
-    shown: Document = {"op": effect.op, "ns": effect.ns, "ui": Binary(effect.uuid, UUID_SUBTYPE)}
+    shown: Document = {"op": effect.op, "ns": effect.ns, "ui": _as_uuid(effect.uuid)}
     if effect.by in _MOVES:
         shown["fromMigrate"] = True
     if effect.op == "c":
