@@ -46,6 +46,14 @@ class Clock(Protocol):
         ...
 
 
+def as_version_4(data: bytes) -> bytes:
+    """Return 16 bytes with the version and variant bits of a random UUID."""
+    raw = bytearray(data)
+    raw[6] = (raw[6] & 0x0F) | 0x40
+    raw[8] = (raw[8] & 0x3F) | 0x80
+    return bytes(raw)
+
+
 class Random:
     """A server's only source of randomness. With `seed=None` it is seeded by the system."""
 
@@ -64,10 +72,7 @@ class Random:
 
     def uuid(self) -> bytes:
         """Return the 16 bytes of a version 4 UUID."""
-        raw = bytearray(self._random.randbytes(16))
-        raw[6] = (raw[6] & 0x0F) | 0x40
-        raw[8] = (raw[8] & 0x3F) | 0x80
-        return bytes(raw)
+        return as_version_4(self._random.randbytes(16))
 
     def random(self) -> float:
         """Return a float in [0, 1)."""

@@ -21,12 +21,14 @@ LISTS = (
 )
 """Each remaining list: its module and its reason."""
 HOMONYMS = {
-    "privilege actions": "psdb_server.auth.data_rules psdb_server.auth.targets",
+    "privilege actions": """
+        psdb_server.auth.data_rules psdb_server.auth.targets psdb_shardsvr.commands.replay.apply_ops
+    """,
     "change events": "psdb.sync.follower psdb_configsvr.foreign.copying",
     "verbs of log entries": """
         psdb.cli.tool_options psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
-        psdb_shardsvr.commands.replay.entries psdb_store.catalog_changes
-        psdb_store.records.catalog
+        psdb_shardsvr.commands.replay.catalog psdb_shardsvr.commands.replay.entries
+        psdb_store.catalog_changes psdb_store.records.catalog
     """,
 }
 """Modules that list other things which are spelled like commands."""

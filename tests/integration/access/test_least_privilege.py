@@ -195,6 +195,25 @@ def test_restore_applies_an_insert_but_not_to_any_collection(guarded, root, comp
     assert company.teams.find_one_and_delete({"_id": 7}) == {"_id": 7}
 
 
+def test_a_uuid_in_apply_ops_needs_privileges_on_its_collection(guarded, root, company):
+    if is_router(root):
+        pytest.skip("a router has no applyOps")
+    own = "createCollection createIndex dropCollection find insert"
+    privileges = {"cluster": "applyOps forceUUID useUUID", "hr.a": own, "hr.b": own}
+    create_user(root, "replayer", privileges)
+    uuid = next(company.list_collections(filter={"name": "pay"}))["info"]["uuid"]
+    rename = {"renameCollection": "hr.a", "to": "hr.b"}
+    with logged_in(guarded, "replayer") as user:
+
+        def code(change, **fields):
+            entry = {"op": "c", "ns": "hr.$cmd", "o": change, **fields}
+            return user.admin.command("applyOps", [entry], check=False).get("code")
+
+        assert code(rename | {"dropTarget": uuid}) == 13
+        for change in ({"create": "a"}, rename, {"drop": "b"}):
+            assert (code(change, ui=uuid), code(change)) == (13, None)
+
+
 @pytest.mark.sweep("replica set")
 def test_the_status_of_a_drain_needs_its_own_action(guarded, root):
     if not is_router(root):

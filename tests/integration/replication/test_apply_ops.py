@@ -79,6 +79,9 @@ def test_a_replay_preserves_uuids_and_logs_the_same_entries(client, db):
     start = newest(client)
     client.admin.command(command(*entries))
     assert logged_since(start) == entries
+    client.e.a.insert_one({"_id": "later"})
+    client.admin.command(command(*entries))  # a restore to an earlier time, over the live data
+    assert (client.e.list_collection_names(), client.e.a.distinct("_id")) == (["a"], [1])
 
 
 def test_a_diff_cannot_request_an_array_beyond_the_size_limit(client, db):

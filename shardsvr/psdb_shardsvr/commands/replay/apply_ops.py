@@ -121,8 +121,8 @@ def _require_catalog_change(request: Request[Member], entry: Entry, check: Check
     if (uuid := catalog.new_uuid(entry)) is not None:
         check.require(CLUSTER, "forceUUID")
     # The entry also affects these collections, whatever names it mentions.
-    affected = {"createCollection": uuid, "dropCollection": entry.change.get("dropTarget")}
-    for action, identifier in affected.items():
+    action = "createCollection" if entry.verb == "create" else "dropCollection"
+    for identifier in (uuid, entry.change.get("dropTarget")):
         if (c := catalog.by_uuid(request.node, identifier)) is not None:
             check.require((c.db, c.name), action)
 

@@ -8,7 +8,8 @@ occupies a needed name is moved aside to a temporary one, from where a later ent
 from __future__ import annotations
 
 from typing import Any, Final
-from uuid import UUID
+
+from bson.binary import UUID_SUBTYPE, Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -118,7 +119,7 @@ def _create(member: Member, entry: Entry, own: Step, named: Collection | None) -
         return []
     if entry.uuid is None:
         return [own]
-    if (uuid := UUID(bytes=entry.uuid)).version != 4:
+    if (uuid := Binary(entry.uuid, UUID_SUBTYPE).as_uuid()).version != 4:
         raise MongoError(Code.INVALID_UUID, f"Invalid UUID in applyOps create command: {uuid}")
     if named is not None and (named is known or named.is_view or named.is_timeseries):
         return []
@@ -141,7 +142,12 @@ def _rename(member: Member, entry: Entry, command: Document) -> list[Step]:
         raise MongoError(Code.COMMAND_NOT_SUPPORTED_ON_VIEW, f"{target.ns} is a view")
     if drop_target and entry.is_logged and entry.uuid is None:
         dropped = target  # the restore does not preserve UUIDs, so `dropTarget` names nothing
-    steps = []
+    # The result of a rename to another database can exist beside its restored source.
+    result = by_uuid(member, new_uuid(entry))
+    if result is not None and (result is source or bytes(source.uuid) != entry.uuid):
+        return []
+    steps = [] if result is None else [_drop(result)]
+    target, dropped = (None if c is result else c for c in (target, dropped))
     if target is not dropped:
         steps += [] if target is None else [_aside(member, target, "renameCollection")]
         steps += [] if dropped is None else [_drop(dropped)]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, Final
-from uuid import UUID
 
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.int64 import Int64
@@ -14,6 +13,7 @@ from psdb_base import index_options
 from psdb_base.documents.values import Document
 from psdb_store.log.entry import Effect
 from psdb_store.records.catalog import ID_INDEX_SPEC
+from psdb_world.ports import as_version_4
 
 VIEWS: Final = "system.views"
 _LONGS: Final = ("cappedMax", "cappedSize", "expireAfterSeconds")
@@ -85,7 +85,7 @@ def dropped_count(change: Document) -> Document:
 
 def _derived_uuid(name: str) -> Binary:
     """Return an identifier, the same on every member, for something that PSDB does not store."""
-    return Binary.from_uuid(UUID(bytes=blake2b(name.encode(), digest_size=16).digest(), version=4))
+    return Binary(as_version_4(blake2b(name.encode(), digest_size=16).digest()), UUID_SUBTYPE)
 
 
 def _view(ns: str, verb: str, change: Document) -> Document:
