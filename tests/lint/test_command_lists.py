@@ -28,7 +28,7 @@ HOMONYMS = {
     "verbs of log entries": """
         psdb.cli.tool_options psdb.recovery.catalog_log psdb_shardsvr.change_streams.events
         psdb_shardsvr.commands.replay.catalog psdb_shardsvr.commands.replay.entries
-        psdb_store.catalog_changes psdb_store.records.catalog
+        psdb_store.catalog_changes psdb_store.log.log_writer psdb_store.records.catalog
     """,
 }
 """Modules that list other things which are spelled like commands."""

@@ -148,12 +148,11 @@ def _rename(member: Member, entry: Entry, command: Document) -> list[Step]:
         return []
     steps = [] if result is None else [_drop(result)]
     target, dropped = (None if c is result else c for c in (target, dropped))
-    if target is not dropped:
-        steps += [] if target is None else [_aside(member, target, "renameCollection")]
-        steps += [] if dropped is None else [_drop(dropped)]
     replaces = target is not None and target is dropped
-    command = command | {"dropTarget": replaces} | _same(source)
-    return [*steps, Step("admin", command, new_uuid(entry))]
+    if target is not None and not replaces:
+        steps.append(_aside(member, target, "renameCollection"))
+    steps.append(Step("admin", command | {"dropTarget": replaces} | _same(source), new_uuid(entry)))
+    return steps if replaces or dropped is None else [*steps, _drop(dropped)]
 
 
 def new_uuid(entry: Entry) -> bytes | None:
