@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
+from psdb_base.documents.values import Document
+
 
 class IndexOption(NamedTuple):
     """One field of an index specification.
@@ -72,3 +74,11 @@ MAY_DIFFER: Final = tuple(name for name, row in _ROWS if row.may_differ)
 MUTABLE: Final = tuple(name for name, row in _ROWS if row.is_mutable)
 MUTABLE_FLAGS: Final = tuple(name for name in MUTABLE if name in FLAGS)
 NOT_PORTABLE: Final = tuple(name for name, row in _ROWS if not row.is_portable)
+
+
+def plain_directions(pattern: Document) -> Document:
+    """Return a key pattern as names and plan summaries show it, with 1 or -1 for each number."""
+    return {
+        name: value if type(value) is str else -1 if float(str(value)) < 0 else 1
+        for name, value in pattern.items()
+    }

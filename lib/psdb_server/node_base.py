@@ -34,7 +34,7 @@ from psdb_server.failpoints.registry import FailPoints
 from psdb_server.optimizations import Optimizations
 from psdb_server.parameters import COMPONENTS, LOG_LEVEL, Parameters, settings_at_start
 from psdb_server.query_contexts import QueryContexts
-from psdb_server.sessions.cursors import Cursors
+from psdb_server.sessions.cursors import Cursor, Cursors
 from psdb_server.sessions.logical import LogicalSessions
 from psdb_wire.identity import Identity
 from psdb_wire.rate_limit import RateLimit
@@ -197,6 +197,10 @@ class NodeBase:
     async def close_cursor(self, cursor_id: int, body: Document) -> None:  # noqa: ARG002
         """Close an exhaust cursor whose client disconnected. `body` is its `getMore`."""
         await self.cursors.kill(cursor_id)
+
+    def cursor_fields(self, cursor: Cursor) -> Document:  # noqa: ARG002
+        """Return an idle cursor's plan details for `currentOp`."""
+        return {}
 
     def slow_fields(self, op: Operation) -> Document:  # noqa: ARG002
         """Return an operation's plan details for the slow-query log and `currentOp`."""

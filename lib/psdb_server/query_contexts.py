@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from bson.timestamp import Timestamp
 from msgspec import Struct
@@ -45,6 +45,7 @@ class _Request(Protocol):
     """The part of a `Request` that a context needs. That class imports the node's modules."""
 
     op: Operation
+    db: str
     args: Document
     generic: Generic
 
@@ -57,6 +58,7 @@ class QueryContexts(Struct):
         now: Returns the server's time.
         tick: Issues a new cluster time.
         scan_report: The file in which collection scans are listed.
+        stored_functions: Returns the documents of a database's `system.js`. A router has none.
     """
 
     random: Random
@@ -67,6 +69,7 @@ class QueryContexts(Struct):
     optimizations: Optimizations
     is_router: bool
     scan_report: DiskFile | None = None
+    stored_functions: Callable[[str], list[Document]] = lambda _db: []
 
     @property
     def version(self) -> Version:
@@ -81,12 +84,13 @@ class QueryContexts(Struct):
         if query is None or query.let is not let or query.collation is not collation:
             query = self.of_command(op, args, api_strict=request.generic.api_strict)
             op.query_context = query
+        query.db = request.db
         return query
 
     def of_command(self, op: Operation, command: Document, *, api_strict: bool) -> QueryContext:
         """Return a new context for a command that has no request, such as that of a template."""
         let = command["let"] if type(command.get("let")) is dict else None  # a shard rejects others
-        return QueryContext(self, op, let, command.get("collation"), api_strict)
+        return QueryContext(self, op, let, command.get("collation"), api_strict, op.db)
 
     def env_without_client(self) -> Env:
         """Return the environment of a stored filter, such as a validator or the profiler's."""
@@ -130,6 +134,7 @@ class QueryContext(Struct):
 
     Attributes:
         let, collation: Those of the command.
+        db: The database of the current statement, which varies in `bulkWrite`.
         varies: `let` has read the time or a random number; see `for_write`.
     """
 
@@ -138,6 +143,7 @@ class QueryContext(Struct):
     let: Document | None
     collation: Document | None
     api_strict: bool
+    db: str
     varies: bool = False
     _values: Env | None = None
     _collation_of_values: Document | None = None
@@ -153,6 +159,8 @@ class QueryContext(Struct):
     def compiling(self, collation: Document | None, *, scripts: bool = True) -> CompileContext:
         """Return the context in which to compile a statement. Raises the errors of `let`."""
         context = self.contexts.without_client(collation, scripts=scripts)
+        if (engine := cast("Scripts | None", context.javascript)) is not None:
+            engine.read_stored = partial(self.contexts.stored_functions, self.db)
         if self.let:
             values = self._evaluated(self.collation if self.contexts.is_router else collation)
             context = replace(context, variables=frozenset(values), constants=values)

@@ -20,12 +20,14 @@ from psdb_base.former_behavior import Former
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_server.declarations.table import declared
 from psdb_server.diagnostics.findings import Finding, outside_set
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
 from psdb_server.node import Node
 from psdb_server.node_findings import of_server
+from psdb_server.sessions.cursors import Cursor
 from psdb_shardsvr.auth import time_key
 from psdb_shardsvr.auth.store import AccountStore
 from psdb_shardsvr.catalog import compatibility
@@ -50,6 +52,7 @@ from psdb_shardsvr.maintenance.reaper import Reaper
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
 from psdb_shardsvr.middleware.admissions import Admissions
 from psdb_shardsvr.middleware.direct_access import DirectAccess
+from psdb_shardsvr.middleware.direct_writes import DirectWrites
 from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.stacks import command_stack, transaction_stack
@@ -136,6 +139,7 @@ class Member(Node):
         self.identity = ShardIdentity(self.storage, is_config_server=self.is_config_server)
         self.peers = ClusterPeers(self.clock, self.identity)
         self.catalog = LocalCatalog(self.storage, self.tasks)
+        self.contexts.stored_functions = self.catalog.stored_functions
         self.validators = Validators(
             world.log, self.contexts.env_without_client, self.parameters.version
         )
@@ -340,6 +344,7 @@ class Member(Node):
             self.sharding.sections,
             self._epoch,
             self.local_database,
+            self.identity,
         )
         snapshots = SnapshotReads(storage, self.history, role, self.identity)
         self.read_concern = ReadConcernLayer(storage, replica_set, snapshots)
@@ -351,6 +356,7 @@ class Member(Node):
             self.session_checkout,
             self.write_admission,
             self._epoch,
+            DirectWrites(self.sharding, storage),
         )
         statements = StatementSteps(
             storage,
@@ -663,6 +669,10 @@ class Member(Node):
         await self.local_database.close()
         await self.storage.engine.close(save_derived=self.search_indexes.save)
 
+    def cursor_fields(self, cursor: Cursor) -> Document:
+        execution = cursor.execution and cursor.execution()
+        return {} if execution is None else profiler.summary_of(execution, is_find=False)
+
     def slow_fields(self, op: Operation) -> Document:
         """Return the plan summary and the examined counts for the slow-operation log."""
         if op.execution is None and not (op.by_id or op.counted or op.lookup):
@@ -683,6 +693,8 @@ class Member(Node):
     ) -> None:
         """Count a finished operation, and record it if its database is profiled."""
         collection = self.storage.engine.collection(op.db, op.ns[len(op.db) + 1 :])
+        if type(op.command.get(op.name)) is str and not declared(op.name).names_collection:
+            collection = None  # its argument only resembles the name of one
         account(self.operations.counters, collection, op, micros)
         if op.profiled:
             self._profile_writer.record(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.index_options import plain_directions
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_query.describe import text_of
 
@@ -37,7 +38,7 @@ def index_for(pattern: KeyPattern, part: Document, *, unique: bool = False) -> D
     """Return the specification of the index to create for a shard key."""
     spec: Document = {
         "key": pattern.spec,
-        "name": "_".join(f"{n}_{v}" for n, v in pattern.spec.items()),
+        "name": "_".join(f"{n}_{v}" for n, v in plain_directions(pattern.spec).items()),
     }
     if unique:
         spec["unique"] = True

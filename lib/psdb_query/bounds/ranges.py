@@ -63,6 +63,9 @@ class KeyRanges(Struct, frozen=True):
     check: KeyCheck | None
     points: int
 
+    def contains(self, key: bytes) -> bool:
+        return bool(self.ranges) and key >= self.ranges[0][0] and self.behind(key)[0]
+
     def ahead(self, key: bytes) -> Run:
         """Return the run `[key, edge)`. The key must lie below the end of the last range."""
         at = bisect_right(self.ranges, key, key=_low_of)

@@ -19,7 +19,7 @@ def has_operator(spec: Any, *names: str) -> bool:
         return any(has_operator(item, *names) for item in paced(spec, 3))
     if type(spec) is dict:
         for name, value in spec.items():
-            is_nested = type(value) in (dict, list) and name not in _OPAQUE_OPERANDS
+            is_nested = type(value) in (dict, list) and (name[:1] != "$" or name in _NESTING)
             if name in names or (is_nested and has_operator(value, *names)):
                 return True
     return False
@@ -42,7 +42,8 @@ def _near_error() -> MongoError:
     )
 
 
-_OPAQUE_OPERANDS: Final = ("$eq", "$expr", "$gt", "$gte", "$in", "$lt", "$lte", "$ne", "$nin")
+_NESTING: Final = ("$all", "$and", "$elemMatch", "$id", "$nor", "$not", "$or")
+"""The names with a `$` whose operands contain further conditions."""
 
 
 def compile_restricted(spec: Any, ctx: CompileContext) -> Filter:

@@ -96,7 +96,8 @@ def may_touch(region: FlatRegion, box: tuple[float, float, float, float]) -> boo
         (low_x, low_y), (high_x, high_y) = region.low, region.high
         return low_x <= x2 and high_x >= x1 and low_y <= y2 and high_y >= y1
     if isinstance(region, Circle):
-        return flat_distance(region.center, box) <= region.radius * (1 + _SLACK)
+        rounding = math.ulp(max(map(abs, region.center)))  # see `Circle.contains_flat`
+        return flat_distance(region.center, box) <= region.radius * (1 + _SLACK) + rounding
     if isinstance(region, Cap):
         return sphere_distance(region.center, box) <= region.radius + _SLACK
     middle = ((x1 + x2) / 2, (y1 + y2) / 2)

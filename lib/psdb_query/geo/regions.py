@@ -32,7 +32,13 @@ class Circle(Struct, frozen=True):
     radius: float
 
     def contains_flat(self, point: Flat) -> bool:
-        return math.dist(self.center, point) <= self.radius
+        (x, y), (cx, cy), radius = point, self.center, self.radius
+        # On an axis, `center + radius` is on the rim even if subtracting the center rounds up.
+        if x == cx:
+            return cy - radius <= y <= cy + radius
+        if y == cy:
+            return cx - radius <= x <= cx + radius
+        return math.dist(self.center, point) <= radius
 
 
 class FlatPolygon(Struct, frozen=True):

@@ -69,6 +69,31 @@ _POSIX_NEGATED: Final[dict[str, str]] = {
     "xdigit": r"\x00-/:-@G-`g-\U0010FFFF",
 }
 
+_PCRE_PROPERTIES: Final = {
+    "xan": r"\p{L}\p{N}",
+    "xps": r"\p{Z}\x09-\x0D\x85\u180E",
+    "xsp": r"\p{Z}\x09-\x0D\x85\u180E",
+    "xuc": r"$@`[\P{ASCII}--\p{Cc}]",
+    "xwd": r"\p{L}\p{N}_",
+}
+"""The class contents of the properties that PCRE adds to those of Unicode."""
+
+_POSIX_UNICODE: Final = {
+    "alnum": _PCRE_PROPERTIES["xan"],
+    "alpha": r"\p{L}",
+    "blank": r"\p{Zs}\x09\u180E",
+    "cntrl": r"\p{Cc}",
+    "digit": r"\p{Nd}",
+    "graph": r"\p{L}\p{M}\p{N}\p{P}\p{S}\p{Cf}",
+    "lower": r"\p{Ll}",
+    "print": r"\p{L}\p{M}\p{N}\p{P}\p{S}\p{Cf}\p{Zs}",
+    "punct": r"\p{P}" + _POSIX_ITEMS["punct"],
+    "space": _PCRE_PROPERTIES["xps"],
+    "upper": r"\p{Lu}",
+    "word": _PCRE_PROPERTIES["xwd"],
+}
+"""The POSIX classes that `(*UCP)` extends."""
+
 _WORD: Final = "A-Za-z0-9_"
 _ASSERTIONS: Final[dict[str, str]] = {
     "B": f"(?:(?<=[{_WORD}])(?=[{_WORD}])|(?<![{_WORD}])(?![{_WORD}]))",
@@ -85,6 +110,9 @@ r"""Escapes outside classes that mean the same in `regex` and PCRE (`\k` is rewr
 
 _UNICODE_PASS_THROUGH: Final = frozenset("BDSWbdsw")
 _VERBS: Final = re.compile(r"\(\*(UTF8|UTF|UCP|LF|NO_START_OPT|NO_AUTO_POSSESS)\)")
+_CONTROL_VERB: Final = re.compile(r"\(\*([A-Z]*)(:[^)]+)?\)")
+_COMMIT: Final = r"(?:|(?s:.*+)(*SKIP)(*FAIL))"
+"""Backtracking into this skips the remaining start positions."""
 _HEX: Final = re.compile(r"\{([0-9A-Fa-f]{1,8})\}|([0-9A-Fa-f]{0,2})")
 _OCTAL: Final = re.compile(r"\{([0-7]{1,11})\}")
 _REFERENCE: Final = re.compile(r"\{(\w+)\}|<(\w+)>|'(\w+)'")
@@ -142,6 +170,8 @@ class _Translator:
         # The named sets of the current character class that must be exempt from case folding.
         self.exact_items: list[str] = []
         self.class_start = 0
+        # The text that ends the unreachable rest of an alternative, after `(*ACCEPT)`.
+        self.unreachable_end = ""
         # The group depth and the output position of each open lookbehind.
         self.lookbehinds: list[tuple[int, int]] = []
 
@@ -151,7 +181,7 @@ class _Translator:
             self.offset = verb.end()
         while self.offset < len(self.text):
             self.step()
-        return "".join(self.out)
+        return "".join(self.out) + self.unreachable_end
 
     def step(self) -> None:
         letter = self.text[self.offset]
@@ -159,6 +189,9 @@ class _Translator:
             self.escape()
         elif letter == "[":
             self.character_class()
+        elif letter == "(" and (verb := _CONTROL_VERB.match(self.text, self.offset)):
+            self.offset = verb.end()
+            self.out.append(self.control_verb(verb[1], verb[2]))
         elif letter == "(":
             self.group()
         elif letter == "#" and self.verbose:
@@ -171,8 +204,27 @@ class _Translator:
                 self.depth -= 1
                 if len(self.caseless) > 1:
                     self.caseless.pop()
+            elif letter == "|" and not self.depth:
+                letter, self.unreachable_end = self.unreachable_end + letter, ""
             self.offset += 1
             self.out.append(letter)
+
+    def control_verb(self, verb: str, label: str | None) -> str:
+        """Translate a backtracking verb into `PRUNE`, `SKIP` and `FAIL`, which `regex` has."""
+        if verb == "ACCEPT" and not self.depth:
+            self.unreachable_end += ")?"
+            return "(?:(*FAIL)"
+        if verb == "COMMIT":
+            return _COMMIT if self.out else ""  # PCRE first searches for the initial character
+        if verb == "THEN" and "|" not in self.text:
+            return "(*PRUNE)"
+        if label and verb in ("", "MARK"):
+            return ""
+        if label and verb == "SKIP":
+            if f"(*{label})" in self.text or f"(*MARK{label})" in self.text:
+                raise _invalid_pattern("PSDB does not support (*SKIP) to a mark")
+            return ""
+        return f"(*{verb})"
 
     def group(self) -> None:
         self.depth += 1
@@ -217,6 +269,8 @@ class _Translator:
         name = _PROPERTY.match(self.text, self.offset)
         assert name is not None
         self.offset = name.end()
+        if items := _PCRE_PROPERTIES.get(name[0].strip("{^}").lower()):
+            return f"[^{items}]" if (letter == "P") != ("^" in name[0]) else f"[{items}]"
         return f"\\{letter}{name[0]}"
 
     def literal(self, text: str) -> None:
@@ -345,6 +399,9 @@ class _Translator:
             if posix[2] not in items:
                 raise _invalid_pattern("unknown POSIX class name")
             self.offset = posix.end()
+            if self.unicode and posix[2] in _POSIX_UNICODE:
+                self.named_set(f"[{posix[1]}{_POSIX_UNICODE[posix[2]]}]")
+                return
             ignores_case = self.caseless[-1] and posix[2] in ("lower", "upper")
             self.named_set(items["alpha" if ignores_case else posix[2]])
         elif letter == "-" and self.text[self.offset : self.offset + 1] not in ("-", ""):

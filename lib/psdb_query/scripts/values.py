@@ -28,7 +28,6 @@ from psdb_base.documents.repeated_names import keep_first
 from psdb_base.documents.values import UNDEFINED, DBPointer, Missing, RawRegex, Symbol, Undefined
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.exact_codec import regex_options
-from psdb_base.errors import Code, MongoError
 
 _WHOLE_MAX: Final = 2.0**31
 _NOT_FINITE: Final = {"inf": "Infinity", "-inf": "-Infinity", "nan": "NaN"}
@@ -133,8 +132,8 @@ def _decode_object(value: Any) -> Any:
 
 
 def _decode_date(value: Any) -> DatetimeMS:
-    if value["v"] == "NaN":
-        raise MongoError(Code.JS_INTERPRETER_FAILURE, "RangeError: invalid date")
+    if value["v"] == "NaN":  # an invalid date, which MongoDB stores as the epoch
+        return DatetimeMS(0)
     return DatetimeMS(int(float(value["v"])))
 
 

@@ -40,6 +40,7 @@ class Report(dict[object, Work]):
 
     def __init__(self, elapsed_ms: Callable[[], int]) -> None:
         self._elapsed_ms = elapsed_ms
+        self.source = Work()
 
     async def observed(self, work: Work, output: AsyncIterator[Any]) -> AsyncIterator[Any]:
         while True:

@@ -49,6 +49,15 @@ NAMES: Final[dict[str, str]] = {
 }
 """Maps each accepted name, in lowercase, to the canonical one. `none` disables stemming."""
 
+_STEMMER_CODES: Final = {
+    "dan": "danish", "deu": "german", "dut": "dutch", "eng": "english", "esl": "spanish",
+    "fin": "finnish", "fra": "french", "fre": "french", "ger": "german", "hun": "hungarian",
+    "ita": "italian", "nld": "dutch", "no": "norwegian", "nor": "norwegian", "por": "portuguese",
+    "porter": "porter", "ron": "romanian", "rum": "romanian", "rus": "russian", "spa": "spanish",
+    "swe": "swedish", "tur": "turkish",
+}  # fmt: skip
+"""Further names in index version 1, which select a stemmer but no stop words."""
+
 _STEM_CACHE_MAX: Final = 50_000
 _SWAPPED_LETTERS: Final = {
     "hungarian": str.maketrans("őűõû", "õûőű"),
@@ -78,17 +87,19 @@ def find_language(name: Any, version: int = 3) -> Language | None:
     """Return the language with the given name, or None if it is unknown."""
     if type(name) is not str:
         return None
+    if version == 1 and name in _STEMMER_CODES:
+        return _language(_STEMMER_CODES[name], version, has_stops=False)
     # Index version 1 accepts any name and treats an unknown language as `none`.
     known = NAMES.get(name.lower(), "none" if version == 1 else None)
     return None if known is None else _language(known, version)
 
 
 @cache
-def _language(name: str, version: int) -> Language:
+def _language(name: str, version: int, *, has_stops: bool = True) -> Language:
     if name == "none":
         return Language(name, frozenset(), lambda word: word, version)
     stem = lru_cache(maxsize=_STEM_CACHE_MAX)(_stemmer(name))
-    return Language(name, text_index_stop_words(name), stem, version)
+    return Language(name, text_index_stop_words(name) if has_stops else frozenset(), stem, version)
 
 
 def snowball_stemmer(name: str) -> Callable[[str], str]:

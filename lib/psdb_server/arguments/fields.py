@@ -166,9 +166,14 @@ def _object_not_null(value: Any, path: str) -> Document:
 
 
 def _pipeline(value: Any, _path: str) -> list[Any]:
-    if type(value) is list:
-        return value
-    raise MongoError(Code.TYPE_MISMATCH, "A pipeline must be an array of objects")
+    if type(value) is not list:
+        raise MongoError(Code.TYPE_MISMATCH, "A pipeline must be an array of objects")
+    for stage in value:
+        if type(stage) is not dict:
+            raise MongoError(
+                Code.TYPE_MISMATCH, "Each element of the 'pipeline' array must be an object"
+            )
+    return value
 
 
 def _long(value: Any, path: str) -> Int64:
@@ -193,11 +198,7 @@ def _update(value: Any, _path: str) -> Document | list[Any]:
         raise MongoError(
             Code.FAILED_TO_PARSE, "Update argument must be either an object or an array"
         )
-    if any(type(stage) is not dict for stage in value):
-        raise MongoError(
-            Code.TYPE_MISMATCH, "Each element of the 'pipeline' array must be an object"
-        )
-    return value
+    return _pipeline(value, _path)
 
 
 def _hint(value: Any, _path: str) -> str | Document:

@@ -45,7 +45,7 @@ def read_name(value: Any, field: str, db: str) -> Name:
     """Parse a user or role name: a string, which refers to `db`, or a document."""
     if type(value) is str:
         return Name(db, value)
-    if type(value) is dict and set(value) == {field, "db"}:
+    if type(value) is dict and value.keys() >= {field, "db"}:
         name, database = value[field], value["db"]
         if type(name) is str and type(database) is str:
             return Name(database, name)

@@ -7,6 +7,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.arguments.fields import is_number, type_name
+from psdb_server.diagnostics import process_info
 from psdb_server.dispatch.command import Reply, Request, bind
 
 _LOOPBACK: Final = ("127.", "::1", "localhost")
@@ -37,6 +38,18 @@ async def shutdown(request: Request) -> Reply:
     return {}
 
 
+def _log_process_details(request: Request) -> None:
+    """Identify the server in a new log file, which lacks the lines of its startup."""
+    node = request.node
+    log = node.world.log.bind(component="CONTROL", ctx=request.connection.context)
+    host, _, port = node.host.rpartition(":")
+    log.info(
+        20721, "Process Details", pid=str(process_info.process_id()), port=int(port), host=host
+    )
+    options = {name: value for name, value in node.options.items() if name != "argv"}
+    log.info(21951, "Options set by command line", options=options)
+
+
 async def log_rotate(request: Request) -> Reply:
     """Start a new log file. Has no effect if the log is not written to a file."""
     target = request.target
@@ -51,6 +64,7 @@ async def log_rotate(request: Request) -> Reply:
     if request.node.rotate_log is None:
         raise MongoError(Code.ILLEGAL_OPERATION, "an embedded node cannot rotate its host's log")
     request.node.rotate_log()
+    _log_process_details(request)
     return {}
 
 

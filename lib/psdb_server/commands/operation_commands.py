@@ -8,7 +8,6 @@ from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
 from psdb_base.documents.values import MISSING, Document
-from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.describe import type_name
 from psdb_query.filters import compile_filter
@@ -16,6 +15,7 @@ from psdb_server.arguments.fields import CHECKS, is_number
 from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.auth.listings import own_rows
 from psdb_server.diagnostics.queues import QueueReport
+from psdb_server.diagnostics.truncation import truncated
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.sessions.cursors import Cursor
 
@@ -41,6 +41,10 @@ def operation_rows(node: NodeBase, options: Document, *, forwarded: bool = True)
     rows = [
         describe(node, op) | queues.fields(op) for op in running if forwarded or not op.forwarded
     ]
+    in_use = {c.user.opid: c for c in node.cursors.open.values() if c.user is not None}
+    for row in rows:
+        if (cursor := in_use.get(row["opid"])) is not None:
+            row["cursor"] = _cursor(node, cursor) | {"operationUsingCursorId": Int64(row["opid"])}
     if options.get("idleConnections") and node.server is not None:
         busy = {op.connection.id for op in node.operations.running.values() if op.connection}
         rows += [
@@ -83,42 +87,36 @@ def _idle_connection(node: NodeBase, connection: Connection) -> Document:
     return row
 
 
-def _idle_cursor(node: NodeBase, cursor: Cursor) -> Document:
+def _cursor(node: NodeBase, cursor: Cursor) -> Document:
     clock = node.world.clock
     idle_ms = int((clock.monotonic() - cursor.last_use) * 1000)
-    row: Document = {
-        "type": "idleCursor",
-        "host": node.host,
-        "ns": cursor.ns,
-        "cursor": {
-            "cursorId": Int64(cursor.id),
-            "createdDate": DatetimeMS(cursor.created_ms),
-            "lastAccessDate": DatetimeMS(clock.now_ms() - idle_ms),
-            "nDocsReturned": Int64(cursor.returned),
-            "noCursorTimeout": cursor.no_timeout,
-            "tailable": cursor.tailable,
-            "awaitData": cursor.await_data,
-            "originatingCommand": {
-                name: value for name, value in cursor.command.items() if name != "$clusterTime"
-            },
+    return {
+        "cursorId": Int64(cursor.id),
+        "createdDate": DatetimeMS(cursor.created_ms),
+        "lastAccessDate": DatetimeMS(max(cursor.created_ms, clock.now_ms() - idle_ms)),
+        "nDocsReturned": Int64(cursor.returned),
+        "nBatchesReturned": Int64(cursor.batches),
+        "noCursorTimeout": cursor.no_timeout,
+        "tailable": cursor.tailable,
+        "awaitData": cursor.await_data,
+        "originatingCommand": {
+            name: value for name, value in cursor.command.items() if name != "$clusterTime"
         },
     }
+
+
+def _idle_cursor(node: NodeBase, cursor: Cursor) -> Document:
+    row: Document = {"type": "idleCursor", "host": node.host, "ns": cursor.ns}
+    row |= node.cursor_fields(cursor) | {"cursor": _cursor(node, cursor)}
     if cursor.lsid is not None:
         row["lsid"] = cursor.lsid.reported
     return row
 
 
 def _truncate(row: Document) -> None:
-    holder, name = row, "command"
-    if "cursor" in row and "originatingCommand" in row["cursor"]:
-        holder, name = row["cursor"], "originatingCommand"
-    command = holder.get(name)
-    if not command or len(bson_codec.encode(command)) <= _COMMAND_BYTES_MAX:
-        return
-    shown: Document = {"$truncated": str(command)[:_COMMAND_BYTES_MAX]}
-    if "comment" in command:
-        shown["comment"] = command["comment"]
-    holder[name] = shown
+    for holder, name in ((row, "command"), (row.get("cursor", {}), "originatingCommand")):
+        if name in holder:
+            holder[name] = truncated(holder[name], _COMMAND_BYTES_MAX)
 
 
 def filtered(request: Request, rows: list[Document]) -> list[Document]:

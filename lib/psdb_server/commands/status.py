@@ -164,13 +164,21 @@ def _in_and_out(row: list[int]) -> Document:
     return {"bytesIn": Int64(row[0]), "bytesOut": Int64(row[1])}
 
 
+def _commands(node: Node) -> Document:
+    counters = node.operations.counters
+    rows: Document = {"<UNKNOWN>": Int64(counters.errors[Code.COMMAND_NOT_FOUND])}
+    for name, count in sorted(counters.begun.items()):
+        rows[name] = {"failed": Int64(counters.failed[name]), "total": Int64(count)}
+        if declared(name).counts_updates and node.role == "mongod":
+            for feature in ("arrayFilters", "pipeline"):
+                rows[name][feature] = Int64(counters.features[name, feature])
+    return rows
+
+
 def _metrics(node: Node) -> Document:
     counters, cursors = node.operations.counters, node.cursors
     return {
-        "commands": {
-            name: {"failed": Int64(counters.failed[name]), "total": Int64(count)}
-            for name, count in sorted(counters.begun.items())
-        },
+        "commands": _commands(node),
         "cursor": {
             "open": {
                 "noTimeout": Int64(sum(c.no_timeout for c in cursors.open.values())),

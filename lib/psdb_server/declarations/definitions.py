@@ -146,6 +146,7 @@ COMMANDS: Final = (
         "deleteIndexes",
         "Drop indexes (alias of dropIndexes).",
         (Field("index", required=True),),
+        alias_of="dropIndexes",
         rule=on_collection("dropIndex"),
         names_collection=True,
         delays_migration=True,

@@ -129,6 +129,10 @@ class Declaration(_Named, frozen=True, kw_only=True):
     """The first field names a collection of the request's database, as a string or a symbol."""
     target_path: str = ""
     """MongoDB's name for the first field in errors, if the handler validates that field."""
+    alias_of: str | None = None
+    """The current name of a command that is declared again under a former one."""
+    counts_updates: bool = False
+    """`serverStatus` counts its pipeline updates and array filters."""
     strict: bool = True
     """Rejects unknown fields."""
     rejects_dollar: bool = False

@@ -8,6 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_query.stages.table import has_output_stage
 from psdb_server.arguments.fields import Field
+from psdb_server.arguments.kinds import choice
 from psdb_server.auth.rules import derived, on_collection, on_database, on_namespace
 from psdb_server.declarations.model import Direct, FirstError, InTransaction, Resend, Role, read
 
@@ -58,7 +59,8 @@ COMMANDS: Final = (
     read(
         "collStats",
         "Report storage statistics for a collection.",
-        (Field("scale", "int"),),
+        # MongoDB validates `validationLevel`, and then ignores it.
+        (Field("scale", "int"), Field("validationLevel", choice("moderate", "off", "strict"))),
         rule=on_collection("collStats"),
         names_collection=True,
         lowercase=True,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from typing import Final
+from typing import Any, Final
 
 from bson.int64 import Int64
 
@@ -33,6 +33,8 @@ class Counters:
         docs: Documents examined by queries.
         sorts, collection_scans: Queries whose plan sorts in memory, and scans a collection.
         retried_commands, retried_statements: Retries that were answered from a session's record.
+        features: Update statements, by their command and each of their `update_features`.
+        absent: The statistics of `top` for collections that were queried but do not exist.
         cpu_sample: The last CPU sample: uptime, CPU seconds and the fraction of a core used.
     """
 
@@ -44,6 +46,8 @@ class Counters:
         self.statements: defaultdict[str, int] = defaultdict(int)
         self.documents: defaultdict[str, int] = defaultdict(int)
         self.errors: Counter[int] = Counter()
+        self.features: defaultdict[tuple[str, str], int] = defaultdict(int)
+        self.absent: dict[str, Any] = {}
         self.keys = self.docs = 0
         self.sorts = self.collection_scans = self.retried_commands = self.retried_statements = 0
         self.cpu_sample = (0.0, 0.0, 0.0)
@@ -64,6 +68,10 @@ class Counters:
     def attempted(self, kind: str, count: int = 1) -> None:
         """Count `insert`, `update` or `delete` statements, whatever their outcome."""
         self.statements[kind] += count
+
+    def used(self, command: str, features: tuple[str, ...]) -> None:
+        for feature in features:
+            self.features[command, feature] += 1
 
     def inserted(self, count: int) -> None:
         self.documents["inserted"] += count
@@ -112,6 +120,13 @@ class Counters:
             "tripwire": 0,
             "rollovers": 0,
         }
+
+
+def update_features(statement: Document, field: str) -> tuple[str, ...]:
+    """Return the features that `serverStatus` counts for a statement, whose update is `field`."""
+    if type(statement.get(field)) is list:
+        return ("pipeline",)
+    return ("arrayFilters",) if "arrayFilters" in statement else ()
 
 
 def kind_of(command: str) -> str:

@@ -206,7 +206,7 @@ class CommandNode(NodeBase):
         if connection.kind is PeerKind.SERVER and AUDIT_FIELD in body:
             message.grants = read_audit_field(body[AUDIT_FIELD])
         op = self._begin(connection, command, db, generic)
-        op.command, op.grants = body, message.grants
+        op.command, op.grants, op.spelling = body, message.grants, name
         op.ns = f"{db}.{target}" if type(target) is str else db
         return Request(
             self, command, name, db, target, args, generic, body, sequences, message, connection, op

@@ -24,6 +24,10 @@ async def handle(
 ) -> bytes:
     """Run a command sent as OP_QUERY, and return its reply as OP_REPLY."""
     try:
+        if abs(count := message.number_to_return) != 1:
+            raise MongoError(
+                16979, f"Bad numberToReturn ({count}) for $cmd type ns - can only be 1 or -1"
+            )
         body = bson_codec.decode(message.body)
         if type(body.get("$query")) is dict:
             body = body["$query"]

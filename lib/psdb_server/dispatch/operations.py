@@ -108,6 +108,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
 
     Attributes:
         opid: The id that `currentOp` reports and `killOp` accepts.
+        spelling: The client's name for the command, which may be an alias.
         optimizations: Those of its node.
         grants: The access granted to its user, or None if it is unrestricted.
         off_loop: It is currently evaluating on a thread other than the event loop's.
@@ -133,6 +134,9 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         forwarded: A router has forwarded the whole command to a shard.
         profiled: Its statements are recorded for the profiler.
         statements: The recorded statements.
+        keys_inserted, keys_deleted: The index entries that it changed, if it is profiled.
+        profile_fields: What its handler adds to the profiler's entry, such as `nMatched`.
+        write_conflicts: How often it has met a document that a transaction holds.
         report: Returns fields that extend or override its `currentOp` entry.
         on_kill: Called when it is killed, to wake a wait that does not call `check`.
         moment: The values of `$$NOW` and `$$CLUSTER_TIME`, fixed on first use. A router passes them
@@ -169,7 +173,10 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     snapshot: SnapshotT | None = None
     transaction: TransactionT | None = None
     forwarded = False
+    spelling = ""
     statements: tuple[Statement, ...] = ()
+    keys_inserted = keys_deleted = write_conflicts = 0
+    profile_fields: Document | None = None
     report: Callable[[], Document] | None = None
     on_kill: Callable[[], None] | None = None
     moment: tuple[DatetimeMS, Timestamp] | None = None
@@ -410,6 +417,13 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     def elapsed_ms(self) -> int:
         return int((self._clock.monotonic() - self.started) * 1000)
 
+    def shown_command(self) -> Document:
+        """Return the command as the client spelled it, without secrets."""
+        shown = without_secrets(self.command)
+        if self.spelling and self.name in shown:
+            return {self.spelling: shown.pop(self.name)} | shown
+        return shown
+
     def describe(self, host: str) -> Document:
         """Return the operation's `currentOp` entry."""
         micros = int((self._clock.monotonic() - self.started) * 1_000_000)
@@ -437,7 +451,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
             "op": declared(self.name).op,
             "ns": self.ns,
             "redacted": False,
-            "command": without_secrets(self.command),
+            "command": self.shown_command(),
             "numYields": self.yields,
             "waitingForLock": self.waiting,
             "locks": {},
@@ -447,6 +461,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         }
         if self.lsid is not None:
             row["lsid"] = self.lsid.reported
+        if self.write_conflicts:
+            row["writeConflicts"] = Int64(self.write_conflicts)
         if self.progress is not None:
             row["msg"] = self.progress["msg"]
             row["progress"] = {name: self.progress[name] for name in ("done", "total")}

@@ -18,6 +18,8 @@ CHUNK_ORDER: Final = {"files_id": 1, "n": 1}
 
 def chunks_collection(db: str, args: Document) -> str:
     """Check the options of `filemd5`, and return the name of the collection that it reads."""
+    if args.get("partialOk") and not isinstance(args.get("md5state", b""), bytes):
+        raise MongoError(50847, "The field 'md5state' is not binary data")
     if args.get("partialOk") or "md5state" in args:
         raise MongoError(
             Code.NOT_IMPLEMENTED, "filemd5 with partialOk is not supported by PSDB yet"
@@ -45,7 +47,9 @@ def _data(chunk: Document, number: int) -> bytes:
         raise MongoError(
             Code.OPERATION_FAILED, f"chunks out of order: should have chunk: {number} have:{found}"
         )
-    data: Any = chunk.get("data")
+    if "data" not in chunk:
+        raise MongoError(50848, f"The element 'data' of chunk {number} is missing")
+    data: Any = chunk["data"]
     if type(data) is not Binary and type(data) is not bytes:
         raise MongoError(50849, f"The element 'data' of chunk {number} is not binary data")
     return bytes(data)

@@ -10,6 +10,9 @@ within `HERE_SECONDS`. Updates avoid this by being evaluated before the write st
 A request to the script process costs far more than a simple call, so `Scripts.each` gathers the
 calls of many evaluations into one request.
 
+`$where` and `mapReduce` can call the functions in their database's `system.js`, and `$function` and
+`$accumulator` cannot. One engine has one global scope, so it refuses to serve both, as in MongoDB.
+
 Invariant: work passed to `run` reads only immutable state, such as stored documents.
 """
 
@@ -24,11 +27,13 @@ from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 import orjson
+from bson.code import Code as JavaScript
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.scheduling.pausing import CHECK
 from psdb_query.context import Env
+from psdb_query.describe import text_of
 from psdb_query.scripts.values import from_script, function_result, to_script
 from psdb_query.scripts.where_paths import selected, selection_of
 from psdb_server.dispatch.operations import Operation
@@ -62,7 +67,11 @@ class Scripts:
 
     Attributes:
         used: A script has been compiled, so evaluation should go through `run`.
+        read_stored: Returns the documents of `system.js`.
     """
+
+    read_stored: Callable[[], list[Document]] = list
+    _stored: list[tuple[str, Any]] | None = None
 
     def __init__(self, host: Callable[[], ScriptHost]) -> None:
         self._make_host = host
@@ -73,10 +82,17 @@ class Scripts:
         self._defers = False
         self.used = False
 
+    def load_stored(self, documents: list[Document]) -> None:
+        """Define a global variable for each document of `system.js`."""
+        self._stored = list(map(_stored_variable, documents))
+
     def compile_where(self, source: str) -> Callable[[Document, Env], bool]:
         """Compile `$where`: an expression, a function body, or a function that reads `this`."""
         self.used = True
-        selection = selection_of(source)
+        if self._stored is None:
+            self.load_stored(self.read_stored())
+        # A stored function can read any field, through the global `obj`.
+        selection = None if self._stored else selection_of(source)
 
         def match(document: Document, _env: Env) -> bool:
             answer: bool = self._call_once(
@@ -157,6 +173,11 @@ class Scripts:
                 answers[at].append((call, answer))
 
     def _call_once(self, kind: str, source: str, invocation: list[Any]) -> Any:
+        if kind != "where" and self._stored is not None:
+            raise MongoError(
+                4649200,
+                "A single operation cannot use both JavaScript aggregation expressions and $where.",
+            )
         call = kind, source, orjson.dumps(invocation)
         if self._replayed:
             earlier, answer = self._replayed.pop()
@@ -242,7 +263,8 @@ class Scripts:
             slot, seconds = self._open().here(), HERE_SECONDS
             if slot is None:
                 raise interrupted("all script engines are busy with other operations")
-        text = orjson.dumps({"k": kind, "f": source, "s": scope, "a": calls}).decode()
+        request = {"k": kind, "f": source, "g": self._stored, "s": scope, "a": calls}
+        text = orjson.dumps(request).decode()
         try:
             answer = slot.call(self._session, text, seconds, HEAP_BYTES)
         except TimeoutError:
@@ -253,7 +275,7 @@ class Scripts:
             raise MongoError(Code.JS_INTERPRETER_FAILURE, answer[1:])
         parsed = orjson.loads(_well_formed(answer))
         if "e" in parsed:
-            raise MongoError(_code_of(parsed["e"]), parsed["e"])
+            raise MongoError(parsed.get("c", Code.JS_INTERPRETER_FAILURE), parsed["e"])
         results: list[Any] = parsed["r"]
         return results
 
@@ -270,6 +292,16 @@ def interrupted(reason: str) -> MongoError:
     return MongoError(Code.INTERRUPTED, f"JavaScript execution interrupted: {reason}")
 
 
-def _code_of(message: str) -> int:
-    """Return the error code for a script's exception message."""
-    return 17279 if "exceeded depth limit" in message else Code.JS_INTERPRETER_FAILURE
+def _stored_variable(document: Document) -> tuple[str, Any]:
+    """Return the name and the value that a document of `system.js` defines."""
+    if type(name := document["_id"]) is not str:
+        raise MongoError(10209, f"name has to be a string: _id: {text_of(name)}")
+    if "value" not in document:
+        raise MongoError(10210, "value has to be set")
+    if type(value := document["value"]) is JavaScript and value.scope is not None:
+        raise MongoError(
+            4546000,
+            "BSON type 'CodeWithScope' not supported in system.js scripts. As an alternative use "
+            f"'Code'. Script _id value: '{name}'",
+        )
+    return name, to_script(value)

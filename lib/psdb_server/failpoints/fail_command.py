@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_server.declarations.table import ALIASES
+from psdb_server.declarations.table import ALIASES, declaration_of, declared
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labeled
 from psdb_server.failpoints.registry import ENDS, FailPoints, concerns
@@ -111,6 +111,8 @@ class FailCommand:
         self, connection: Connection, body: Document, reply: bytes
     ) -> bytes:
         """Add the fail point's `writeConcernError` to the reply of a command that succeeded."""
+        if not declaration_of(body).write_concern:
+            return reply
         if bson_codec.decode(reply[BODY_AT:]).get("ok") != 1.0:
             return reply
         data = self._fire(connection, body, ("writeConcernError",))
@@ -178,9 +180,9 @@ def _selects(data: Document, name: str) -> bool:
     if data.get("failAllCommands"):
         return True
     chosen: Any = data.get("failCommands", ())
-    return any(_canonical(other) == name for other in chosen if type(other) is str)
+    return any(_canonical(other) == _canonical(name) for other in chosen if type(other) is str)
 
 
 def _canonical(name: str) -> str:
-    name = ALIASES.get(name, name)
+    name = declared(name).alias_of or ALIASES.get(name, name)
     return "isMaster" if name == "ismaster" else name

@@ -172,6 +172,7 @@ class Cursor(Struct, eq=False):
     committed: bool = False
     created_ms: int = 0
     returned: int = 0
+    batches: int = 1
     operands: list[Any] | None = None
     seconds_left: float | None = None
     memory: CursorMemory | None = None
@@ -388,6 +389,7 @@ class Cursors:
     def checkin(self, cursor: Cursor) -> None:
         """Release a cursor that remains open."""
         cursor.user = None
+        cursor.batches += 1
         cursor.last_use = self._clock.monotonic()
 
     async def end(self, cursor: Cursor) -> None:

@@ -73,11 +73,12 @@ def _make(spec: Document, collation: Collation | None, kind: str, cells: Cells) 
         if direction != kind:
             maker = make_plain({name: sign_of(direction)}, collation, sparse=False)
         plain.append(maker)
+    is_dense = spec.get("2dsphereIndexVersion") == 1
 
     def keys(doc: Document) -> tuple[list[bytes], MultikeyPaths | None]:
         parts: list[list[bytes]] = []
         masks: list[int] = []
-        has_geometry = False
+        is_indexed = is_dense
         for parts_of_path, maker in zip(field_paths, plain, strict=True):
             if maker is not None:
                 found, multikey = maker(doc)
@@ -85,10 +86,10 @@ def _make(spec: Document, collation: Collation | None, kind: str, cells: Cells) 
                 masks.append(multikey[0] if multikey else 0)
                 continue
             numbers, mask = _cells_along(doc, parts_of_path, cells)
-            has_geometry = has_geometry or bool(numbers)
+            is_indexed = is_indexed or bool(numbers)
             parts.append([key(Int64(cell)) for cell in numbers] or [NULL_KEY])
             masks.append(mask)
-        if not has_geometry:
+        if not is_indexed:
             return [], None
         result = list(dict.fromkeys(map(b"".join, product(*parts))))
         return result, (tuple(masks) if len(result) > 1 or any(masks) else None)

@@ -243,6 +243,8 @@ class Index:
         if not self.is_ordinary or self.partial is not None or self.sparse or self.measurements:
             return None
         found = batch_entries(self.key_pattern, self.collation, docs, list(map(_pack_rid, rids)))
+        if found and found[1] is not None and self.kind == "hashed":
+            return None  # `restriction_error` must see the arrays
         return found and (found[0], [] if found[1] is None else [found[1]])
 
     @pausable

@@ -1,7 +1,7 @@
-"""Extra restrictions that text, geospatial, wildcard and time series indexes place on documents.
+"""Extra restrictions that special indexes, and those of a time series, place on documents.
 
 They reject arrays in certain fields and invalid polygon holes, even though keys could be generated.
-The checks apply to writes and index builds, never when stored data is loaded.
+The checks apply to writes and index builds, never when stored data is loaded or migrates.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from psdb_store.indexes.keys import MultikeyPaths
 
 declare_pure(__name__)
 
+_HASHED_ARRAY: Final = 16766
 _TEXT_ARRAY: Final = 201
 _WILDCARD_ARRAY: Final = 7246301
 _MEASUREMENT_ARRAY: Final = 5930501
@@ -38,9 +39,12 @@ def restriction_error(
         return MongoError(_MEASUREMENT_ARRAY, "Indexed measurement field contains an array value")
     if index.kind not in _KINDS or (arrays is None and index.kind == "wildcard"):
         return None
+    if index.partial is not None and not index.partial.matches(doc, {}):
+        return None
+    check = _check_2dsphere_1 if index.spec.get("2dsphereIndexVersion") == 1 else _KINDS[index.kind]
     masks = arrays or (0,) * len(index.key_pattern)
     for (name, direction), mask in zip(index.key_pattern.items(), masks, strict=True):
-        error = _KINDS[index.kind](doc, name, direction, mask)
+        error = check(doc, name, direction, mask)
         if error is not None:
             return error
     return None
@@ -54,6 +58,16 @@ def _has_array_at(doc: Document, names: tuple[str, ...]) -> bool:
             if type(value) is list:
                 return True
     return False
+
+
+def _check_hashed(doc: Document, name: str, direction: Any, _mask: int) -> MongoError | None:
+    """Reject an array in one of the other fields. Key generation has checked the hashed one."""
+    if direction == "hashed" or not _has_array_at(doc, (name,)):
+        return None
+    return MongoError(
+        _HASHED_ARRAY,
+        f"hashed indexes do not currently support array values. Found array at path: {name}",
+    )
 
 
 def _check_wildcard(_doc: Document, name: str, _direction: Any, mask: int) -> MongoError | None:
@@ -83,6 +97,21 @@ def _check_2dsphere(doc: Document, name: str, direction: Any, mask: int) -> Mong
     )
 
 
+def _check_2dsphere_1(doc: Document, name: str, direction: Any, mask: int) -> MongoError | None:
+    """Also reject empty values and collections of shapes, which index version 1 cannot hold."""
+    if direction != "2dsphere":
+        return None
+    for value in paths.values_along(doc, paths.split(name), expand_leaf=False):
+        shape = str(value.get("type")) if type(value) is dict else ""
+        if value in (None, [], {}) or shape.startswith(("Multi", "GeometryCollection")):
+            return MongoError(
+                _NO_GEO_KEYS,
+                f"Can't extract geo keys: {text_of(doc)}  given geometry can't be indexed in the "
+                "old index format",
+            )
+    return _check_2dsphere(doc, name, direction, mask)
+
+
 def _check_2d(doc: Document, name: str, direction: Any, _mask: int) -> MongoError | None:
     values = (
         () if direction != "2d" else paths.values_along(doc, paths.split(name), expand_leaf=False)
@@ -103,8 +132,15 @@ def _check_2d(doc: Document, name: str, direction: Any, _mask: int) -> MongoErro
 def _check_text(doc: Document, name: str, _direction: Any, _mask: int) -> MongoError | None:
     if name in ("_fts", "_ftsx"):
         return None
-    values = paths.values_along(doc, paths.split(name), expand_leaf=False)
-    if not any(type(value) is list for value in values):
+    value: Any = doc
+    for part in paths.split(name):
+        if type(value) is not list:
+            value = value.get(part) if type(value) is dict else None
+        elif (position := paths.array_index(part)) is not None:
+            value = value[position] if position < len(value) else None
+        else:
+            break
+    if type(value) is not list:
         return None
     return MongoError(
         _TEXT_ARRAY, f"Field '{name}' of text index contains an array in document: {text_of(doc)}"
@@ -114,6 +150,7 @@ def _check_text(doc: Document, name: str, _direction: Any, _mask: int) -> MongoE
 _KINDS: Final = {
     "2d": _check_2d,
     "2dsphere": _check_2dsphere,
+    "hashed": _check_hashed,
     "text": _check_text,
     "wildcard": _check_wildcard,
 }

@@ -221,7 +221,8 @@ def _check_kind(spec: Document, kind: str) -> None:
         raise _error("Index key contains an illegal field name: field name starts with '$'.")
     if kind == "wildcard" and spec.get("v") == 1:
         raise _error("Index type 'wildcard' is not allowed with index version v: 1")
-    if "weights" in spec and (kind != "text" or type(spec["weights"]) is not dict):
+    weights = spec.get("weights")
+    if weights is not None and (kind != "text" or (type(weights) is not dict and weights != "$**")):
         raise _error(
             f"Invalid index specification {text_of(spec)}; the field 'weights' can only be "
             "specified with text indexes, and is a document"
@@ -415,7 +416,7 @@ def same_or_conflict(existing: Iterable[Document], spec: Document) -> str | None
                 Code.INDEX_OPTIONS_CONFLICT,
             )
     if index_kind(spec["key"]) == "text" and any(index_kind(o["key"]) == "text" for o in present):
-        raise _error("only one text index per collection allowed", Code.INDEX_OPTIONS_CONFLICT)
+        raise _error("only one text index per collection allowed")
     if len(present) >= INDEXES_PER_COLLECTION_MAX:
         raise _error(
             f"add index fails, too many indexes for the collection, key: {text_of(spec['key'])}"
@@ -472,6 +473,7 @@ def _options(spec: Document) -> bytes:
     """Return a comparison key of the remaining options that must match."""
     ignored = ("v", "key", "name", "background", "unique", "sparse", *IDENTIFYING)
     rest = {name: spec[name] for name in sorted(spec) if name not in ignored}
+    rest.pop("textIndexVersion", None)
     if rest.get("2dsphereIndexVersion") == 4:  # the default was 3 before MongoDB 8.3
         rest["2dsphereIndexVersion"] = 3
     return order.key(rest)

@@ -20,8 +20,9 @@ _GEO_FIELD_NOT_FIRST: Final = 16801
 _WEIGHT_BOUND: Final = 1_000_000_000
 _BITS_MAX: Final = 32
 TEXT_VERSION: Final = 3
-SPHERE_VERSIONS: Final = (2, 3, 4)
-"""Version 4 is the default of MongoDB 8.3. PSDB computes the same keys for all of them."""
+SPHERE_VERSIONS: Final = (1, 2, 3, 4)
+"""Version 4 is the default of MongoDB 8.3. PSDB computes the same keys from version 2 on."""
+_CELL_LEVEL_MAX: Final = 30
 
 
 def _error(message: str, code: int = Code.CANNOT_CREATE_INDEX) -> MongoError:
@@ -42,12 +43,27 @@ def normalize(spec: Document, kind: str) -> Document:
     return spec if normalize_kind is None else normalize_kind(spec)
 
 
+def check_new(spec: Document) -> None:
+    """Apply the rules that a stored index may violate to a client's normalized specification."""
+    if spec["key"].get("_fts", "text") != "text":
+        raise _error("Index key contains an illegal field name: '_fts'")
+    defaults = (7, 14) if spec.get("2dsphereIndexVersion") in (1, 2) else (2, 16)
+    coarsest = _float(spec.get("coarsestIndexedLevel", defaults[0]))
+    finest = _float(spec.get("finestIndexedLevel", defaults[1]))
+    if coarsest < 0:
+        raise _error("coarsestIndexedLevel must be >= 0", 16747)
+    if finest > _CELL_LEVEL_MAX:
+        raise _error(f"finestIndexedLevel must be <= {_CELL_LEVEL_MAX}", 16748)
+    if finest < coarsest:
+        raise _error("finestIndexedLevel must be >= coarsestIndexedLevel", 16749)
+
+
 def _normalize_2dsphere(spec: Document) -> Document:
     version = spec.get("2dsphereIndexVersion", 4)
     if _float(version) not in SPHERE_VERSIONS:
         raise _error(
             f"unsupported geo index version {{ 2dsphereIndexVersion : {text_of(version)} }}, only "
-            "support versions: [2,3,4]"
+            "support versions: [1,2,3,4]"
         )
     return {**spec, "2dsphereIndexVersion": int(version)}
 

@@ -145,7 +145,7 @@ class Changes:
                     continue
             if (change := self._entries.get(index)) is None:
                 change = self._entries[index] = IndexChange(index)
-            change.note_versions(rids, old_docs, docs, by is not None)
+            change.note_versions(rids, old_docs, docs, by is not None and by != "migration")
             if by is not None and docs and index.rejects_duplicates and index.ready:
                 if (key := change.duplicate(watches=self._is_large)) is not None:
                     raise duplicate_key_error(c.ns, index, docs[0], key)

@@ -1,8 +1,8 @@
 // The globals available to user scripts, and the dispatcher that runs them.
 //
 // This file evaluates to a function from JSON text to JSON text. The request is
-//   {k: kind, f: source, s: scope, a: [[this, arguments], ...]}
-// and the reply is {r: [result, ...]} or {e: message, n: calls completed before the error}.
+//   {k: kind, f: source, g: stored functions, s: scope, a: [[this, arguments], ...]}
+// and the reply is {r: [result, ...]} or {e: message, c: code, n: calls completed before the error}.
 // The kind determines each call's result: "where" (a boolean), "fn" (the return value), "map" (the
 // list of emitted [key, value] pairs), "fold" (the state after one call for each list in the second
 // argument) or "compile" (only checks the syntax). A reply that took long may have fewer results
@@ -24,10 +24,22 @@
   const { now } = Date;
   const { isInteger, isFinite } = Number;
   const isArray = Array.isArray;
+  const isString = (value) => typeof value === "string";
   const hasOwn = Object.prototype.hasOwnProperty;
   const ints = new WeakMap();
   const define = (name, value) =>
     Object.defineProperty(global, name, { value, writable: true, configurable: true });
+
+  // The built-in functions fail with MongoDB's codes. A script cannot choose the code of an error.
+  const BAD_VALUE = 2, INVALID_UUID = 207, INVALID_OBJECT_ID = 10448, TOO_DEEP = 17279;
+  const errorCodes = new WeakMap();
+  const codeOf = errorCodes.get.bind(errorCodes), setCode = errorCodes.set.bind(errorCodes);
+
+  function fail(message, code = BAD_VALUE) {
+    const error = new Error(message);
+    setCode(error, code);
+    throw error;
+  }
 
   // ---- BSON types
 
@@ -66,7 +78,7 @@
   }
 
   function fromHex(text) {
-    if (!/^([0-9a-fA-F]{2})*$/.test(text)) throw new Error("invalid hex string");
+    if (!isString(text) || !/^([0-9a-fA-F]{2})*$/.test(text)) fail("invalid hex string");
     const bytes = [];
     for (let at = 0; at < text.length; at += 2) bytes.push(parseInt(text.slice(at, at + 2), 16));
     return bytes;
@@ -85,7 +97,7 @@
       text = text.str;
     }
     if (typeof text !== "string" || !/^[0-9a-fA-F]{24}$/.test(text))
-      throw new Error("invalid object id: length");
+      fail("invalid object id: length", INVALID_OBJECT_ID);
     this.str = text.toLowerCase();
   }
   ObjectId.prototype.toString = function () { return 'ObjectId("' + this.str + '")'; };
@@ -148,12 +160,12 @@
   }
   NumberDecimal.prototype.toString = function () { return 'NumberDecimal("' + this.exact + '")'; };
 
-  function Timestamp(seconds, increment) {
-    if (!(this instanceof Timestamp)) return new Timestamp(seconds, increment);
-    this.t = seconds === undefined ? 0 : Number(seconds);
-    this.i = increment === undefined ? 0 : Number(increment);
-    for (const part of [this.t, this.i])
-      if (!(part >= 0 && part <= 0xffffffff)) throw new Error("Timestamp part out of range");
+  function Timestamp(...parts) {
+    if (!(this instanceof Timestamp)) return new Timestamp(...parts);
+    if (parts.length !== 0 && parts.length !== 2) fail("Timestamp needs 0 or 2 arguments");
+    if (!parts.every((part) => typeof part === "number" && part >= 0 && part <= 0xffffffff))
+      fail("Each part of a Timestamp must be a number from 0 to 4294967295");
+    [this.t = 0, this.i = 0] = parts;
   }
   Timestamp.prototype.getTime = function () { return this.t; };
   Timestamp.prototype.getInc = function () { return this.i; };
@@ -162,9 +174,12 @@
   };
 
   function BinData(subtype, text) {
-    if (!(this instanceof BinData)) return new BinData(subtype, text);
-    if (!(subtype >= 0 && subtype <= 255)) throw new Error("BinData subtype must be 0 to 255");
-    const bytes = isArray(text) ? text : fromBase64(String(text));
+    if (!(this instanceof BinData)) return new BinData(...arguments);
+    if (arguments.length !== 2) fail("BinData needs 2 arguments");
+    if (!(typeof subtype === "number" && subtype >= 0 && subtype <= 255))
+      fail("BinData subtype must be a Number between 0 and 255 inclusive");
+    if (!isString(text)) fail("BinData data must be a String");
+    const bytes = fromBase64(text);
     Object.defineProperty(this, "bytes", { value: bytes });
     this.type = subtype;
     this.len = bytes.length;
@@ -182,20 +197,34 @@
     return "BinData(" + this.type + ',"' + toBase64(this.bytes) + '")';
   };
 
+  function HexData(subtype, text) {
+    if (arguments.length !== 2) fail("HexData needs 2 arguments");
+    return new BinData(subtype, toBase64(fromHex(text)));
+  }
+
+  function MD5(text) {
+    if (arguments.length !== 1 || text?.length !== 32) fail("MD5 string must have 32 characters");
+    return HexData(5, text);
+  }
+
   function UUID(text) {
-    if (text === undefined) {
+    if (arguments.length > 1) fail("UUID needs 0 or 1 arguments");
+    if (arguments.length === 0) {
       const bytes = Array.from({ length: 16 }, () => Math.floor(Math.random() * 256));
       bytes[6] = (bytes[6] & 15) | 64;
       bytes[8] = (bytes[8] & 63) | 128;
-      return new BinData(4, bytes);
+      text = hex(bytes);
     }
-    const bytes = fromHex(String(text).replace(/-/g, ""));
-    if (bytes.length !== 16) throw new Error("UUID string must have 32 hex digits");
-    return new BinData(4, bytes);
+    if (!/^[0-9a-f]{8}(-?)([0-9a-f]{4}\1){3}[0-9a-f]{12}$/i.test(text))
+      fail("Invalid UUID string: " + text, INVALID_UUID);
+    return HexData(4, String(text).replace(/-/g, ""));
   }
 
   function DBRef(collection, id, database) {
-    if (!(this instanceof DBRef)) return new DBRef(collection, id, database);
+    if (!(this instanceof DBRef)) return new DBRef(...arguments);
+    if (arguments.length !== 2 && arguments.length !== 3) fail("DBRef needs 2 or 3 arguments");
+    if (!isString(collection)) fail("DBRef 1st parameter must be a string");
+    if (arguments.length === 3 && !isString(database)) fail("DBRef 3rd parameter must be a string");
     this.$ref = collection;
     this.$id = id;
     if (database !== undefined) this.$db = database;
@@ -208,7 +237,10 @@
   };
 
   function DBPointer(collection, id) {
-    if (!(this instanceof DBPointer)) return new DBPointer(collection, id);
+    if (!(this instanceof DBPointer)) return new DBPointer(...arguments);
+    if (arguments.length !== 2) fail("DBPointer needs 2 arguments");
+    if (!isString(collection)) fail("DBPointer 1st parameter must be a string");
+    if (!(id instanceof ObjectId)) fail("DBPointer 2nd parameter must be an ObjectId");
     this.ns = collection;
     this.id = id;
   }
@@ -273,6 +305,17 @@
   function assert(condition, message) {
     if (!condition) doassert("assert failed" + (message === undefined ? "" : " : " + message));
   }
+  const areEqual = (a, b) => a == b || tojson(a) === tojson(b);
+  for (const [name, holds] of Object.entries({
+    eq: areEqual, neq: (a, b) => !areEqual(a, b),
+    lt: (a, b) => a < b, lte: (a, b) => a <= b, gt: (a, b) => a > b, gte: (a, b) => a >= b,
+  })) assert[name] = (a, b, message) => assert(holds(a, b), message);
+  assert.isnull = (value, message) => assert(value == null, message);
+  assert.doesNotThrow = (run, args = []) => run(...args);
+  assert.throws = (run, args = [], message) => {
+    try { run(...args); } catch (error) { return error; }
+    assert(false, message);
+  };
   const quiet = () => undefined;
   const isObject = (value) => value !== null && typeof value === "object";
 
@@ -281,11 +324,8 @@
     DBRef, DBPointer, ISODate, tojson, tojsononeline: oneLine, tojsonObject: tojson, doassert,
     assert, isObject, MinKey: minKey, MaxKey: maxKey, print: quiet, printjson: quiet,
     printjsononeline: quiet, gc: quiet, sleep: (ms) => { sleepFor(Number(ms) || 0); },
-    HexData: (subtype, text) => new BinData(subtype, fromHex(String(text))),
-    MD5: (text) => new BinData(5, fromHex(String(text))),
-    hex_md5: (text) => md5Of(String(text)), version: () => "8.3.0",
+    HexData, MD5, isString, hex_md5: (text) => md5Of(String(text)), version: () => "8.3.0",
     isNumber: (value) => typeof value === "number" || value instanceof NumberLong,
-    isString: (value) => typeof value === "string",
   })) define(name, value);
 
   const extend = (prototype, name, value) =>
@@ -296,7 +336,23 @@
   extend(Array, "avg", (array) =>
     array.length === 0 ? null : array.reduce((a, b) => a + b) / array.length);
   extend(Array, "tojson", (array) => tojson(array));
-  extend(Object, "bsonsize", undefined);
+  extend(Array, "stdDev", (array) => {
+    const mean = Array.avg(array);
+    return Math.sqrt(Array.avg(array.map((one) => (one - mean) ** 2)));
+  });
+  extend(Object, "keySet", Object.keys);
+  extend(Object, "extend", (target, source, deep) => {
+    for (const [name, value] of Object.entries(source ?? {})) {
+      const isCopied = deep && isObject(value) && leaf(value) === undefined;
+      target[name] = isCopied ? Object.extend(isArray(value) ? [] : {}, value, true) : value;
+    }
+    return target;
+  });
+  extend(Object, "merge", (a, b, deep) => Object.extend(Object.extend({}, a, deep), b, deep));
+  extend(Object, "bsonsize", (value) => {
+    if (typeof value !== "object") fail("argument to bsonsize has to be an object");
+    return sizeOf(flatten(value, undefined, "", 2)); // MongoDB allows two levels fewer here
+  });
   extend(Date.prototype, "tojson", function () { return tojson(this); });
 
   // QuickJS lacks the static properties of RegExp that describe the last match. `test`, `match`,
@@ -386,8 +442,8 @@
     }
     if (value === null) return null;
     if (depth > DEPTH_MAX)
-      throw new Error("exceeded depth limit of " + DEPTH_MAX
-        + " when converting js object to BSON. Do you have a cycle?");
+      fail("exceeded depth limit of " + DEPTH_MAX
+        + " when converting js object to BSON. Do you have a cycle?", TOO_DEEP);
     if (isArray(value)) {
       const out = [];
       for (let at = 0; at < value.length; at++)
@@ -425,6 +481,28 @@
     if (value instanceof Number || value instanceof String || value instanceof Boolean)
       return flatten(value.valueOf(), undefined, "", 0);
     return undefined;
+  }
+
+  // Returns the size in BSON of a result of `flatten`.
+  function sizeOf(value) {
+    const textSize = (text) => unescape(encodeURIComponent(text)).length + 1;
+    const objectSize = (names, values) =>
+      names.reduce((size, name, at) => size + 1 + textSize(name) + sizeOf(values[at]), 5);
+    switch (isObject(value) ? value.$ : typeof value) {
+      case undefined: return objectSize(Object.keys(value), Object.values(value));
+      case "m": return objectSize(value.k, value.v);
+      case "string": return 4 + textSize(value);
+      case "b": return 5 + fromBase64(value.v).length;
+      case "c": return sizeOf(value.v);
+      case "p": return sizeOf(value.c) + 12;
+      case "r": return textSize(value.v) + textSize(value.o);
+      case "object": case "u": case "x": return 0;
+      case "boolean": return 1;
+      case "i": return 4;
+      case "o": return 12;
+      case "n": return 16;
+      default: return 8;
+    }
   }
 
   // ---- Execution
@@ -481,7 +559,17 @@
     try { evaluate("throw 0; {\n" + text + "\n}"); } catch (error) { return error === 0; }
   }
 
-  function prepare(source, scope) {
+  // As in MongoDB, a stored function that does not compile is left undefined.
+  function defineStored(stored) {
+    for (const [name, value] of stored) {
+      try { define(name, revive(value)); } catch (error) {
+        if (!(error instanceof SyntaxError)) throw error;
+      }
+    }
+  }
+
+  function prepare(source, stored, scope) {
+    if (stored && compiled.size === 0) defineStored(stored);
     let made = compiled.get(source);
     if (made === undefined) {
       if (scope) {
@@ -521,16 +609,18 @@
 
   function describe(error) {
     if (!(error instanceof Error)) return "uncaught exception: " + tojson(error);
-    const place = /:(\d+):(\d+)\)?\s*$/m.exec(error.stack || "");
-    return error.name + ": " + error.message + " :\n@" + (place ? ":" + place[1] + ":" + place[2]
-      : "") + "\n";
+    // The frames of the script precede the dispatcher's last `apply`.
+    const frames = String(error.stack).replace(/\s+at apply \(native\)(?![^]*at apply )[^]*/, "");
+    const trace = [...frames.matchAll(/at (?:<?anonymous>?|(\S+)) \(.*?(:\d+:\d+)\)/g)]
+      .map(([, name = "", place]) => name + "@" + place + "\n");
+    return error.name + ": " + error.message + " :\n" + (trace.join("") || "@\n");
   }
 
   return function dispatch(text) {
     const results = [];
     try {
       const asked = parse(text);
-      const run = prepare(asked.f, asked.s);
+      const run = prepare(asked.f, asked.g, asked.s);
       const end = now() + REQUEST_MS;
       for (const [self, args] of asked.k === "compile" ? [] : asked.a) {
         results.push(RUN[asked.k](run, revive(self), revive(args)));
@@ -538,7 +628,7 @@
       }
       return stringify({ r: results });
     } catch (error) {
-      return stringify({ e: describe(error), n: results.length });
+      return stringify({ e: describe(error), c: codeOf(error), n: results.length });
     }
   };
 })()

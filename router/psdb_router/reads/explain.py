@@ -102,6 +102,9 @@ def merged(
         host: The router's `host:port`.
         command: The explained command.
     """
+    if "mapReduce" in command:
+        shards = {shard: {"stages": part["stages"]} for shard, part in parts.items()}
+        return {"shards": shards, "serverInfo": server_info(host), "command": command}
     many = len(parts) > 1
     stage = "SINGLE_SHARD"
     if next(iter(command)) in STATEMENT_FIELDS:

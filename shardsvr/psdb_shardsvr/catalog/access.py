@@ -227,8 +227,12 @@ class CollectionAccess:
         assert collection.busy is not None, "the caller found the collection busy"
         limit = self._parameters["maxTransactionLockRequestTimeoutMillis"]
         if not isinstance(op.snapshot, Transaction) or limit < 0:
-            with waiting():
-                await collection.busy.wait()
+            op.waiting = True
+            try:
+                with waiting():
+                    await collection.busy.wait()
+            finally:
+                op.waiting = False
             return
         try:
             async with asyncio.timeout(limit / 1000):

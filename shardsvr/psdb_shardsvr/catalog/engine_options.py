@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from psdb_base.errors import Code, MongoError
 
-_ENGINES: Final = ("inMemory", "wiredTiger")
+_ENGINES: Final = ("inMemory", "psdb", "wiredTiger")
 _SETTINGS: Final = frozenset(
     (
         "access_pattern_hint", "allocation_size", "app_metadata", "assert", "block_allocation",

@@ -7,8 +7,10 @@ from collections.abc import Coroutine
 from contextlib import nullcontext, suppress
 from typing import Any, Final, TypeVar
 
+from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import yield_point
 from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import check_new_collection_name
@@ -19,6 +21,7 @@ from psdb_shardsvr.concurrency.write_timeout import cancel_on_timeout, waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import documents_of
 from psdb_world.background import BackgroundTasks
 from psdb_world.futures import shield
 
@@ -64,12 +67,13 @@ class LocalCatalog:
 
         Once it has started, the client learns its outcome, unless the log has stopped committing.
         """
-        committed = -1
+        committed, blocked = -1, self._storage.engine.transactions.waiting
+        op.report = lambda: {"waitingForLock": op.waiting or change in blocked}
         while not change.done():
             try:
                 await op.watch(change)
             except MongoError:
-                if change in self._storage.engine.transactions.waiting:
+                if change in blocked:
                     change.cancel()
                     await asyncio.gather(change, return_exceptions=True)
                     raise
@@ -121,6 +125,18 @@ class LocalCatalog:
             if error.code != Code.NAMESPACE_EXISTS:
                 raise
 
+    def stored_functions(self, db: str) -> list[Document]:
+        """Return the documents of `system.js`. As in MongoDB, calling them needs no privilege."""
+        stored = self._storage.collection(db, STORED_FUNCTIONS)
+        if stored is None or stored.is_view:
+            return []
+        documents: list[Document] = []
+        after = None
+        while records := stored.scan(after, YIELD_DOCUMENTS):
+            documents += documents_of(records)
+            after = records[-1].rid
+        return documents
+
     def resolve_view(
         self, db: str, collection: Collection
     ) -> tuple[str, list[Any], Document | None]:
@@ -142,6 +158,8 @@ class LocalCatalog:
                 return name, pipeline, collation
             name = current.options["viewOn"]
             pipeline = [*upgraded(current.options.get("pipeline", [])), *pipeline]
+            if pipeline and "$collStats" in pipeline[0]:
+                return name, pipeline, collation  # it describes its source, even if that is a view
             current = self._storage.collection(db, name)
         raise MongoError(
             Code.VIEW_DEPTH_LIMIT_EXCEEDED,

@@ -14,7 +14,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import FieldSet
 from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT, check_stages
 from psdb_server.declarations.table import DECLARATIONS
-from psdb_server.diagnostics.counters import Counters
+from psdb_server.diagnostics.counters import Counters, update_features
 from psdb_server.dispatch.replies import document_elements
 from psdb_server.dispatch.templates import MODIFY_FIELDS, RequestTemplate
 from psdb_shardsvr.fast_path.base import CollectionCommand, FastPathContext
@@ -59,11 +59,13 @@ class _Write(CollectionCommand):
     Attributes:
         result: What a retry of each statement of the latest request returns.
         written: The positions of the statements that have this result.
+        features: The `update_features` of the latest request.
     """
 
     writes = True
     result: Document = _NOTHING
     written: Sequence[int] = (0,)
+    features: tuple[str, ...] = ()
     _unsharded = False
 
     def __init__(
@@ -179,6 +181,8 @@ class _Write(CollectionCommand):
 
     def count_documents(self, counters: Counters) -> None:
         results.count_result(counters, self.result)
+        if self.features:
+            counters.used(self.op.name, self.features)
 
 
 class Insert(_Write):
@@ -248,7 +252,7 @@ class Update(_Write):
             check_stages(source["u"])
             if _USER_ROLES in raw or (source.get("upsert") and not template.may("insert")):
                 return None
-            self._rest, self._latest = rest, source
+            self._rest, self._latest, self.features = rest, source, update_features(source, "u")
         return self._latest
 
     def write(self, unit: Unit, state: State, source: Document) -> bytes | None:
@@ -291,6 +295,7 @@ class FindAndModify(_Write):
             return None
         if _USER_ROLES in template.elements or (args.get("upsert") and not template.may("insert")):
             return None
+        self.features = update_features(args, "update")
         return args
 
     def write(self, unit: Unit, state: State, source: Document) -> bytes | None:

@@ -9,7 +9,7 @@ the fsync lock.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from bson.datetime_ms import DatetimeMS
 from msgspec import Struct
@@ -17,8 +17,8 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_server.auth.secrets import without_secrets
 from psdb_server.declarations.table import WRITES, declared
+from psdb_server.diagnostics.truncation import truncated
 from psdb_server.dispatch.operations import Operation, Statement
 from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.catalog.collections import PROFILE
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
 SIZE_BYTES: Final = 1024 * 1024
 _INTERNAL: Final = frozenset({"admin", "config", "local"})
-_ENTRY_BYTES_MAX: Final = 64 * 1024
-"""The command of a larger entry is truncated, so that one entry cannot evict all the others."""
+_PART_BYTES_MAX: Final = 50 * 1024
+"""A larger command or plan is truncated, so that one entry cannot evict all the others."""
 
 
 class Level(Struct):
@@ -122,7 +122,7 @@ class ProfileWriter:
 
         `raw` is the body of the reply, if there was one.
         """
-        if op.name == "profile":
+        if op.name == "profile" or "listCollections" in (op.origin or ()):
             return
         if op.ns == f"{op.db}.{PROFILE}" and op.name in WRITES:
             return  # a rejected write to the profile collection itself
@@ -147,9 +147,9 @@ class ProfileWriter:
         """Return whether an operation is recorded, or left to the filter to decide."""
         if not level.level or level.filter is not None:
             return level.level > 0
-        if level.level == 1 and not is_slow:
-            return False
-        return sample_rate >= 1 or self._world.random.random() < sample_rate
+        return level.level == 2 or (
+            is_slow and (sample_rate >= 1 or self._world.random.random() < sample_rate)
+        )
 
     async def _write_first(self, db: str, entry: Document) -> None:
         """Create the profile collection, which `--profile` implies, and write its first entry."""
@@ -171,12 +171,10 @@ class ProfileWriter:
             return
         # MongoDB's entries have no `_id`, but PSDB requires one in every document.
         entry = {"_id": self._world.random.object_id(), **entry}
-        raw = bson_codec.encode(entry)
-        if len(raw) > _ENTRY_BYTES_MAX:
-            shown = {"$truncated": str(entry["command"])[:1024]}
-            entry.pop("originatingCommand", None)
-            entry.pop("execStats", None)
-            raw = bson_codec.encode({**entry, "command": shown})
+        if len(raw := bson_codec.encode(entry)) > _PART_BYTES_MAX:
+            for name in entry.keys() & {"command", "execStats", "originatingCommand"}:
+                entry[name] = truncated(entry[name], _PART_BYTES_MAX)
+            raw = bson_codec.encode(entry)
         try:
             with self._storage.engine.unit() as unit:
                 unit.insert(collection, raw)
@@ -208,6 +206,10 @@ def entries_of(
     reply = _reply(raw)
     if op.name == "insert":
         entry["ninserted"] = reply.get("n", 0)
+    entry |= op.profile_fields or {}
+    entry |= _key_counts(entry, op.keys_inserted, op.keys_deleted)
+    if op.origin is not None:
+        entry["cursorid"] = op.command["getMore"]
     if op.returned is not None:
         entry["nreturned"] = op.returned
     if "cursor" in reply:
@@ -233,8 +235,16 @@ _HIDDEN: Final = frozenset({"$clusterTime", "signature"})
 def _shown(op: Operation) -> Document:
     """Return the command without secrets, cluster time or the documents of an insert."""
     hidden = _HIDDEN | {"documents"} if op.name == "insert" else _HIDDEN
-    shown = without_secrets(op.command)
-    return {name: value for name, value in shown.items() if name not in hidden}
+    return {name: value for name, value in op.shown_command().items() if name not in hidden}
+
+
+def _key_counts(counts: Document, inserted: int, deleted: int) -> Document:
+    """Return the numbers of changed index entries that MongoDB reports beside a write's counts."""
+    if counts.get("nModified"):
+        return {"keysInserted": inserted, "keysDeleted": deleted}
+    if counts.get("ninserted") or counts.get("nUpserted"):
+        return {"keysInserted": inserted}
+    return {"keysDeleted": deleted} if counts.get("ndeleted") else {}
 
 
 def examined_counts(op: Operation) -> Document:
@@ -245,8 +255,6 @@ def examined_counts(op: Operation) -> Document:
 
 def summary_field(op: Operation) -> Document:
     """Return the `planSummary` of the operation's last plan. Large filters do not slow it."""
-    from psdb_shardsvr.planning import express, summary
-
     execution = op.execution
     if execution is None:
         if op.lookup is not None:
@@ -254,8 +262,14 @@ def summary_field(op: Operation) -> Document:
         if op.counted:
             return {"planSummary": "RECORD_STORE_FAST_COUNT"}
         return {"planSummary": "EXPRESS_IXSCAN { _id: 1 }"} if op.by_id else {}
+    return summary_of(execution, is_find=op.name == "find")
+
+
+def summary_of(execution: Any, *, is_find: bool) -> Document:
+    from psdb_shardsvr.planning import express, summary
+
     text = summary.plan_summary(execution.node)
-    if op.name == "find" and express.express_index(execution.query, execution.node) is not None:
+    if is_find and express.express_index(execution.query, execution.node) is not None:
         text = f"EXPRESS_{text}"
     return {"planSummary": text}
 
@@ -266,23 +280,37 @@ def execution_fields(op: Operation) -> Document:
 
     execution = op.execution
     if execution is None:
-        return summary_field(op)
+        stage = {"execStats": {"stage": "RECORD_STORE_FAST_COUNT"}} if op.counted else {}
+        return summary_field(op) | stage
     return {
         **({"hasSortStage": True} if "SORT" in execution.node.stages() else {}),
+        **({"fromMultiPlanner": True} if execution.query.had_trial else {}),
         **explain.shape_hashes(execution.query),
         **summary_field(op),
         "execStats": explain.stage_statistics(execution.node, execution.root),
     }
 
 
-def mark(op: Operation) -> tuple[float, int, int] | None:
-    """Return the counters at the start of a statement, for `note`, or None if not profiled."""
-    return (op.elapsed_seconds(), *op.examined()) if op.profiled else None
+class Mark(NamedTuple):
+    """An operation's counters at the start of a statement."""
+
+    seconds: float
+    keys: int
+    docs: int
+    keys_inserted: int
+    keys_deleted: int
+
+
+def mark(op: Operation) -> Mark | None:
+    """Return the mark for `note`, or None if the operation is not profiled."""
+    if not op.profiled:
+        return None
+    return Mark(op.elapsed_seconds(), *op.examined(), op.keys_inserted, op.keys_deleted)
 
 
 def note(
     op: Operation,
-    begun: tuple[float, int, int] | None,
+    begun: Mark | None,
     ns: str,
     command: Document,
     result: Document,
@@ -295,14 +323,15 @@ def note(
     if begun is None:
         return
     keys, docs = op.examined()
-    micros = int((op.elapsed_seconds() - begun[0]) * 1_000_000)
+    micros = int((op.elapsed_seconds() - begun.seconds) * 1_000_000)
+    changed = op.keys_inserted - begun.keys_inserted, op.keys_deleted - begun.keys_deleted
     op.statements += (
         Statement(
             ns,
             command,
-            result,
-            keys - begun[1],
-            docs - begun[2],
+            result | _key_counts(result, *changed),
+            keys - begun.keys,
+            docs - begun.docs,
             micros,
             error,
             execution_fields(op),
@@ -355,4 +384,7 @@ def _tail(now_ms: int, op: Operation) -> Document:
         name = (connection.client or {}).get("application", {}).get("name")
         if name:
             tail["appName"] = name
+        if connection.account is not None:
+            user = connection.account.user_document
+            return tail | {"allUsers": [user], "user": f"{user['user']}@{user['db']}"}
     return tail | {"allUsers": [], "user": ""}

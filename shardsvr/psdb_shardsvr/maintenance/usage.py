@@ -13,7 +13,7 @@ from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_server.arguments.numbers import shortest
-from psdb_server.declarations.table import WRITES, declared
+from psdb_server.declarations.table import declared
 from psdb_server.diagnostics.counters import kind_of
 
 _TOP: Final = {
@@ -78,7 +78,7 @@ class Usage:
         self._aggregate()
         rows = {name: [0, 0] for name in ("total", "readLock", "writeLock", *_TOP.values())}
         for command, (count, micros) in self._totals.items():
-            lock = "writeLock" if command in WRITES else "readLock"
+            lock = "writeLock" if declared(command).writes else "readLock"
             for name in ("total", lock, _TOP[declared(command).op]):
                 rows[name][0] += micros
                 rows[name][1] += count

@@ -10,6 +10,7 @@ from bson.timestamp import Timestamp
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.numeric import clamp_to_long
+from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import BYPASS_MAX_TIME
 from psdb_server.auth.resources import Privilege
 from psdb_server.auth.targets import targets_of
@@ -19,6 +20,7 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_shardsvr.catalog.settings import DEFAULT_MAX_TIME, Settings, default_concern
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
+from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.maintenance.profiler import Profiler
 from psdb_shardsvr.middleware import write_block
@@ -55,7 +57,9 @@ class Admissions:
         sections: CriticalSections,
         epoch: MetadataEpoch,
         local: LocalDatabase,
+        identity: ShardIdentity,
     ) -> None:
+        self._identity = identity
         self._storage = storage
         self._replica_set = replica_set
         self._clock = clock
@@ -76,6 +80,32 @@ class Admissions:
 
     def is_stable_primary(self, template: RequestTemplate) -> bool:
         return self._replica_set is None or self._replica_set.admits(template.db)
+
+    def standalone(self, request: Request) -> None:
+        generic = request.generic
+        if (generic.write_concern or generic.read_concern) and (error := self._needs_set(generic)):
+            raise error
+
+    def suits_standalone(self, template: RequestTemplate, _routed: RoutingMetadata | None) -> bool:
+        return self._needs_set(template.generic) is None
+
+    def _needs_set(self, generic: Generic) -> MongoError | None:
+        """Return the error for a concern that needs a replica set. A lone shard counts as one."""
+        w = generic.write_concern.get("w", 1)
+        if "afterOpTime" in generic.read_concern:
+            code = Code.NOT_A_REPLICA_SET
+            message = "node needs to be a replica set member to use read concern"
+        elif w in (0, 1, "majority", "") or type(w) is dict:
+            return None
+        elif type(w) is str:
+            code = Code.BAD_VALUE
+            message = (
+                f"cannot use non-majority 'w' mode \"{w}\" when a host is not a member of a "
+                "replica set"
+            )
+        else:
+            code, message = Code.BAD_VALUE, "cannot use 'w' > 1 when a host is not replicated"
+        return MongoError(code, message) if self._identity.shard_name is None else None
 
     def read_time(self, request: Request) -> Awaitable[None] | None:
         concern = request.generic.read_concern

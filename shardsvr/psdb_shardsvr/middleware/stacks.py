@@ -79,6 +79,20 @@ def _primary_steps(admissions: Admissions, check: AdmissionCheck) -> tuple[Admis
     return (step,) if admissions.is_replicated else ()
 
 
+def _standalone_step(admissions: Admissions) -> Admission:
+    no_op = NoOp(per_epoch=admissions.suits_standalone)
+    return DeclaredAdmission("standalone", admissions.standalone, no_op=no_op)
+
+
+def _direct_write_step(writes: WriteLayers) -> Middleware:
+    return DeclaredMiddleware(
+        "direct write",
+        writes.direct.marked,
+        lambda command: command.retryable and command.writes,
+        no_op=NoOp(per_epoch=writes.direct.needs_no_mark),
+    )
+
+
 def _direct_steps(direct: DirectAccess | None) -> tuple[Middleware, ...]:
     if direct is None:
         return ()
@@ -100,7 +114,7 @@ def command_stack(
 ) -> DeclaredStack:
     """Return the stack of commands outside transactions."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
-    primary = _primary_steps(admissions, admissions.primary)
+    primary = _primary_steps(admissions, admissions.primary) or (_standalone_step(admissions),)
     return DeclaredStack(
         (
             *primary,
@@ -140,6 +154,7 @@ def command_stack(
                 _takes_fsync_lock,
                 no_op=NoOp(writes.may_write),
             ),
+            _direct_write_step(writes),
             DeclaredMiddleware(
                 "session checkout",
                 writes.with_session,
@@ -185,6 +200,7 @@ def transaction_stack(
                 _takes_lock_in_transactions,
                 no_op=NoOp(writes.may_write),
             ),
+            _direct_write_step(writes),
             DeclaredMiddleware(
                 "session checkout",
                 steps.with_session,

@@ -17,6 +17,7 @@ from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.core.metadata_epoch import MetadataEpoch
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.middleware import write_block
+from psdb_shardsvr.middleware.direct_writes import DirectWrites
 from psdb_shardsvr.replication import replicated_writes
 from psdb_shardsvr.transactions.waiting import check_out_session
 from psdb_store.log.commands import LoggedCommand
@@ -43,7 +44,9 @@ class WriteLayers:
         checkout: SessionCheckout,
         admission: WriteAdmission,
         epoch: MetadataEpoch,
+        direct: DirectWrites,
     ) -> None:
+        self.direct = direct
         self._storage = storage
         self._replica_set = replica_set
         self._settings = settings
@@ -125,7 +128,8 @@ class WriteLayers:
         wait for the commit and the write concern.
         """
         write_block.admit(self._settings, request)
-        reply: Reply = await self.settled(self.under_fsync_lock(lambda _request: run()))(request)
+        marked = self.direct.marked(lambda _request: run())
+        reply: Reply = await self.settled(self.under_fsync_lock(marked))(request)
         return reply
 
     def _write_concern(self, request: Request) -> Document:

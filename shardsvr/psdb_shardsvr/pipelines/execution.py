@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -36,11 +36,12 @@ async def run_stages(
         run = replace(run, nearest_first=plan.nearest_first)
     if may_use_columns(plan, encodes=encodes) and await ColumnSource(plan).is_large(current_op()):
         plan.columns = columnar.pipeline.ColumnPipeline(pipeline, plan.done)
-        results = plan.columns.run(ColumnSource(plan).batches(current_op), run, encodes=encodes)
+        columns = _observed(ColumnSource(plan).batches(current_op), plan, run)
+        results = plan.columns.run(columns, run, encodes=encodes)
     else:
         results = _documents(plan, current_op, encodes=encodes)
         if plan.stages:
-            results = pipeline.run(results, run, skip_stages=plan.done)
+            results = pipeline.run(_observed(results, plan, run), run, skip_stages=plan.done)
     try:
         async for batch in results:
             yield batch
@@ -48,6 +49,13 @@ async def run_stages(
         if plan.source.is_nested:
             plan.charge(current_op(), run.work)
         await close(results)
+
+
+def _observed(batches: AsyncIterator[Any], plan: ReadPlan, run: Run) -> AsyncIterator[Any]:
+    """Measure the input of a pipeline that is being explained."""
+    if run.report is None or plan.source.is_nested:
+        return batches
+    return run.report.observed(run.report.source, batches)
 
 
 @pausable

@@ -37,6 +37,7 @@ from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.geo_near import geo_index
+from psdb_shardsvr.reads.metadata import check_text_score
 from psdb_shardsvr.reads.read import Read, read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
@@ -316,6 +317,8 @@ class Foreign:
                 place=pipeline.context.place,
                 depth=pipeline.context.depth,
             )
+        if "textScore" in pipeline.dependencies.metadata and pipeline.source_stage is None:
+            check_text_score(pipeline)
         plan = ports.plan(collection, read_of(pipeline, run.env), is_nested=True)
         return ports.run(collection, pipeline, plan, run)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
+from psdb_query.collation.spec import Collation
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.index_filters import has_filter
@@ -27,6 +28,10 @@ def shape_hashes(query: Query) -> Document:
     }
 
 
+def collation_field(collation: object) -> Document:
+    return {"collation": collation.document()} if isinstance(collation, Collation) else {}
+
+
 def planner_section(
     query: Query, winner: Node, rejected: list[Node], *, is_cached: bool
 ) -> Document:
@@ -35,6 +40,7 @@ def planner_section(
     return {
         "namespace": query.collection.ns,
         "parsedQuery": filter_document(query.original_tree or query.filter.tree),
+        **collation_field(query.collation),
         "indexFilterSet": has_filter(query.collection, shape),
         **({} if query.settings is None else {"querySettings": query.settings}),
         **shape_hashes(query),

@@ -7,6 +7,7 @@ from typing import Final
 from bson.regex import Regex
 
 from psdb_base.documents.values import Document
+from psdb_base.index_options import plain_directions
 from psdb_query.describe import text_of
 from psdb_query.filters import tree
 from psdb_shardsvr.planning.nodes import Fetch, IndexScan, Limit, Node, Project
@@ -37,7 +38,7 @@ def as_express(document: Document, index: Index) -> None:
     """Collapse the plan and the statistics in an `explain` reply into the one stage."""
     stage = {
         "stage": STAGE,
-        "keyPattern": text_of(dict(index.key_pattern)),
+        "keyPattern": text_of(plain_directions(index.key_pattern)),
         "indexName": index.name,
     }
     document["queryPlanner"] |= {"winningPlan": {"isCached": False, **stage}, "rejectedPlans": []}

@@ -100,7 +100,7 @@ class _FilteredScan(scanning.IndexScan):
         document: Document = {}
         for at, parts in self._fields:
             part = key[ends[at - 1] if at else 0 : ends[at]]
-            value = _value_of(order.descending(part) if self._descending[at] else part)
+            value = decoded_component(order.descending(part) if self._descending[at] else part)
             if value is MISSING:
                 return True
             parent = document
@@ -110,7 +110,7 @@ class _FilteredScan(scanning.IndexScan):
         return self._matches(document, {})
 
 
-def _value_of(component: bytes) -> Any:
+def decoded_component(component: bytes) -> Any:
     """Decode a key component in its ascending form, or return MISSING."""
     if component[0] == _STRING:
         return component[1:-2].replace(b"\0\1", b"\0").decode()

@@ -48,12 +48,24 @@ class Node:
         """Return this node's own `explain` fields."""
         return {}
 
-    def stages(self) -> set[str]:
-        """Return the names of the stages of this node and its descendants."""
+    def subtree(self) -> list[Node]:
+        """Return this node and its descendants."""
         nodes: list[Node] = [self]
         for node in nodes:
             nodes += node.children
-        return {node.stage for node in nodes}
+        return nodes
+
+    def stages(self) -> set[str]:
+        """Return the names of the stages of this node and its descendants."""
+        return {node.stage for node in self.subtree()}
+
+    def indexes_read(self) -> set[Index]:
+        return {node.index for node in self.subtree() if hasattr(node, "index")}
+
+    def check_indexes(self, query: Query) -> None:
+        """Raise QueryPlanKilled (175) if an index was dropped, even one whose scan has ended."""
+        for index in self.indexes_read():
+            scanning.check_index(query.state, index)
 
     def open(self, query: Query) -> Stage:
         """Create the execution stages for this node and its descendants."""
@@ -445,10 +457,26 @@ class CountScan(Node, Struct, frozen=True):
 
     def describe(self) -> Document:
         document = index_fields(self.index, self.index.key_pattern)
-        document["indexBounds"] = bounds_document(
-            self.index.key_pattern, self.bounds.fields, reverse=False
-        )
-        return document
+        fields = self.bounds.fields
+        shown = bounds_document(self.index.key_pattern, fields, reverse=False)
+        if self.ranges.check is None and all(len(part.intervals) == 1 for part in fields):
+            shown = self._end_of_range(shown, is_start=True) | self._end_of_range(
+                shown, is_start=False
+            )
+        return document | {"indexBounds": shown}
+
+    def _end_of_range(self, texts: Document, *, is_start: bool) -> Document:
+        """Return one end of a single range. Past an exclusive bound, it lies beyond all values."""
+        key, is_inclusive = {}, True
+        for (name, direction), part in zip(
+            self.index.key_pattern.items(), self.bounds.fields, strict=True
+        ):
+            (interval,), (text,) = part.intervals, texts[name]
+            is_low = (is_start == is_inclusive) != is_descending(direction)
+            key[name] = interval.low_value if is_low else interval.high_value
+            is_inclusive &= text.startswith("[") if is_start else text.endswith("]")
+        name = "startKey" if is_start else "endKey"
+        return {name: key, f"{name}Inclusive": is_inclusive}
 
     def open(self, query: Query) -> Stage:
         return count_distinct.CountKeys(query.state, self.index, self.ranges)

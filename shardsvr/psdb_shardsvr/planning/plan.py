@@ -102,9 +102,5 @@ _BATCH: Final = 1024
 
 def count_index_accesses(root: Node) -> None:
     """Increment the `$indexStats` counter of each index in a plan, however many scans it has."""
-    nodes = [root]
-    for node in nodes:
-        nodes += node.children
-    for index in {getattr(node, "index", None) for node in nodes}:
-        if index is not None:
-            index.accesses += 1
+    for index in root.indexes_read():
+        index.accesses += 1

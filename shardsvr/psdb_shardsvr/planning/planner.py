@@ -81,6 +81,7 @@ def plan_query(query: Query) -> Plan:
         return Plan(query, plans[0])
     plans = list(plans)
     outcome = choose(query, plans, skips)
+    query.had_trial = len(outcome.trials) > 1
     if len(plans) == 1:
         remember_lookup(cache, query, plans[0])
     if (

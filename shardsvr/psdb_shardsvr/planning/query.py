@@ -58,6 +58,7 @@ class Query(Struct):
         any_order: Whether the answer is the same for any order in which the matches are found.
         later_paths: With `any_order`, the paths that the caller is known to read.
         is_on_trial: Whether the plan that is running may yet lose, and be abandoned.
+        had_trial: Whether several plans have competed, which the profiler reports.
     """
 
     state: State
@@ -83,6 +84,7 @@ class Query(Struct):
     any_order: bool = False
     later_paths: frozenset[str] = frozenset()
     is_on_trial: bool = False
+    had_trial: bool = False
 
     def __post_init__(self) -> None:
         if self.sort is not None and not self.sort.parts:

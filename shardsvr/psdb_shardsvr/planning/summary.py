@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_base.index_options import plain_directions
 from psdb_query.describe import text_of
 from psdb_shardsvr.planning.nodes import IdLookup, Node
 
@@ -20,4 +21,6 @@ def _text_of_leaf(node: Node) -> str:
     if isinstance(node, IdLookup):
         return node.stage if node.stage == "IDHACK" else f"{node.stage} {{ _id: 1 }}"
     index = getattr(node, "index", None)
-    return node.stage if index is None else f"{node.stage} {text_of(dict(index.key_pattern))}"
+    if index is None:
+        return node.stage
+    return f"{node.stage} {text_of(plain_directions(index.key_pattern))}"

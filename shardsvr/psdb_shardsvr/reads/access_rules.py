@@ -76,7 +76,9 @@ def _metadata(source: Source, read: Read) -> ReadPlan | None:
 
 
 def _stored_count(source: Source, read: Read) -> ReadPlan | None:
-    if read.spec or "count" not in read.options or read.hint not in (None, {}):
+    if "count" not in read.options or read.hint not in (None, {}):
+        return None
+    if len(read.spec) > ("$comment" in read.spec):
         return None
     if (count := source.count()) is None:
         return None

@@ -14,8 +14,9 @@ from psdb_base.scheduling.pausing import pausable
 from psdb_query.context import Env
 from psdb_query.dependencies import META
 from psdb_query.filters import Filter
-from psdb_query.projection import Projection
+from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter
+from psdb_query.stages.pipeline import Pipeline
 from psdb_shardsvr.planning import Plan, Query
 from psdb_shardsvr.planning.access_paths import required_index
 from psdb_shardsvr.planning.execution import Execution
@@ -57,6 +58,12 @@ def check_search_scores(wanted: AbstractSet[str]) -> None:
             )
 
 
+def check_text_score(pipeline: Pipeline) -> None:
+    """Raise error 40218 unless a pipeline, which needs a text score, begins with `$text`."""
+    if pipeline.match is None or not pipeline.match.is_text:
+        raise no_score()
+
+
 def no_score() -> MongoError:
     """Return the error for a query that requests a score but has no `$text`."""
     return MongoError(_NOT_AVAILABLE, "query requires text score metadata, but it is not available")
@@ -96,6 +103,21 @@ def match_meta(
     if chosen.text is None or collection is None:
         return {}
     return {"textScore": required_index.text_score(Query(collection, chosen, env), document)}
+
+
+def key_projection(
+    plan: Plan, execution: Execution, spec: Document | None
+) -> Callable[[Any], Document]:
+    """Return the projection of `returnKey`, which keeps only the sort keys of the client's."""
+    key_of, query = key_reader(plan), plan.query
+    kept = {path: value for path, value in (spec or {}).items() if value == {"$meta": "sortKey"}}
+    if not kept:
+        return lambda record: key_of(record.document())
+    # Alone, `$meta` would keep all other fields. Within an expression it does not.
+    fields = {"_id": 0} | {path: {"$ifNull": [value, None]} for path, value in kept.items()}
+    projection = compile_projection(fields, query.filter.context, None)
+    sort_keys = meta_projection(plan, execution, projection, query.env)
+    return lambda record: key_of(record.document()) | sort_keys(record)
 
 
 def meta_projection(

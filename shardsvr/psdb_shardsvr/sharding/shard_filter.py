@@ -1,8 +1,9 @@
 """Orphan filtering: the shard filter hides documents in ranges that the shard does not own.
 
 Invariant: every document of a sharded collection lies in an owned range or in a range listed in
-`config.rangeDeletions`. A collection without range deletions therefore needs no filtering.
-Otherwise `orphan_mask` classifies most records by their ids.
+`config.rangeDeletions`, unless the collection is marked as having stranded documents. One without
+range deletions or that mark therefore needs no filtering. Otherwise `orphan_mask` classifies most
+records by their ids.
 
 A migrated range is deleted after a delay, once it has no readers on the primary. Secondaries may
 still have some. The range is therefore recorded in `config.cache.deletions` before its first

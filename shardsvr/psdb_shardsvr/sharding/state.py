@@ -60,6 +60,15 @@ class ShardingState:
         found: Ownership | None = self.records.parsed(names.COLLECTIONS, ns, Ownership)
         return found
 
+    @property
+    def has_sharded_collections(self) -> bool:
+        rows = self.records.collection(names.COLLECTIONS)
+        return rows is not None and rows.count > 0
+
+    def has_stranded(self, ns: str) -> bool:
+        """Return whether a collection may have unowned documents that no range deletion covers."""
+        return bool(self.records.parsed(names.DELETED, ns, _has_stranded))
+
     def shard_key(self, collection: Collection) -> KeyPattern | None:
         """Return the shard key of a collection, or None if it is not sharded."""
         rows = self.records.collection(names.COLLECTIONS)
@@ -114,7 +123,7 @@ class ShardingState:
         """
         if in_past and ownership.version.major > 1:
             return False
-        if self.records.parsed(names.DELETED, ownership.ns, _has_stranded):
+        if self.has_stranded(ownership.ns):
             return False
         return self.ownership(ownership.ns) is ownership and not self.tasks(ownership.ns)
 

@@ -22,6 +22,7 @@ from psdb_store.transactions.write_intents import IntentConflictError
 
 async def ended(op: Operation, conflict: IntentConflictError) -> None:
     """Wait for the holder of a write intent to end. The caller must then reread its records."""
+    op.write_conflicts += 1
     await _wait(op, conflict.holder.ended)
 
 

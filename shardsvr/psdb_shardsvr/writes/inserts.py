@@ -14,7 +14,7 @@ from msgspec import Struct
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.batching import cache_sized
-from psdb_base.scheduling.pausing import count_work, pausable
+from psdb_base.scheduling.pausing import LARGE_BYTES, count_work, pausable
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import write_error
@@ -25,7 +25,7 @@ from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.storing import Outcome, store
-from psdb_shardsvr.writes.target import Target
+from psdb_shardsvr.writes.target import Target, id_error
 from psdb_shardsvr.writes.validation import Validators
 from psdb_shardsvr.writes.writer import Unit, Writer
 from psdb_store.records.collection import Collection
@@ -134,6 +134,9 @@ class InsertRun(Struct):
             await self.executor.storage.engine.throttle(f"{db}.{self.name}")
             try:
                 collections.check_uuid(op, db, self.name, uuid)
+                if self.executor.storage.collection(db, self.name) is None:
+                    if self._fails_at_once(raws):
+                        return
                 collection = await collections.for_write(op, db, self.name)
                 collections.check_uuid(op, db, self.name, uuid)
             except MongoError as error:
@@ -147,6 +150,15 @@ class InsertRun(Struct):
             if self._has_stopped or self.done == len(raws):
                 return
             await op.yield_point()
+
+    def _fails_at_once(self, raws: list[bytes]) -> bool:
+        """Reject an invalid document that ends the command, which then creates no collection."""
+        raw, is_last = raws[self.done], self.ordered or self.done + 1 == len(raws)
+        if not is_last or len(raw) >= LARGE_BYTES or (error := id_error(raw)) is None:
+            return False
+        self._fail(self.done, error)
+        self.done += 1
+        return True
 
     async def _unit(
         self, collection: Collection, raws: list[bytes], decoded: list[Document] | None

@@ -28,6 +28,7 @@ from psdb_server.optimizations import Optimizations
 from psdb_shardsvr.transactions.waiting import ended
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch, joined
+from psdb_shardsvr.writes.key_counts import count_keys
 from psdb_shardsvr.writes.target import Target
 from psdb_shardsvr.writes.writer import Computed, Unit, Writer
 from psdb_store.records.change_set import ATTEMPTS_MAX
@@ -55,6 +56,7 @@ class Outcome(Struct):
         size: The bytes of their new versions, or of the deleted ones.
         errors: The errors, with the positions of their documents.
         conflict: The write intent that has ended it.
+        written: The stored batches, if the operation is profiled.
     """
 
     first: Batch
@@ -63,6 +65,7 @@ class Outcome(Struct):
     size: int = 0
     errors: tuple[tuple[int, MongoError], ...] = ()
     conflict: IntentConflictError | None = None
+    written: list[Batch] | None = None
 
     def stored(self, first: int) -> Sequence[int]:
         """Return the numbers of the documents without errors, counting from `first`."""
@@ -117,6 +120,7 @@ async def store(
             writer.op.check()
             batch.errors[0] = error.copy()
         attempts = 0 if computed is None else attempts
+    outcome.written = [] if writer.op.profiled else None
     with writer.unit() as unit:
         if computed is not None:
             _publish(unit, c, batch, computed, outcome)
@@ -125,6 +129,8 @@ async def store(
         if note is not None and outcome.done:
             note(unit, outcome)
         writer.commit(unit)
+    if outcome.written:
+        await hosted(count_keys(writer.op, c, outcome.written))
     if outcome.conflict is not None:
         await ended(writer.op, outcome.conflict)
     return outcome
@@ -254,6 +260,8 @@ async def _compute(writer: Writer, c: Collection, batch: Batch) -> Computed | No
 def _publish(unit: Unit, c: Collection, batch: Batch, computed: Computed, outcome: Outcome) -> None:
     unit.apply(computed)  # type: ignore[arg-type]  # the same writer has made both
     outcome.done = outcome.modified = 1
+    if outcome.written is not None:
+        outcome.written.append(batch)
     if type(unit) is WriteUnit and batch.records and batch.raws and batch.fields is None:
         (old,) = batch.records
         DOCUMENT_CACHE.supersede(old, c.records[old.rid], batch.documents[0])
@@ -281,6 +289,8 @@ def _write(
                 return _note_error(outcome, error) and not ordered
         else:
             outcome.done += count
+            if outcome.written is not None:
+                outcome.written.append(batch)
             if count > 1:
                 optimizations.count("updateBatches" if batch.records else "bulkInsert")
             return True

@@ -130,6 +130,15 @@ def _check_limits(raw: bytes, batch: Batch) -> None:
         bson_codec.check_depth(raw, NESTING_STORED_MAX)
 
 
+def id_error(raw: bytes) -> MongoError | None:
+    """Return the error for an unvalidated document that is malformed or has an invalid `_id`."""
+    try:
+        _check_id(bson_codec.decode(raw).get("_id"))
+    except MongoError as error:
+        return error.copy()
+    return None
+
+
 def _check_id(value: Any) -> None:
     """Raise for an `_id` that may not be stored."""
     kind = type(value)

@@ -391,3 +391,11 @@ def test_a_block_counts_against_the_time_limit(client) -> None:
     db.command("insert", "c", documents=[{"_id": 2}], maxTimeMS=60_000)
     assert (late.get("code"), db.c.distinct("_id")) == (50, [2])
     client.drop_database(db)
+
+
+def test_a_write_concern_error_needs_a_command_with_a_write_concern(client, db) -> None:
+    db.c.insert_one({})
+    failure = {"code": 64, "errmsg": "late"}
+    fail(client, {"times": 1}, failCommands=["count", "dropIndexes"], writeConcernError=failure)
+    assert "writeConcernError" not in db.command("count", "c")
+    assert db.command("deleteIndexes", "c", index="*")["writeConcernError"] == failure

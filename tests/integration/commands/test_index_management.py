@@ -239,3 +239,13 @@ def test_a_build_can_be_timed_out(db: Db) -> None:
     assert code_of(lambda: db.command(command)) == 50
     assert list(db.big.index_information()) == ["_id_"]
     db.big.create_index([("n", ASCENDING)])
+
+
+def test_dropping_an_index_kills_a_cursor_that_has_finished_with_it(db) -> None:
+    db.c.insert_many([{"early": 1}, *({"late": 1} for _ in range(9))])
+    db.c.create_index("early")
+    db.c.create_index("late")
+    cursor = db.c.find({"$or": [{"early": 1}, {"late": 1}]}, batch_size=3)
+    next(cursor)
+    db.c.drop_index("early_1")
+    assert code_of(list, cursor) == 175

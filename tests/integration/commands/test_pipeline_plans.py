@@ -124,7 +124,6 @@ def test_a_pipeline_that_a_find_could_do_is_explained_as_one_plan(
         {"$unset": "a"},
         {"$count": "n"},
         {"$group": {"_id": "$b", "m": {"$median": {"input": "$b", "method": "approximate"}}}},
-        {"$sort": {"x": {"$meta": "textScore"}}},
     ],
 )
 def test_other_pipelines_are_explained_by_stages(member_db: Db, stage: dict[str, Any]) -> None:

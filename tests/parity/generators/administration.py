@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from bson import Code
+
 from parity.generators.filters import PARTIAL_FILTERS
 from parity.generators.grammar import Repeat, Weighted
 from psdb.compat.cases import DATABASE, Collection, Effect, Leeway, Step, View
@@ -18,7 +20,7 @@ CREATE_OPTIONS = Weighted(
     (2, VALIDATION),
     (1, {"capped": True, "size": (1000, 4096, 100_000.5), "max?": "~count"}),
     (1, {"collation": "~collation"}),
-    (1, VIEW),
+    (1, VIEW | {"collation?": "~collation"}),
     (1, {"clusteredIndex": {"key": {"_id": 1}, "unique": True}, "expireAfterSeconds?": 10**9}),
     (1, {"changeStreamPreAndPostImages": {"enabled": "~bool"}}),
     (1, {("capped", "size", "max", "validator", "viewOn", "collation", "unknown"): "~scalar"}),
@@ -26,6 +28,7 @@ CREATE_OPTIONS = Weighted(
 KEY = Weighted(
     (8, ({"i": 1}, {"i": -1}, {"s": 1}, {"i": 1, "s": -1}, {"a": 1, "r.x": 1}, {"d": 1})),
     (3, ({"s": "text"}, {"i": "hashed"}, {"a": "hashed"}, {"$**": 1}, {"g": "2dsphere"})),
+    (2, ({"i": "hashed", "a": 1}, {"r.x": 1, "s": "text"}, {"_fts": 1}, {"i": 1.0})),
     (1, ({"_id": 1}, {"_id": -1}, {}, {"i": "~scalar"}, {"i.": 1}, {"$i": 1}, {"a": "2d"})),
 )
 INDEX_OPTIONS = (
@@ -35,6 +38,7 @@ INDEX_OPTIONS = (
     {"expireAfterSeconds": (2 * 10**9, 2 * 10**9, -1, "1")},
     {"partialFilterExpression": (PARTIAL_FILTERS, "~clause")},
     {"collation": "~collation"},
+    ({"weights": "$**"}, {"textIndexVersion": (2, 3)}, {"finestIndexedLevel": (1, 20, 31)}),
     {"wildcardProjection": {"~field": (0, 1)}},
     ({"background": True}, {"v": (1, 2, 3)}, {"unknown": 1}, {"weights": {"s": "~int"}}),
 )
@@ -93,7 +97,33 @@ def aggregate(*stages, on="c"):
     return {"aggregate": on, "pipeline": list(stages), "cursor": {}}
 
 
+STORED_VALUE = (Code("function(n) { return n + 1 }"), Code("function() { return obj.i }"), 2)
+SCRIPTS = (
+    "stored(this._id) == 2",
+    "stored == this._id",
+    "Object.bsonsize(this) > 21",
+    "Object.keySet(this).includes('s')",
+    ("Timestamp(this._id)", "DBRef(this._id, 1)", "UUID(this._id)", "HexData(0, this._id)"),
+)
 COLLECTION_STATUS = (
+    (
+        {
+            "dataSize": f"{DATABASE}.c",
+            "keyPattern": {"_id": 1},
+            "min": {"_id": 0},
+            "max": {"_id": 9},
+            "maxSize": 1,
+        },
+        "numObjects",
+    ),
+    (
+        aggregate(
+            {"$unionWith": {"coll": "c", "pipeline": [{"$set": {"s": {"$meta": "textScore"}}}]}}
+        ),
+        "documents",
+    ),
+    ({"explain": aggregate({"$limit": 1})}, "queryPlanner.optimizedPipeline"),
+    ({"explain": {"findAndModify": "c", "remove": True}}, "executionStats.nReturned"),
     ({"dbStats": 1, "scale?": 1024}, "db objects"),
     ({"collStats": "c"}, "ns count nindexes capped"),
     ({"validate": "c"}, "valid"),
@@ -143,6 +173,11 @@ def status(source, _shared):
         now = {"$currentDate": {"d": (True, {"$type": ("date", "timestamp", "int")})}}
         command = source.expand({"findAndModify": "c", "update": now, "new": True})
         return [Step(command, view=View.TYPES, fields=("value.d",))], Effect.DOCUMENTS
+    if source.chance(0.1):
+        store = {"insert": "system.js", "documents": [{"_id": "stored", "value?": STORED_VALUE}]}
+        remove = {"delete": "system.js", "deletes": [{"q": {}, "limit": 0}]}
+        commands = source.expand([store, {"count": "c", "query": {"$where": SCRIPTS}}, remove])
+        return list(map(Step, commands)), Effect.CATALOG
     if source.chance(0.6):
         command, fields = source.random.choice(STATUS_COMMANDS)
         return [Step(command, "admin", view=View.TYPES, fields=tuple(fields.split()))], Effect.NONE

@@ -57,6 +57,7 @@ def hint(source, index, command):
     options = {"hint": (index["name"], index["key"])}
     if "find" in command and set(index["key"].values()) <= {1, -1} and source.chance(0.3):
         options["min", "max"] = dict.fromkeys(index["key"], ("~int", "~scalar"))
+        options["returnKey?"] = "collation" not in index  # MongoDB returns collation keys
     return source.expand(options)
 
 
@@ -71,7 +72,7 @@ def read_step(command, collection):
 
 def search_collections(source, sharded):
     extra = {"t": "~sentence", "u?": ["~sentence", "~word"], "g": "~point", "p": "~position"}
-    text = {"key": ({"t": "text"}, {"t": "text", "u": "text"}), "weights?": {"t": 3}}
+    text = {"key": ({"t": "text"}, {"t": "text", "u": "text"}), "weights?": ({"t": 3}, "$**")}
     indexes = [
         text | {"default_language?": ("none", "french"), "name": "text"},
         {"key": ({"g": "2dsphere"}, {"g": "2dsphere", "i": 1}), "name": "sphere"},
@@ -98,7 +99,7 @@ def ring(source):
 TEXT = {"$search": search_terms, "$caseSensitive?": "~bool", "$diacriticSensitive?": "~bool"}
 POLYGON = {"$geometry": {"type": "Polygon", "coordinates": [ring]}}
 METERS = Constant(150_000, 333_000, 700_000)
-RADIUS = Constant(1.3, 2.9, 5.1)
+RADIUS = Constant(1, 1.3, 2.9, 5.1)
 SPATIAL_FILTERS = (
     {"g": ({"$geoWithin": POLYGON}, {"$geoIntersects": (POLYGON, {"$geometry": "~point"})})},
     {"g": {"$geoWithin": {"$centerSphere": ["~position", Constant(0.021, 0.063)]}}},
@@ -125,6 +126,14 @@ def search(source, _shared):
     command = source.expand(
         Weighted(
             (3, {"find": "c", "filter": {"$text": TEXT, "...": also}, "projection": SCORE}),
+            (
+                1,
+                {
+                    "find": "c",
+                    "filter": {"$or": [{"$text": TEXT}, {"_id": "~id"}]},
+                    "projection": SCORE,
+                },
+            ),
             (5, {"find": "c", "filter": {"...": SPATIAL_FILTERS}, "projection": {"_id": 1}}),
             (2, {"aggregate": "c", "pipeline": pipelines, "cursor": {}}),
         )

@@ -10,6 +10,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb_base.sharding import shard_keys
 from psdb_shardsvr.migration import stranded
+from psdb_store.indexes import maintenance
 from sim.operations.scripted import DB, NS, A, B, scripted
 
 pytestmark = pytest.mark.slow
@@ -157,3 +158,43 @@ async def test_a_ttl_index_spares_stranded_documents(cluster):
     await cluster.direct(cluster.primary(A)).command(DB, {"createIndexes": "c", "indexes": [ttl]})
     await asyncio.sleep(3)
     assert cluster.part(A).count == 1
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize(
+    "write",
+    [
+        {"insert": "c", "documents": [{"_id": 9, "k": 9}]},
+        {"update": "c", "updates": [{"q": {"_id": 9}, "u": {"k": 9}, "upsert": True}]},
+        {
+            "aggregate": 1,
+            "pipeline": [{"$documents": [{"_id": 9, "k": 9}]}, {"$merge": "c"}],
+            "cursor": {},
+        },
+    ],
+)
+@scripted
+async def test_routers_do_not_see_what_a_direct_write_strands(cluster, write):
+    await cluster.shard(DOCUMENTS)
+    await cluster.admin(split=NS, middle={"k": 3})
+    await cluster.move(3, B, _waitForDelete=True)
+    await cluster.data(update="c", updates=[{"q": {}, "u": {"$unset": {"z": 1}}, "multi": True}])
+    await cluster.data(aggregate="c", pipeline=[{"$merge": "c"}], cursor={})
+    shard = cluster.direct(cluster.primary(A))
+    marked = {"count": "cache.deletions", "query": {"hasStranded": True}}
+    assert (await shard.command("config", marked))["n"] == 0
+    await shard.command(DB, write)
+    assert await contents(cluster) == DOCUMENTS
+    await cluster.admin(psdbRecoverStranded=NS)
+    assert await contents(cluster) == [*DOCUMENTS, {"_id": 9, "k": 9}]
+    assert (await shard.command("config", marked))["n"] == 0
+
+
+@scripted
+async def test_a_document_that_an_index_no_longer_admits_migrates(cluster):
+    documents = [{"_id": 1, "k": 1, "list": [1, 2]}]
+    await index(cluster, {"h": "hashed", "list": 1})
+    with patch.object(maintenance, "restriction_error", lambda *_: None):
+        await cluster.shard(documents)
+    await cluster.move(0, B)
+    assert await contents(cluster) == documents

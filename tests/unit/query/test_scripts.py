@@ -197,11 +197,11 @@ FAILURES: list[tuple[str, str, int, str]] = [
     ("$function", "function(v) { var a = {}; a.a = a; return a; }", 17279, "cycle"),
     ("$function", "function(v) { while (true) {} }", 11601, "interrupted: a call took more than"),
     ("$function", "function(v) { /(a+)+$/.test('a'.repeat(40) + 'b'); }", 11601, "took more than"),
-    ("$function", "function(v) { return new Date(NaN); }", 139, "invalid date"),
+    ("$function", "function outer(v) { (function inner() { v.x.y.z; })(); }", 139, "inner@"),
     ("$where", "function(v) { assert(false, 'no'); }", 139, "Error: assert failed : no"),
     ("$where", "function(v) { doassert('no'); }", 139, "Error: no"),
     ("$where", "function(v) { emit(1, 2); }", 139, "emit is not defined here"),
-    ("$where", "function(v) { return ObjectId('x'); }", 139, "invalid object id"),
+    ("$where", "function(v) { return ObjectId('x'); }", 10448, "invalid object id"),
     ("$where", "function(v) { return require('fs'); }", 139, "ReferenceError"),
     ("$where", "function(v) { return db.x.find(); }", 139, "ReferenceError"),
 ]
@@ -237,10 +237,15 @@ WHERE: list[tuple[str, dict[str, Any], bool]] = [
 
 
 @pytest.fixture(scope="module")
-def engine() -> Iterator[Scripts]:
+def host() -> Iterator[RealScripts]:
     host = RealScripts()
-    yield Scripts(lambda: host)
+    yield host
     host.close()
+
+
+@pytest.fixture
+def engine(host: RealScripts) -> Scripts:
+    return Scripts(lambda: host)
 
 
 @pytest.fixture(autouse=True)

@@ -224,7 +224,7 @@ def test_targeting_uses_only_values_that_every_server_shares(value: Any, shards:
     )
     given = 0 if "USER_ROLES" in str(value) else value  # `let` cannot read the roles
     body = {"let": {"given": given, "derived": "$$given", "other": 5}}
-    query = contexts.of_command(SimpleNamespace(moment=None), body, api_strict=False)
+    query = contexts.of_command(SimpleNamespace(moment=None, db="t"), body, api_strict=False)
     # The shards receive the router's values of `let`.
     for operand, count in (value, shards), ("$$derived", 1), ("$$other", 1):
         spec = {"$expr": {"$eq": ["$a", operand]}}

@@ -21,6 +21,7 @@ STEPS = {
         "write block",
         "settle",
         "fsync lock",
+        "direct write",
         "session checkout",
         "run",
     ],
@@ -34,7 +35,7 @@ STEPS = {
 def test_steps_of_a_command(name: str, options: dict, tmp_path: Path) -> None:
     member = Member(real_world(), MEMBER_COMMANDS, options, str(tmp_path))
     first, *rest = STEPS[name]
-    primary = ["primary"] if options else []
+    role = "primary" if options else "standalone"
     if "settle" in rest:
         rest.insert(rest.index("settle"), "local database")
-    assert member.stack.describe(MEMBER_COMMANDS[name]) == [first, *primary, *rest]
+    assert member.stack.describe(MEMBER_COMMANDS[name]) == [first, role, *rest]

@@ -256,9 +256,9 @@ def _inconsistent(code: int, detected: str, value: Any) -> MongoError:
     )
 
 
-def _checked_key(key: str) -> str:
+def _checked_key(key: str, code: int) -> str:
     if "\0" in key:
-        raise MongoError(4940400, "Key field cannot contain an embedded null byte")
+        raise MongoError(code, "Key field cannot contain an embedded null byte")
     return key
 
 
@@ -277,7 +277,7 @@ def _pair_of_array(pair: Any) -> tuple[str, Any]:
             "$arrayToObject requires an array of key-value pairs, where the key must be of type "
             f"string. Found key type: {type_name(key)}",
         )
-    return _checked_key(key), value
+    return _checked_key(key, 4940400), value
 
 
 def _pair_of_object(pair: Any) -> tuple[str, Any]:
@@ -302,7 +302,7 @@ def _pair_of_object(pair: Any) -> tuple[str, Any]:
             "$arrayToObject requires an object with keys 'k' and 'v', where the value of 'k' must "
             f"be of type string. Found type: {type_name(key)}",
         )
-    return _checked_key(key), pair["v"]
+    return _checked_key(key, 4940401), pair["v"]
 
 
 OPERATORS: Final[dict[str, Operator]] = {

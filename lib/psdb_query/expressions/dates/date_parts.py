@@ -209,7 +209,8 @@ def _compile_from_parts(spec: Any, ctx: CompileContext) -> Expr:
             parts.append(part)
         hour, minute, second, millisecond, zone, year, month, day = parts
         _check_year(date_fields[0], year)
-        if abs(second) * 1000 > _WIDE_LIMIT or abs(millisecond) > _WIDE_LIMIT:
+        # MongoDB converts seconds to milliseconds, and milliseconds to microseconds.
+        if abs(second) * 1000 > _WIDE_LIMIT or abs(millisecond) * 1000 > _WIDE_LIMIT:
             raise _overflow()
         ms = zone.instant(join(year, month, day, hour, minute, second, millisecond))
         if not within_range(ms):

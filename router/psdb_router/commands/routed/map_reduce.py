@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -13,6 +14,7 @@ from psdb_router.pipelines.execution import run_pipeline
 from psdb_router.reads.collection_options import with_default_collation
 from psdb_router.server import Router
 from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
 from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
 
@@ -43,6 +45,10 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
             31264, "Cannot run server-side javascript without the javascript engine enabled"
         )
     context, env = ports.query.open(source.get("collation"))
+    if request.op.grants is not None:
+        request.op.grants.imply(db, STORED_FUNCTIONS, Access.READ)
+    stored = run_pipeline(ports, {"aggregate": STORED_FUNCTIONS, "pipeline": [], "$db": db})
+    scripts.load_stored([document async for batch in stored for document in batch])
     job = Job(scripts, request.op, args, context.collation)
     await job.take_all(run_pipeline(ports, source))
     if output.kind == "inline":

@@ -328,6 +328,10 @@ async def split_vector(request: Request[Member]) -> Reply:
 async def cleanup_orphaned(request: Request[Member]) -> Reply:
     """Delete a collection's orphans without further delay, and wait for that."""
     split_namespace(str(request.target))
+    if request.node.identity.shard_name is None:
+        raise MongoError(
+            Code.SHARDING_STATE_NOT_INITIALIZED, "server is not part of a sharded cluster"
+        )
     tasks = request.node.sharding.tasks(str(request.target))
     await delete_now(request.node.migrations, [task for task in tasks if not task.get("pending")])
     return {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import starmap
 from typing import Final
 
 from bson.int64 import Int64
@@ -88,20 +89,30 @@ def _check_view(request: Request[Member], options: Document) -> None:
         collection=options["viewOn"],
         place="view",
     )
-    sources = _check_reads(request, options, 1)
-    for source in sources:
-        # MongoDB implements a time-series collection as a view.
-        is_view = source.is_view or source.is_timeseries
-        if is_view and _collation(source.options) != _collation(options):
-            raise MongoError(
-                Code.OPTION_NOT_SUPPORTED_ON_VIEW,
-                f"View {request.db}.{name_of(request)} has conflicting collation with view "
-                f"{source.ns}",
-            )
+    _check_reads(request, options, 1)
+    own = request.db, name_of(request)
+    if request.node.engine.collection(*own) is None:  # views can outlive their source
+        for other in request.node.storage.collections(request.db):
+            if other.is_view and own in _names_read(other.options, request.db):
+                _check_collation(request, options, other)
 
 
-def _check_reads(request: Request[Member], options: Document, depth: int) -> list[Collection]:
-    """Return the existing collections and views that a view reads, directly or indirectly.
+def _names_read(options: Document, db: str) -> list[tuple[str, str]]:
+    return [(db, options["viewOn"]), *foreign_names(options.get("pipeline", []), db)]
+
+
+def _check_collation(request: Request[Member], options: Document, other: Collection) -> None:
+    # MongoDB implements a time-series collection as a view.
+    is_view = other.is_view or other.is_timeseries
+    if is_view and _collation(other.options) != _collation(options):
+        raise MongoError(
+            Code.OPTION_NOT_SUPPORTED_ON_VIEW,
+            f"View {request.db}.{name_of(request)} has conflicting collation with view {other.ns}",
+        )
+
+
+def _check_reads(request: Request[Member], options: Document, depth: int) -> None:
+    """Check the existing collections and views that a view reads, directly or indirectly.
 
     Raises GraphContainsCycle (5) if it reads itself, and ViewDepthLimitExceeded (165).
     """
@@ -111,20 +122,17 @@ def _check_reads(request: Request[Member], options: Document, depth: int) -> lis
             f"View depth limit exceeded; maximum depth is {VIEW_DEPTH_MAX}",
         )
     engine, own = request.node.engine, (request.db, name_of(request))
-    read = [(request.db, options["viewOn"]), *foreign_names(options["pipeline"], request.db)]
-    sources = []
-    for db, name in dict.fromkeys(read):
-        if (db, name) == own:
-            raise MongoError(
-                Code.GRAPH_CONTAINS_CYCLE, f"View cycle detected: {request.db}.{request.target}"
-            )
-        found = engine.collection(db, name)
-        if found is None:
-            continue
-        sources.append(found)
-        if found.is_view and db == request.db:
-            sources += _check_reads(request, {"pipeline": [], **found.options}, depth + 1)
-    return list(dict.fromkeys(sources))
+    read = _names_read(options, request.db)
+    sources = list(filter(None, starmap(engine.collection, dict.fromkeys(read))))
+    for source in sources:
+        _check_collation(request, options, source)
+    if own in read:
+        raise MongoError(
+            Code.GRAPH_CONTAINS_CYCLE, f"View cycle detected: {request.db}.{request.target}"
+        )
+    for source in sources:
+        if source.is_view and source.db == request.db:
+            _check_reads(request, source.options, depth + 1)
 
 
 def _collation(options: Document) -> Document | None:

@@ -25,6 +25,7 @@ from psdb_store.indexes.specifications import is_true
 from psdb_store.records.collection import Collection
 
 _CHANGES: Final = (*MUTABLE, "unique", "forceNonUnique")
+_USER_DATA: Final = ("system.buckets.", "system.resharding.")
 _VIOLATION_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
@@ -51,6 +52,7 @@ async def modify_index(
     index = _find(collection, change)
     if "hidden" in wanted and index.name == "_id_":
         raise MongoError(Code.BAD_VALUE, "can't hide _id index")
+    check_hiding(collection.name, wanted)
     if collection.is_timeseries:
         _check_time_series(index, wanted)
     _check_expiry(index, wanted)
@@ -69,6 +71,12 @@ async def modify_index(
             member.engine.set_options(collection, collection.options, {}), request.op
         )
     return reply
+
+
+def check_hiding(name: str, options: Document) -> None:
+    """Raise BadValue (2) for the index option `hidden` on a system collection."""
+    if "hidden" in options and name.startswith("system.") and not name.startswith(_USER_DATA):
+        raise MongoError(Code.BAD_VALUE, "Can't hide index on system collection")
 
 
 def _refused(message: str) -> MongoError:

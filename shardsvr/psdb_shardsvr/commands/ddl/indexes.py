@@ -20,10 +20,11 @@ from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import other_clustered_index
 from psdb_shardsvr.commands.ddl.collections import cursor_reply
+from psdb_shardsvr.commands.ddl.index_options import check_hiding
 from psdb_shardsvr.commands.targets import existing_collection, find_collection, name_of
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.member import Member
-from psdb_store.indexes import specifications
+from psdb_store.indexes import specifications, text_geo_specifications
 from psdb_store.indexes.kinds import compile_partial
 from psdb_store.records.catalog import ID_INDEX_SPEC
 from psdb_store.records.collection import Collection, Index
@@ -101,7 +102,9 @@ def _check_before_creation(
                 spec.setdefault("2dsphereIndexVersion", 3)
     ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
     checked = [specifications.check(spec, ignore_unknown=ignore_unknown) for spec in specs]
-    for spec in checked:
+    for given, spec in zip(specs, checked, strict=True):
+        check_hiding(request.target, given)
+        text_geo_specifications.check_new(spec)
         if request.generic.api_strict and specifications.index_kind(spec["key"]) == "text":
             raise MongoError(
                 Code.API_STRICT_ERROR, "text indexes cannot be created with apiStrict: true"

@@ -33,8 +33,11 @@ async def profile(request: Request[Member]) -> Reply:
         )
     rate = sample_rate(args.get("sampleRate"))
     chosen = _filter(request, args.get("filter", MISSING), was)
-    missing = member.collections.latest(request.op, request.db, PROFILE) is None
-    if level > 0 and missing and member.is_primary:
+    entries = member.collections.latest(request.op, request.db, PROFILE)
+    before = _logged_settings(request)
+    if level > 0 and entries is not None and not entries.is_capped:
+        raise MongoError(Code.NAMESPACE_EXISTS, f"{entries.ns} exists but isn't capped")
+    if level > 0 and entries is None and member.is_primary:
         options: Document = {"capped": True, "size": SIZE_BYTES}
         async with member.fsync_lock.passage(request.op):
             await member.catalog.create_if_missing(request.db, PROFILE, options)
@@ -44,7 +47,16 @@ async def profile(request: Request[Member]) -> Reply:
         member.slow_log.sample_rate = rate
     chosen.level = level if 0 <= level <= 2 else was.level
     member.profiler.set(request.db, chosen)
+    if 0 <= level <= 2 or args.keys() & {"filter", "sampleRate", "slowms"}:
+        change: Document = {"from": before, "to": _logged_settings(request), "db": request.db}
+        member.log.info(48742, "Profiler settings changed", **change)
     return reply
+
+
+def _logged_settings(request: Request[Member]) -> Document:
+    """Return the settings without the filter, since the log must not contain user data."""
+    level, slow_log = request.node.profiler.level(request.db).level, request.node.slow_log
+    return {"level": level, "slowms": slow_log.slow_ms, "sampleRate": slow_log.sample_rate}
 
 
 def _filter(request: Request[Member], spec: Any, was: Level) -> Level:
@@ -63,10 +75,9 @@ async def top(request: Request[Member]) -> Reply:
     """Return the operation counts and times of each collection, in microseconds."""
     member = request.node
     totals: Document = {"note": "all times in microseconds"}
-    for collection in sorted(member.engine.catalog.all(), key=lambda c: c.ns):
-        if collection.usage is not None:
-            totals[collection.ns] = collection.usage.top()
-    return {"totals": totals}
+    stored = {c.ns: c.usage for c in member.engine.catalog.all() if c.usage is not None}
+    usages = member.operations.counters.absent | stored
+    return {"totals": totals | {ns: usages[ns].top() for ns in sorted(usages)}}
 
 
 COMMANDS = (bind("profile", profile), bind("top", top))

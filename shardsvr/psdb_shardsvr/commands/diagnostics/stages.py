@@ -53,7 +53,8 @@ def _coll_stats(member: Member, op: Operation, spec: Any, db: str, name: str | N
     if member.identity.shard_name is not None:
         row = {"ns": ns, "shard": member.identity.shard_name, **row}
     if "latencyStats" in spec:
-        usage = getattr(collection, "usage", None) or Usage()
+        absent = member.operations.counters.absent
+        usage = getattr(collection, "usage", None) or absent.get(ns) or Usage()
         histograms = bool(spec["latencyStats"].get("histograms", False))
         row["latencyStats"] = usage.latencies(histograms=histograms)
     if "storageStats" in spec:

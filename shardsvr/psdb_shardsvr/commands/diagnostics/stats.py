@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from typing import Any
 
 from bson.int64 import Int64
@@ -11,16 +12,17 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.sharding.shard_keys import check_pattern
 from psdb_server.arguments import numbers
-from psdb_server.arguments.namespaces import BUCKETS, split_namespace
+from psdb_server.arguments.namespaces import BUCKETS, check_collection_name, split_namespace
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.migration.cloning import size_of
+from psdb_shardsvr.migration.cloning import records_in
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_store.maintenance import disk_space
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 from psdb_store.statistics import storage_size
 
 
@@ -157,10 +159,9 @@ async def data_size(request: Request[Member]) -> Reply:
         raise MongoError(Code.BAD_VALUE, "only one of min or max specified")
     reply: Document = {}
     estimate = bool(args.get("estimate", False))
-    if "min" in args:
-        size, count = await _size_of_range(request, collection)
-    elif not estimate and (args.get("maxSize") or args.get("maxObjects")):
-        size, count, reached = await _size_up_to(request, collection)
+    if "min" in args or (not estimate and (args.get("maxSize") or args.get("maxObjects"))):
+        read = _records_in_range if "min" in args else _all_records
+        size, count, reached = await _size_up_to(args, read(request, collection))
         reply = {"maxReached": True} if reached else {}
     else:
         size, count = collection.data_size_bytes, collection.count
@@ -178,6 +179,7 @@ def _measured(request: Request[Member]) -> Collection | None:
     db, _, name = request.target.partition(".")
     if not db or not name:
         raise MongoError(Code.INVALID_NAMESPACE, f"Namespace {db} is not a valid collection name")
+    check_collection_name(db, name)
     collection = request.node.collections.latest(request.op, *split_namespace(request.target))
     if collection is not None and collection.is_view:
         raise not_on_view(collection)
@@ -189,13 +191,13 @@ def _measured(request: Request[Member]) -> Collection | None:
     return collection
 
 
-async def _size_up_to(request: Request[Member], collection: Collection) -> tuple[int, int, bool]:
+async def _size_up_to(
+    args: Document, batches: AsyncIterator[list[Record]]
+) -> tuple[int, int, bool]:
     """Sum document sizes until `maxSize` or `maxObjects` is exceeded."""
-    size_most, count_most = (request.args.get(name) or None for name in ("maxSize", "maxObjects"))
+    size_most, count_most = (args.get(name) or None for name in ("maxSize", "maxObjects"))
     size = count = 0
-    after: int | None = None
-    while records := collection.scan(after, YIELD_DOCUMENTS):
-        after = records[-1].rid
+    async for records in batches:
         for record in records:
             size += len(record.raw)
             count += 1
@@ -203,17 +205,28 @@ async def _size_up_to(request: Request[Member], collection: Collection) -> tuple
                 count_most is not None and count > count_most
             ):
                 return size, count, True
-        await request.op.yield_point(len(records))
     return size, count, False
 
 
-async def _size_of_range(request: Request[Member], collection: Collection) -> tuple[int, int]:
+async def _all_records(
+    request: Request[Member], collection: Collection
+) -> AsyncIterator[list[Record]]:
+    after: int | None = None
+    while records := collection.scan(after, YIELD_DOCUMENTS):
+        after = records[-1].rid
+        yield records
+        await request.op.yield_point(len(records))
+
+
+def _records_in_range(
+    request: Request[Member], collection: Collection
+) -> AsyncIterator[list[Record]]:
     args = request.args
     pattern = check_pattern(args.get("keyPattern") or dict.fromkeys(args["min"], 1))
     if shard_index(collection, pattern) is None:
         raise MongoError(Code.OPERATION_FAILED, "couldn't find valid index containing key pattern")
     low, high = pattern.bound_key(args["min"]), pattern.bound_key(args["max"])
-    return await size_of(collection, pattern, low, high, request.op.yield_point)
+    return records_in(collection, pattern, low, high, request.op.yield_point, peeks=True)
 
 
 COMMANDS = (bind("collStats", coll_stats), bind("dataSize", data_size), bind("dbStats", db_stats))

@@ -79,6 +79,8 @@ async def _source(request: Request[Member], name: str) -> Collection:
     """Return the collection to copy, once it is not busy."""
     db = request.db
     collection = await request.node.collections.ready(request.op, db, name, Access.METADATA)
+    if collection is None and db not in request.node.engine.databases():
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"database {db} not found")
     if collection is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"source collection {db}.{name} does not exist")
     if collection.is_view:

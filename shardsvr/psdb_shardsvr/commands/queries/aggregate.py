@@ -36,19 +36,14 @@ async def aggregate(request: Request[Member]) -> Reply:
     args = request.args
     size = batch_size_of(args.get("cursor", {}))
     if args.get("explain"):
-        if request.body.get("writeConcern") is not None:
-            raise MongoError(
-                Code.FAILED_TO_PARSE,
-                "Aggregation explain does not support the 'writeConcern' option",
-            )
         apply_query_settings(request.node.settings, request, explain=True)
         return await explain_aggregate(request, args, "queryPlanner")
+    name = _collection_name(request)
     if "cursor" not in args:
         raise MongoError(
             Code.FAILED_TO_PARSE,
             "The 'cursor' option is required, except for aggregate with the explain argument",
         )
-    name = _collection_name(request)
     request.op.ns = f"{request.db}.{name if name is not None else '$cmd.aggregate'}"
     if is_change_stream(args["pipeline"]):
         if request.generic.autocommit is not None:

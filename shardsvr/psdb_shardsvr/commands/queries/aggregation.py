@@ -28,7 +28,7 @@ from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.statement_cache import compiler_for
-from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, no_score
+from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, check_text_score
 from psdb_shardsvr.reads.read import read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.sharding.scope import Scope
@@ -136,7 +136,10 @@ class Aggregation:
         """Plan and start the pipeline; see `run_stages`."""
         default = self.ports.runner.parameters["allowDiskUseByDefault"]
         run = self.ports.start(self.env, allow_disk_use=self.args.get("allowDiskUse", default))
-        batches = self.ports.run(self.collection, self.pipeline, self.plan(), run, encodes=encodes)
+        plan, op = self.plan(), self.ports.op
+        if op.profiled and any(stage.name == "$sort" for stage in (plan or self.pipeline).stages):
+            op.profile_fields = {"hasSortStage": True}
+        batches = self.ports.run(self.collection, self.pipeline, plan, run, encodes=encodes)
         return _checking_versions(batches, self._joined) if self._joined else batches
 
 
@@ -184,13 +187,12 @@ def _check_score(pipeline: Pipeline) -> None:
     if pipeline.source_stage is not None or not pipeline.dependencies.metadata:
         return
     wanted, names = pipeline.dependencies.metadata, {stage.name for stage in pipeline.stages}
-    match = pipeline.match
     if "$_internalUnwrapScore" in names:
         check_score_details(wanted, pipeline.spec)
         wanted -= {"score", "scoreDetails", "searchScore", "vectorSearchScore"}
     check_search_scores(wanted)
-    if wanted & {"score", "scoreDetails", "textScore"} and (match is None or not match.is_text):
-        raise no_score()
+    if wanted & {"score", "scoreDetails", "textScore"}:
+        check_text_score(pipeline)
     if "$geoNear" not in names:
         check_distance(wanted)
     if "sortKey" in wanted and names.isdisjoint(("$sample", "$sort")):

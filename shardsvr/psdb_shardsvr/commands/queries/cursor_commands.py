@@ -40,7 +40,8 @@ async def get_more(request: Request[Member]) -> Reply:
     request.op.committed = cursor.committed
     request.op.snapshot = cursor.snapshot
     request.op.origin = cursor.command
-    if cursor.execution is not None and (execution := cursor.execution()) is not None:
+    execution = None if cursor.execution is None else cursor.execution()
+    if execution is not None:
         request.op.resume(execution)
     at = time_of(request.op)
     streams = isinstance(cursor.source, ChangeStreamSource)
@@ -49,6 +50,8 @@ async def get_more(request: Request[Member]) -> Reply:
             node.fail_points.on_get_more(
                 request.connection, request.op.ns, has_time_limit=cursor.seconds_left is not None
             )
+        if execution is not None and "find" in cursor.command:
+            execution.node.check_indexes(execution.query)
         batch = await _next_batch(request, cursor)
         request.op.check()  # do not return results if the operation was killed meanwhile
     except MongoError as error:

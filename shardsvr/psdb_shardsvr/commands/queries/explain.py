@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
 from psdb_query import columnar
 from psdb_query.filters import compile_filter
@@ -20,7 +20,9 @@ from psdb_query.stages.statistics import Report
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.dispatch.nested import explained_request
+from psdb_server.execution.map_reduce import parse_output, pipeline_of
 from psdb_server.execution.view_reads import as_aggregate
+from psdb_server.query_contexts import parse_collation
 from psdb_shardsvr.catalog.query_settings import apply_query_settings
 from psdb_shardsvr.commands.queries import count_distinct, explain_writes, find
 from psdb_shardsvr.commands.queries.aggregation import Aggregation
@@ -29,7 +31,7 @@ from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.column_source import may_use_columns
 from psdb_shardsvr.planning import bypass_plan_cache, fast_count_plan, next_records
-from psdb_shardsvr.planning.explain import add_shard_filter
+from psdb_shardsvr.planning.explain import add_shard_filter, collation_field
 from psdb_shardsvr.planning.express import as_express, express_index
 from psdb_store.records.collection import Collection
 
@@ -37,7 +39,7 @@ VERBOSITIES: Final = ("allPlansExecution", "executionStats", "queryPlanner")
 
 
 async def explain(request: Request[Member]) -> Reply:
-    """Explain a find, count, distinct, aggregate, update, delete or findAndModify."""
+    """Explain a find, count, distinct, aggregate, mapReduce, update, delete or findAndModify."""
     verbosity = request.args.get("verbosity", "allPlansExecution")
     if verbosity not in VERBOSITIES:
         raise MongoError(
@@ -57,7 +59,22 @@ async def explain(request: Request[Member]) -> Reply:
         apply_query_settings(nested.node.settings, nested, explain=True)
     if command.name == "aggregate":
         return await explain_aggregate(nested, nested.args, verbosity)
+    if command.name == "mapReduce":
+        return await _explain_map_reduce(nested, verbosity)
     return await _explain_plan(nested, planner, verbosity)
+
+
+async def _explain_map_reduce(request: Request[Member], verbosity: str) -> Document:
+    """Explain the query that selects the input. The functions are not run."""
+    args = request.args
+    parse_output(args["out"], request.db)
+    source = {"pipeline": pipeline_of(args), "collation": args.get("collation")}
+    reply = await explain_aggregate(request, source, verbosity)
+    if "stages" in reply:
+        return reply
+    del reply["queryPlanner"]["optimizedPipeline"]
+    cursor = {name: reply.pop(name) for name in ("queryPlanner", "executionStats") if name in reply}
+    return {"explainVersion": "1", "stages": [{"$cursor": cursor}], **reply}
 
 
 async def _explain_plan(
@@ -71,7 +88,7 @@ async def _explain_plan(
             request.args.get("filter", request.args.get("query")) or {},
             request.node.contexts.of(request).compiling(None),
         )
-        document = _nothing(request, verbosity)
+        document = _nothing(request, verbosity, parse_collation(request.args.get("collation")))
     elif collection.is_view:
         translated = as_aggregate(request.command.name, request.args, collection.ns)
         nested = replace(request, args=translated)
@@ -79,7 +96,11 @@ async def _explain_plan(
     else:
         with bypass_plan_cache():
             plan = planner(request, collection)
-        document = _explained(request, plan, verbosity, await _execution(request, plan, verbosity))
+        execution = None if verbosity == "queryPlanner" else plan.open()
+        failure = execution and await _run_to_end(request, execution)
+        document = _explained(request, plan, verbosity, execution)
+        if failure:
+            document["executionStats"] |= failure
     return _finish(request, document)
 
 
@@ -97,15 +118,22 @@ def _explained(
     return document
 
 
-async def _execution(request: Request[Member], plan: Any, verbosity: str) -> Any:
-    """Run a plan to completion if the verbosity includes execution statistics."""
-    if verbosity == "queryPlanner":
-        return None
-    execution = plan.open()
-    while not execution.done:
-        await next_records(execution, request.op, YIELD_DOCUMENTS)
-        await request.op.yield_point()
-    return execution
+async def _run_to_end(request: Request[Member], execution: Any) -> Document:
+    """Run a plan, and return the fields of `executionStats` that report its failure, if any."""
+    try:
+        while not execution.done:
+            await next_records(execution, request.op, YIELD_DOCUMENTS)
+            await request.op.yield_point()
+    except MongoError as error:
+        if is_interruption(error) or error.code in (Code.STALE_CONFIG, Code.STALE_DB_VERSION):
+            raise
+        return {
+            "executionSuccess": False,
+            "errorMessage": error.message,
+            "errorCode": int(error.code),
+            "failed": True,
+        }
+    return {}
 
 
 def _finish(request: Request[Member], document: Document) -> Document:
@@ -136,14 +164,20 @@ def _finish(request: Request[Member], document: Document) -> Document:
     }
 
 
-def _nothing(request: Request[Member], verbosity: str) -> Document:
+def _nothing(request: Request[Member], verbosity: str, collation: object) -> Document:
     """Explain a query on a collection that does not exist."""
+    plan: Document = {"stage": "EOF"}
+    stages = plan | {"nReturned": 0}
+    if request.command.name == "count":
+        plan = {"stage": "COUNT", "inputStage": plan}
+        stages = plan | {"nReturned": 0, "nCounted": 0, "nSkipped": 0, "inputStage": stages}
     document: Document = {
         "queryPlanner": {
             "namespace": request.op.ns,
             "parsedQuery": {},
+            **collation_field(collation),
             "indexFilterSet": False,
-            "winningPlan": {"stage": "EOF"},
+            "winningPlan": plan,
             "rejectedPlans": [],
         }
     }
@@ -154,7 +188,7 @@ def _nothing(request: Request[Member], verbosity: str) -> Document:
             "executionTimeMillis": 0,
             "totalKeysExamined": 0,
             "totalDocsExamined": 0,
-            "executionStages": {"stage": "EOF", "nReturned": 0},
+            "executionStages": stages,
         }
     if verbosity == "allPlansExecution":
         document["executionStats"]["allPlansExecution"] = []
@@ -197,6 +231,10 @@ def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
 
 async def explain_aggregate(request: Request[Member], args: Document, verbosity: str) -> Document:
     """Explain a pipeline: the query plan, followed by the remaining stages."""
+    if request.command.name == "aggregate" and request.body.get("writeConcern") is not None:
+        raise MongoError(
+            Code.FAILED_TO_PARSE, "Aggregation explain does not support the 'writeConcern' option"
+        )
     name = name_of(request) if type(request.target) is str else None
     aggregation = Aggregation(request, name, args["pipeline"], args)
     pipeline, collection = aggregation.pipeline, aggregation.collection
@@ -216,7 +254,8 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
             stages[0] = await pipeline.source_stage.explain(run)
         return _finish(request, {"stages": stages})
     if plan is None:
-        return _finish(request, with_stages(_nothing(request, verbosity), pipeline.stages, run))
+        nothing = _nothing(request, verbosity, pipeline.context.expressions.collation)
+        return _finish(request, with_stages(nothing, pipeline.stages, run))
     is_find = all(map(plan_stage, plan.stages))
     document = _explained(request, plan.planned, verbosity, plan.execution, is_find=is_find)
     document = with_stages(document, plan.stages, run)
@@ -234,6 +273,7 @@ _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
     "distinct": lambda request, collection: count_distinct.query_plan(request, collection).planned,
     "find": _plan_find,
     "findAndModify": explain_writes.plan_find_and_modify,
+    "mapReduce": _plan_find,
     "update": explain_writes.plan_update,
 }
 

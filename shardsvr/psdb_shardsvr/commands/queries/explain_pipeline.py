@@ -14,10 +14,12 @@ from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.statistics import Work
+from psdb_query.stages.streaming.match import MatchStage
 from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.access_paths.index_only import is_simple
+from psdb_shardsvr.planning.filter_text import filter_document
 
 _NOT_IN_PLANS: Final = frozenset({"$accumulator", "$median", "$percentile"})
 _SLOT_BASED_NAMES: Final = {
@@ -32,7 +34,7 @@ _SLOT_BASED_NAMES: Final = {
 def plan_stage(stage: Stage) -> Document | None:
     """Return a stage as a node of a query plan, if `find` has an equivalent."""
     match stage:
-        case SortStage(sorter=sorter, limit=limit) if not sorter.needs_meta:
+        case SortStage(sorter=sorter, limit=limit):
             amount = {} if limit is None else {"limitAmount": limit}
             return {"stage": "SORT", "sortPattern": sorter.spec, **amount, "type": "simple"}
         case SkipStage():
@@ -51,14 +53,17 @@ def with_stages(cursor: Document, stages: Sequence[Stage], run: Run) -> Document
     assert report is not None
     nodes = [node for stage in stages if (node := plan_stage(stage))]
     if len(nodes) == len(stages):
+        planner["optimizedPipeline"] = True
         if len(nodes) == 1 and "transformBy" in nodes[0]:
             return cursor  # the query plan shows the projection of the needed fields
         for stage, node in zip(stages, nodes, strict=True):
             memory = {"memLimit": run.memory_bytes} if "sortPattern" in node else {}
             _add_root(cursor, node | memory, report.get(stage))
         return cursor
+    millis = report.source.millis
     while stages and (node := _slot_based(stages[0], cast("Ports", run.ports))):
-        _add_root(cursor, node, report.get(stages[0]))
+        _add_root(cursor, node, work := report.get(stages[0]))
+        millis = work.millis if work else millis
         version, stages = "2", stages[1:]
     if version == "2":
         root = planner["winningPlan"]
@@ -67,11 +72,19 @@ def with_stages(cursor: Document, stages: Sequence[Stage], run: Run) -> Document
         if "executionStats" in cursor:
             _number(cursor["executionStats"]["executionStages"], count(1))
     if not stages:
+        planner["optimizedPipeline"] = True
         return {"explainVersion": version, **cursor}
     first: Document = {"$cursor": cursor}
     if "executionStats" in cursor:
         first["nReturned"] = Int64(cursor["executionStats"]["nReturned"])
-    return {"explainVersion": version, "stages": [first, *map(report.describe, stages)]}
+        first["executionTimeMillisEstimate"] = Int64(millis)
+        cursor["executionStats"]["executionTimeMillis"] = millis
+    later = [report.describe(stage) | _canonical(stage) for stage in stages]
+    return {"explainVersion": version, "stages": [first, *later]}
+
+
+def _canonical(stage: Stage) -> Document:
+    return {"$match": filter_document(stage.filter.tree)} if type(stage) is MatchStage else {}
 
 
 def _slot_based(stage: Stage, ports: Ports) -> Document | None:

@@ -35,7 +35,12 @@ class ExplainedWrite:
 
     Args:
         stage: `UPDATE`, `DELETE` or `BATCHED_DELETE`.
+
+    Attributes:
+        returns: The version of the document that `findAndModify` returns: "old" or "new".
     """
+
+    returns: str | None = None
 
     def __init__(self, plan: Plan, stage: str, statement: Statement) -> None:
         self._plan = plan
@@ -73,8 +78,11 @@ class ExplainedWrite:
         planner["rejectedPlans"] = [self._around(plan) for plan in planner["rejectedPlans"]]
         statistics = document.get("executionStats")
         if statistics is not None:
-            statistics["nReturned"] = 0
-            statistics["executionStages"] = self._ran(statistics["executionStages"])
+            has_image = self._found or (self._statement.upsert and self.returns == "new")
+            statistics["nReturned"] = int(bool(self.returns and has_image))
+            stages = statistics["executionStages"] = self._ran(statistics["executionStages"])
+            if self.returns:
+                stages["nReturned"] = stages["advanced"] = statistics["nReturned"]
         return document
 
     def _around(self, plan: Document) -> Document:
@@ -178,7 +186,10 @@ def plan_find_and_modify(request: Request[Member], collection: Collection) -> Ex
         "arrayFilters": args.get("arrayFilters"),
     }
     if args.get("remove"):
-        return _plan(request, collection, statement, "DELETE", 1)
-    if "update" not in args:
+        plan = _plan(request, collection, statement, "DELETE", 1)
+    elif "update" in args:
+        plan = _plan(request, collection, {**statement, "u": args["update"]}, "UPDATE", 1)
+    else:
         raise MongoError(Code.FAILED_TO_PARSE, "Either an update or remove=true must be specified")
-    return _plan(request, collection, {**statement, "u": args["update"]}, "UPDATE", 1)
+    plan.returns = "new" if args.get("new") else "old"
+    return plan

@@ -32,13 +32,12 @@ from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import buckets
 from psdb_shardsvr.reads.access_rules import plan_read
-from psdb_shardsvr.reads.metadata import check_available, meta_projection
+from psdb_shardsvr.reads.metadata import check_available, key_projection, meta_projection
 from psdb_shardsvr.reads.oplog import LogScan, OplogSource, direction_of
 from psdb_shardsvr.reads.prepared_reads import FIND_OPTIONS, prepare_find
 from psdb_shardsvr.reads.projector import Project, Projector, project_each
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_shardsvr.reads.return_key import key_reader
 from psdb_shardsvr.reads.tailing import TailSource, check_tailable
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.transactions.snapshot_reads import first_reply
@@ -221,11 +220,13 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
     plan, execution, scripts = opened.planned, opened.execution, opened.read.context.javascript
     projection, env = plan.query.projection, plan.query.env
     # As in MongoDB, `returnKey` overrides the projection and `showRecordId`.
-    key_of = key_reader(plan) if request.args.get("returnKey") else None
+    returns_key = request.args.get("returnKey")
     project: Project | None = None
     step = YIELD_DOCUMENTS
-    if key_of is not None:
-        project = partial(project_each, lambda record: key_of(record.document()))
+    if returns_key:
+        project = partial(
+            project_each, key_projection(plan, execution, request.args.get("projection"))
+        )
     elif (shows_id := request.args.get("showRecordId", False)) or (
         projection and projection.needs_meta
     ):
@@ -239,7 +240,7 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
         plan.query.sort is not None
         and not plan.sorted_by_index
         and not chosen.is_scripted
-        and key_of is None
+        and not returns_key
         and _may_spill(request)
     ):
         spilled = SpilledSort(ports_for(request), opened)
@@ -267,6 +268,8 @@ def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
     """Open a tailable cursor's source. On an empty collection it is exhausted immediately."""
     read = compile_find(request, collection)
     assert read.filter is not None
+    if read.filter.near is not None:
+        raise MongoError(Code.BAD_VALUE, "Tailable cursors and geo $near cannot be used together")
     member = request.node
     source = TailSource(
         member.storage.holder(collection.db, collection.name),

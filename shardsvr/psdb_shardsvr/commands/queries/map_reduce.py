@@ -32,6 +32,7 @@ async def map_reduce(request: Request[Member]) -> Reply:
     }
     source = Aggregation(request, name, pipeline_of(args), options)
     collation = source.pipeline.context.expressions.collation
+    scripts.load_stored(member.catalog.stored_functions(request.db))
     job = Job(scripts, request.op, args, collation)
     if output.kind == "inline":
         await job.take_all(source.run())

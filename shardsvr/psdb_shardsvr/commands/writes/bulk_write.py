@@ -91,7 +91,8 @@ def _count_usage(bulk: _Bulk, step: list[Document], seconds: float) -> None:
     db, name, _ = bulk.namespaces[space]
     if (collection := bulk.request.node.engine.collection(db, name)) is not None:
         count = 1 if kind == "insert" else len(step)
-        usage_of(collection).add_many(kind, int(seconds * 1_000_000 / count), count)
+        usage = usage_of(bulk.request.node.operations.counters, collection)
+        usage.add_many(kind, int(seconds * 1_000_000 / count), count)
 
 
 def _steps(operations: list[Document]) -> Iterator[list[Document]]:

@@ -7,9 +7,11 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import Version
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters.shapes import parameterize_simple
+from psdb_server.diagnostics.counters import update_features
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.commands.targets import name_of
+from psdb_shardsvr.commands.writes.profiling import write_counts
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.writes.executor import StatementRun
 from psdb_shardsvr.writes.results import execution_error, find_and_modify_reply
@@ -21,6 +23,7 @@ async def find_and_modify(request: Request[Member]) -> Reply:
     args, name, executor = request.args, name_of(request), request.node.statements
     if executor.collections.is_backlogged():
         await executor.collections.throttle(f"{request.db}.{name}")
+    request.node.operations.counters.used("findAndModify", update_features(args, "update"))
     compiler = executor.compiler(request, name)
     statement = compiler.find_and_modify(*executor.open(request, name), args)
     if parameterize_simple(statement.spec) is None:  # its errors are not those of the execution
@@ -40,6 +43,8 @@ async def find_and_modify(request: Request[Member]) -> Reply:
         await StatementRun(executor, request, compiler, writer).execute(statement)
     except MongoError as error:
         raise execution_error(error) from error
+    if request.op.profiled:
+        request.op.profile_fields = write_counts(statement.result, is_update="update" in args)
     return RawReply(find_and_modify_reply(statement, statement.result, wants_new=wants_new))
 
 

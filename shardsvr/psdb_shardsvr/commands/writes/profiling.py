@@ -18,6 +18,8 @@ def profile(op: Operation, source: Document) -> Callable[[Result], None]:
     """Begin to measure a statement, and return the function that receives its result."""
     if type(source.get("u")) is WideDocument:  # the profiler truncates a large statement
         source = {**source, "u": PLACEHOLDER}
+    if "u" in source:
+        source = {"q": source["q"], "u": source["u"], "multi": False, "upsert": False} | source
     return partial(
         _note, partial(profiler.note, op, profiler.mark(op), op.ns, source), "u" in source
     )
@@ -34,13 +36,18 @@ def profile_in_bulk(ns: str, operation: Document, op: Operation) -> Callable[[Re
 def _note(note: Callable[..., None], is_update: bool, result: Result) -> None:
     if isinstance(result, MongoError):
         note({}, result)
-    elif not is_update:
-        note({"ndeleted": result["n"]})
     else:
-        upserted = "upserted" in result
-        counts = {
-            "nMatched": result["n"] - upserted,
-            "nModified": result.get("nModified", 0),
-            "nUpserted": int(upserted),
-        }
-        note(counts | {"upsert": True} if upserted else counts)
+        note(write_counts(result, is_update=is_update))
+
+
+def write_counts(result: Document, *, is_update: bool) -> Document:
+    """Return a statement's result under the profiler's names."""
+    if not is_update:
+        return {"ndeleted": result["n"]}
+    upserted = "upserted" in result
+    counts = {
+        "nMatched": result["n"] - upserted,
+        "nModified": result.get("nModified", 0),
+        "nUpserted": int(upserted),
+    }
+    return counts | {"upsert": True} if upserted else counts

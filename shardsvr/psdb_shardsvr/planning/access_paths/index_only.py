@@ -126,4 +126,5 @@ def _distinct(query: Query, access: Access) -> nodes.Node | None:
         fetched = None  # unlike `distinct`, a `$group` also needs a document that lacks the field
     scan = nodes.DistinctScan(index, access.bounds, access.ranges, descending, fetched)
     projection_spec = {"_id": 0, query.distinct: 1} if query.distinct != "_id" else {"_id": 1}
-    return nodes.Project(scan, projection_spec, "PROJECTION_COVERED")
+    stage = "PROJECTION_DEFAULT" if "." in query.distinct else "PROJECTION_COVERED"
+    return nodes.Project(scan, projection_spec, stage)

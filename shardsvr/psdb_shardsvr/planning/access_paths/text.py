@@ -8,6 +8,7 @@ are checked on the document.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from msgspec import Struct
@@ -21,6 +22,7 @@ from psdb_query.bounds.index import IndexField, Predicates, index_bounds
 from psdb_query.bounds.intervals import FieldBounds, Interval, Intervals
 from psdb_query.bounds.ranges import key_ranges
 from psdb_query.filters import tree
+from psdb_query.filters.build import compile_match
 from psdb_query.filters.filter import walk
 from psdb_query.text.languages import find_language
 from psdb_query.text.scoring import TextFields
@@ -39,7 +41,7 @@ from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.stages import scanning
 from psdb_shardsvr.planning.stages.scanning import Selector, Stage
-from psdb_shardsvr.planning.stages.text_scores import TermScan, TextOr
+from psdb_shardsvr.planning.stages.text_scores import ScoringFetch, TermScan, TextOr
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.text import TERM, fields_of_text
 
@@ -96,6 +98,8 @@ class FetchText(Node, Struct, frozen=True):
 
     def open(self, query: Query) -> Stage:
         selector = selector_of(query, is_plain=self.is_plain)
+        if query.needs_meta:
+            return ScoringFetch(self.child.open(query), query.state, selector, _scorer(query))
         return scanning.Fetch(self.child.open(query), query.state, selector)
 
 
@@ -161,9 +165,33 @@ def score_of(query: Query, document: Document) -> float:
     """Return the score that the plan of a `$text` query gives a matching document."""
     assert query.filter.text is not None
     fields = fields_of_text(_text_index(query).spec)
+    return _score(fields, _search(query.filter.text, fields), document)
+
+
+@pausable
+def _scorer(query: Query) -> Callable[[Document], float | None]:
+    """Return the function that scores a match of an `$or`, unless only other branches match it."""
+    assert query.filter.text is not None
+    fields = fields_of_text(_text_index(query).spec)
+    search = _search(query.filter.text, fields)
+    matches = compile_match(_text_branch(query.filter.tree), query.filter.context)
+    return lambda doc: _score(fields, search, doc) if matches(doc, query.env) else None
+
+
+def _text_branch(node: tree.Node) -> tree.Node:
+    """Return the innermost `$or` branch that contains `$text`, or the whole filter if none does."""
+    for union in walk(node):
+        for branch in union.children if isinstance(union, tree.Or) else ():
+            if tree.Text in map(type, walk(branch)):
+                return _text_branch(branch)
+    return node
+
+
+@pausable
+def _score(fields: TextFields, search: Search, document: Document) -> float:
     scores = fields.scores(document)
     total = 0.0
-    for term in paced(_search(query.filter.text, fields).bounds):
+    for term in paced(search.bounds):
         total += scores.get(term, 0.0)  # `sum` compensates for rounding, unlike `TextOr`
     return total
 
@@ -233,11 +261,7 @@ def _scans(
     """Return the scans of the terms, and the equality values of the index's prefix fields."""
     names = list(index.key_pattern)
     prefix_fields = names[: names.index(TERM)]
-    found = (
-        index_bounds(predicates, [IndexField(name) for name in prefix_fields]).fields
-        if prefix_fields
-        else ()
-    )
+    found = [_prefix_bounds(predicates, name) for name in prefix_fields]
     if any(not part.is_points or len(part.intervals) != 1 for part in found):
         raise MongoError(
             Code.NO_QUERY_EXECUTION_PLANS,
@@ -258,6 +282,15 @@ def _scans(
         ranges = key_ranges(fields[:count], columns[:count])
         scans.append(nodes.IndexScan(index, tuple(fields), ranges, index.key_pattern))
     return retain(tuple(scans)), prefix
+
+
+@pausable
+def _prefix_bounds(predicates: Predicates, path: str) -> FieldBounds:
+    """Return the bounds of a prefix field. It holds no arrays, so one is a value like any other."""
+    for node in predicates.on_path(path) if path in predicates.by_path else ():
+        if isinstance(node, tree.Compare) and node.op == "$eq" and type(node.value) is list:
+            return FieldBounds((intervals.point(node.value),))
+    return index_bounds(predicates, [IndexField(path)]).fields[0]
 
 
 @pausable

@@ -154,6 +154,8 @@ def _access(
         # Comparing with an object needs the whole object, which no single key holds.
         if not value.present or (objects and not _is_all_objects(objects)):
             return None
+        if objects and any(map(_is_range_of_objects, predicates.on_path(path))):
+            return None  # as in MongoDB, even if the range has every object
         parts = (
             *found.fields[:wildcard_position],
             _subtree(root),
@@ -167,6 +169,10 @@ def _access(
     parts = (*found.fields[:wildcard_position], path_bounds, *found.fields[wildcard_position:])
     exact = not index.multikey and len(found.answered) == len(predicates.conjuncts)
     return _build_access(index, parts, names, wildcard_position, path, found.answered, exact=exact)
+
+
+def _is_range_of_objects(node: tree.Node | ExprComparison) -> bool:
+    return isinstance(node, tree.Compare) and node.op in ("$gt", "$gte") and node.value == {}
 
 
 def _is_all_objects(intervals: bounds.Intervals) -> bool:

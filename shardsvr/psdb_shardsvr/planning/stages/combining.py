@@ -421,6 +421,8 @@ class Limit(Stage):
         rows = self._take(self._child.pull(step))
         if len(rows) * 2 <= step:
             self._step *= 2
+        elif len(rows) == step:
+            self._step = max(1, min(self._step, self._remaining))
         self.works += max(len(rows), 1)
         return rows
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from typing import Any
 
 from psdb_base.documents.values import Document
-from psdb_shardsvr.planning.stages.scanning import IndexScan, Selector, Stage
+from psdb_base.scheduling.pausing import paced, pausable
+from psdb_shardsvr.planning.stages.scanning import Fetch, IndexScan, Selector, Stage
 from psdb_store.records.record import Record
 from psdb_store.records.states import State
 
@@ -93,6 +95,34 @@ class TextOr(Stage):
 
     def counters(self) -> Document:
         return {"docsExamined": self.docs_examined}
+
+
+class ScoringFetch(Fetch):
+    """Fetches the records of a union, and scores those that its text search has matched."""
+
+    __slots__ = ("_score", "_scores")
+
+    def __init__(
+        self,
+        child: Stage,
+        collection: State,
+        selector: Selector | None,
+        score: Callable[[Document], float | None],
+    ) -> None:
+        super().__init__(child, collection, selector)
+        self._score = score
+        self._scores: dict[int, float | None] = {}
+
+    @pausable
+    def pull(self, want: int) -> list[Record]:
+        records = super().pull(want)
+        for record in paced(records):
+            self._scores[record.rid] = self._score(record.document())
+        return records
+
+    def meta(self, rid: int) -> dict[str, Any] | None:
+        score = self._scores.get(rid)
+        return None if score is None else {"textScore": score}
 
 
 def score_at(key: bytes, offset: int) -> float:

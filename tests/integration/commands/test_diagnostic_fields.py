@@ -1,0 +1,198 @@
+"""What the profiler, `currentOp`, `top`, `serverStatus`, the log and `explain` say about work."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from bson import MaxKey, MinKey
+
+from support.errors import code_of
+from support.waiting import wait_until
+
+
+@pytest.fixture
+def parts(member_db):
+    member_db.parts.create_index([("bin", 1), ("size", -1)])
+    member_db.command("createIndexes", "parts", indexes=[{"key": {"tags": 2.5}, "name": "tags"}])
+    rows = [{"_id": n, "bin": n, "size": n, "tags": ["a", "b"]} for n in range(6)]
+    member_db.parts.insert_many(rows)
+    return member_db.parts
+
+
+def profiled(db, command):
+    db.command("profile", 2)
+    db.command(command)
+    db.command("profile", 0)
+    return db.system.profile.find_one(sort=[("$natural", -1)])
+
+
+def operations(client, **conditions):
+    stages = [{"$currentOp": {"idleCursors": True}}, {"$match": conditions}]
+    return list(client.admin.aggregate(stages))
+
+
+def explained(db, command):
+    return db.command("explain", command, verbosity="executionStats")
+
+
+def test_the_profiler_counts_changed_keys(member_db, parts):
+    retag = {"$set": {"tags": ["b", "c", "d"]}}
+    for command, counts in [
+        ({"insert": "parts", "documents": [{"tags": [1, 2, 3]}]}, (5, None)),
+        (
+            {"update": "parts", "updates": [{"q": {"bin": {"$lt": 2}}, "u": retag, "multi": True}]},
+            (4, 2),
+        ),
+        ({"update": "parts", "updates": [{"q": {"_id": 0}, "u": retag}]}, (None, None)),
+        ({"delete": "parts", "deletes": [{"q": {"_id": 5}, "limit": 1}]}, (None, 4)),
+        ({"findandmodify": "parts", "query": {"_id": 4}, "update": retag}, (2, 1)),
+    ]:
+        entry = profiled(member_db, command)
+        assert (entry.get("keysInserted"), entry.get("keysDeleted")) == counts, command
+    assert (next(iter(entry["command"])), entry["nModified"]) == ("findandmodify", 1)
+
+
+def test_the_profiler_describes_plans(member_db, parts):
+    entry = profiled(member_db, {"find": "parts", "filter": {"tags": "z", "bin": {"$gt": 0}}})
+    assert (entry["planSummary"], entry["fromMultiPlanner"]) == ("IXSCAN { tags: 1 }", True)
+    stages = [{"$unwind": "$tags"}, {"$sort": {"tags": 1}}]
+    entry = profiled(member_db, {"aggregate": "parts", "pipeline": stages, "cursor": {}})
+    assert (entry["hasSortStage"], "fromMultiPlanner" in entry) == (True, False)
+
+
+def test_the_profiler_abbreviates_a_large_command(member_db):
+    entry = profiled(member_db, {"count": "c", "query": {"s": ["z" * 60_000]}, "comment": 7})
+    start = f'{{ count: "c", query: {{ s: [ "{"z" * 150}..." ] }}, comment: 7'
+    assert entry["command"]["$truncated"].startswith(start)
+    assert entry["command"]["comment"] == 7
+
+
+def test_the_profiler_needs_a_capped_collection(member_db):
+    member_db.create_collection("system.profile")
+    assert code_of(member_db.command, "profile", 1) == 48
+
+
+def test_the_log_records_profiler_settings_and_identifies_the_process(member_db, member_client):
+    member_db.command("profile", 1)
+    member_client.admin.command("logRotate")
+    lines = map(json.loads, member_client.admin.command("getLog", "global")["log"])
+    latest = {line["id"]: line.get("attr") for line in lines}
+    assert (latest[48742]["from"]["level"], latest[48742]["to"]["level"]) == (0, 1)
+    assert latest[20721]["port"] == member_client.address[1]
+
+
+def test_current_op_describes_cursors(member_db, member_client):
+    member_db.create_collection("c", capped=True, size=4096).insert_many([{} for _ in range(4)])
+    with member_db.c.find(batch_size=1) as cursor:
+        next(cursor), next(cursor)
+        (row,) = operations(member_client, ns=member_db.c.full_name)
+    assert (row["planSummary"], row["cursor"]["nBatchesReturned"]) == ("COLLSCAN", 2)
+    with member_client.start_session() as session, ThreadPoolExecutor() as pool:
+        tail = member_db.command("find", "c", tailable=True, awaitData=True, session=session)
+        more = {"getMore": tail["cursor"]["id"], "collection": "c", "maxTimeMS": 60_000}
+        pool.submit(member_db.command, more, session=session)
+        (row,) = wait_until(lambda: operations(member_client, ns=row["ns"], op="getmore"))
+        member_db.c.insert_one({})
+    assert row["cursor"]["originatingCommand"]["find"] == "c"
+
+
+@pytest.mark.parametrize(
+    ("command", "sign"),
+    [
+        ({"drop": "c"}, {"waitingForLock": True}),
+        ({"findAndModify": "c", "remove": True}, {"writeConflicts": {"$gte": 1}}),
+    ],
+)
+def test_current_op_shows_a_wait_for_a_transaction(db, client, command, sign):
+    db.c.insert_one({})
+    with ThreadPoolExecutor() as pool, client.start_session() as session:
+        with session.start_transaction():
+            db.c.update_one({}, {"$set": {"held": True}}, session=session)
+            reply = pool.submit(db.command, command)
+            wait_until(lambda: operations(client, **sign), seconds=20)
+        assert reply.result()["ok"]
+
+
+def test_top_includes_queries_before_a_collection_exists(member_db, member_client):
+    member_db.c.find_one()
+    member_db.c.create_index("n")
+    member_db.command("ping", "c")
+    row = member_client.admin.command("top")["totals"][member_db.c.full_name]
+    assert [row[name]["count"] for name in ("queries", "writeLock", "total")] == [1, 1, 2]
+
+
+def test_server_status_counts_kinds_of_commands(member_db, parts):
+    def counts():
+        rows = member_db.command("serverStatus")["metrics"]["commands"]
+        return rows["update"]["pipeline"], rows["findAndModify"]["arrayFilters"], rows["<UNKNOWN>"]
+
+    seen = []
+    for _ in range(5):  # the fast path takes over
+        parts.update_one({"_id": 1}, [{"$set": {"n": 1}}])
+        parts.update_one({"_id": 1}, {"$inc": {"n": 1}})
+        parts.find_one_and_update({"_id": 1}, {"$set": {"tags.$[t]": 0}}, array_filters=[{"t": 1}])
+        member_db.command("noSuchThing", check=False)
+        seen.append(counts())
+    assert seen[-1] == tuple(count + 4 for count in seen[0])
+
+
+def test_explain_of_counts(member_db, parts):
+    def root(**command):
+        return explained(member_db, command)["executionStats"]["executionStages"]
+
+    assert root(count="absent")["nCounted"] == 0
+    assert root(count="parts", query={"$comment": "all"})["stage"] == "RECORD_STORE_FAST_COUNT"
+    assert root(count="parts", query={"bin": {"$gt": 1, "$lt": 4}})["inputStage"][
+        "indexBounds"
+    ] == {
+        "startKey": {"bin": 1, "size": MinKey()},
+        "startKeyInclusive": False,
+        "endKey": {"bin": 4, "size": MaxKey()},
+        "endKeyInclusive": False,
+    }
+
+
+def test_explain_of_writes(member_db, parts):
+    removal = explained(member_db, {"findAndModify": "parts", "remove": True})["executionStats"]
+    assert removal["nReturned"] == 1
+    command = {"findAndModify": "parts", "update": {"$inc": {"tags": 1}}}
+    failure = explained(member_db, command)["executionStats"]
+    assert (failure["executionSuccess"], failure["errorCode"]) == (False, 14)
+
+
+def test_explain_of_pipelines(member_db, parts):
+    command = {"aggregate": "parts", "pipeline": [], "cursor": {}, "collation": {"locale": "sv"}}
+    planner = explained(member_db, command)["queryPlanner"]
+    assert (planner["optimizedPipeline"], planner["collation"]["locale"]) == (True, "sv")
+    command["pipeline"] = [{"$unwind": "$tags"}, {"$match": {"tags": "a"}}]
+    first, _, last = explained(member_db, command)["stages"]
+    assert first["executionTimeMillisEstimate"] <= last["executionTimeMillisEstimate"]
+    assert last["$match"] == {"tags": {"$eq": "a"}}
+
+
+def test_explain_shows_a_sort_by_score_in_the_query_plan(member_db, parts):
+    parts.create_index([("tags", "text")])
+    stages = [{"$match": {"$text": {"$search": "b"}}}, {"$sort": {"s": {"$meta": "textScore"}}}]
+    reply = explained(member_db, {"aggregate": "parts", "pipeline": stages, "cursor": {}})
+    assert reply["queryPlanner"]["winningPlan"]["stage"] == "SORT"
+
+
+def test_explain_of_map_reduce_writes_nothing(member_db, parts):
+    functions = {"map": "function() { emit(0, 0); }", "reduce": "function() { return 0; }"}
+    reply = explained(
+        member_db, {"mapReduce": "parts", **functions, "query": {"bin": 2}, "out": "o"}
+    )
+    assert reply["stages"][0]["$cursor"]["executionStats"]["totalDocsExamined"] == 1
+    assert "o" not in member_db.list_collection_names()
+
+
+def test_a_trial_reads_nothing_beyond_the_limit(member_db, parts):
+    parts.insert_many([{"bin": 9, "tags": 9} for _ in range(40)])
+    reply = explained(member_db, {"find": "parts", "filter": {"bin": 9, "tags": 9}, "limit": 11})
+    assert reply["executionStats"]["totalDocsExamined"] == 11
+
+
+def test_data_size_stops_within_a_range(member_db, parts):
+    bounds = {"keyPattern": {"_id": 1}, "min": {"_id": 1}, "max": {"_id": 6}}
+    reply = member_db.command("dataSize", parts.full_name, **bounds, maxObjects=2)
+    assert (reply["numObjects"], reply["maxReached"]) == (3, True)
