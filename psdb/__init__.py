@@ -25,7 +25,7 @@ class OpenError(RuntimeError):
 
 
 def open(  # noqa: A001
-    path: StrPath | None = None, *, mongodb_version: str | None = None, **options: Any
+    path: StrPath | None = None, *, mongodb_version: str | None = None, read_only: bool = False, **options: Any
 ) -> EmbeddedClient:
     """Open the database in a directory, and return a `pymongo.MongoClient` for it.
 
@@ -38,30 +38,31 @@ def open(  # noqa: A001
             with ":memory:", the database is temporary and is removed when the client is closed.
         mongodb_version: The version of MongoDB to behave as: "7.0", "8.0" or "8.3". The default is
             that of the directory's running server, or else 8.3.
+        read_only: Change no file, expire no document, and refuse writes with IllegalOperation (20).
+            The path may then be any stopped data directory, or a backup.
         options: Keyword arguments for `MongoClient`, such as `tz_aware=True`.
 
     Raises:
         OpenError: The directory is inaccessible, damaged, or in use by another kind of server,
             or by one with another `mongodb_version`.
     """
-    from psdb.embedded.lease import acquire
+    from psdb.embedded.lease import for_client
 
     # The driver is imported while the server starts.
-    lease = acquire(
-        path, meanwhile=lambda: __import__("psdb.embedded.client"), version=mongodb_version
-    )
+    lease = for_client(path, mongodb_version, read_only, lambda: __import__("psdb.embedded.client"))
     from psdb.embedded.client import EmbeddedClient
 
     return EmbeddedClient(lease, options)
 
 
 def open_async(
-    path: StrPath | None = None, *, mongodb_version: str | None = None, **options: Any
+    path: StrPath | None = None, *, mongodb_version: str | None = None, read_only: bool = False, **options: Any
 ) -> PendingClient:
     """Open a database as `open` does, for a `pymongo.AsyncMongoClient`.
 
     Use the result with `await` or `async with`. Requires PyMongo 4.9 or newer.
     """
     from psdb.embedded.async_client import PendingClient
+    from psdb.embedded.lease import for_client
 
-    return PendingClient(path, mongodb_version, options)
+    return PendingClient(lambda: for_client(path, mongodb_version, read_only), options)

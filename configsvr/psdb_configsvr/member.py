@@ -59,6 +59,7 @@ class ConfigMember(Member):
         """Start the member and its background work, which is idle unless this is the primary."""
         await super().start()
         cluster, role, supervise = self.cluster, self.replication, self.services.supervise
-        supervise("Balancer", self.balancer.run)
+        if not self.store_options.leaves_set:  # a detached cluster is only read
+            supervise("Balancer", self.balancer.run)
         supervise("ShardHostsUpdater", partial(shard_hosts.follow, cluster, role))
         supervise("OutcomePruner", partial(routing.prune_outcomes, cluster.store, role))

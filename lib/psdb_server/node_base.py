@@ -6,6 +6,7 @@ background tasks. It knows nothing of commands, so that `Request` and authorizat
 
 from __future__ import annotations
 
+from psdb_server.auth.accounts import Name
 import asyncio
 from collections.abc import Callable
 from typing import Any, Final
@@ -112,6 +113,8 @@ class NodeBase:
         self.slow_log = SlowLog(world, slow_ms, sample_rate, self.slow_fields)
         self.request_stop: Callable[[], None] | None = None
         self.rotate_log: Callable[[], None] | None = None
+        self.before_change: Callable[[Name], None] | None = None
+        """Receives the user of each authorized request that changes files. It may refuse that."""
         self.stopping = False
         security: Document = options.get("security", {})
         self.enforces_auth: bool = security.get("authorization") == "enabled"

@@ -9,6 +9,9 @@ entry (`committed`). The components are public attributes:
 - `raft_log`: Raft's interface to the log (terms, replicated entries, commit, truncation);
 - `log_reader`: reads committed entries while they are retained;
 - `checkpointer`: saves the state to the data files, which `startup` loads.
+
+On a disk that `is_read_only`, the engine recovers as usual, and then runs no checkpoints; see
+`psdb_world.files.overlay_disk`.
 """
 
 from __future__ import annotations
@@ -245,7 +248,12 @@ class Engine:
             self._tasks.supervise("DataFileVerifier", verifier.run)
 
     def _may_write_derived(self) -> bool:
-        return not self.checkpointer.is_held and self.writer.before_append is None
+        return not self.checkpointer.is_held and not self._keeps_files
+
+    @property
+    def _keeps_files(self) -> bool:
+        """Whether the engine only reads: on a read-only disk, or after `_keep_membership`."""
+        return self.world.disk.is_read_only or self.writer.before_append is not None
 
     @property
     def _is_one_of_several(self) -> bool:
@@ -327,7 +335,7 @@ class Engine:
             await self.checkpointer.abandon()
         await self.schedule.finish()
         try:
-            if save and self.writer.failure is None:
+            if save and self.writer.failure is None and not self.world.disk.is_read_only:
                 await self.checkpoint()
                 if save_derived is not None:
                     await save_derived()
@@ -582,8 +590,8 @@ class Engine:
 
     async def checkpoint(self) -> None:
         """Save the state as of the end of the log to the data files."""
-        if self.writer.before_append is not None:
-            return  # see `_keep_membership`
+        if self._keeps_files:
+            return
         self.check_not_damaged()
         try:
             await self.checkpointer.run(is_closing=self.is_closed)

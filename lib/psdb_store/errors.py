@@ -56,7 +56,7 @@ def in_use(dbpath: str) -> MongoError:
     return MongoError(
         Code.DB_PATH_IN_USE,
         f"Unable to lock the lock file: {dbpath}/psdb.lock (Resource temporarily unavailable). "
-        f"Another instance is already running on the {dbpath} directory",
+        f"Another instance is already running on the {dbpath} directory, or a tool is reading it",
     )
 
 

@@ -188,6 +188,10 @@ class Disk(Protocol):
         """
         ...
 
+    def evict(self, path: str) -> None:
+        """Drop the unmodified cached pages of a file, if it exists and the system can do that."""
+        ...
+
     def space(self, path: str) -> tuple[int, int]:
         """Return the used and total bytes of the file system that holds `path`."""
         ...
@@ -203,6 +207,11 @@ class Disk(Protocol):
     @property
     def durable(self) -> bool:
         """Whether syncs are performed (`--durability`)."""
+        ...
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether no change reaches the real files. The server then leaves out its maintenance."""
         ...
 
     def syncs(self, thread: str) -> int:

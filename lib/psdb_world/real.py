@@ -12,6 +12,7 @@ an operation on a path fails if a lock file above that path has.
 # ruff: noqa: PTH100, PTH102, PTH106, PTH108, PTH112, PTH120
 from __future__ import annotations
 
+from contextlib import suppress
 import asyncio
 import errno
 import os
@@ -172,6 +173,8 @@ class RealDisk:
         submitted: The number of jobs given to `submit`. It stops growing while the disk hangs.
     """
 
+    is_read_only = False
+
     def __init__(self, *, durable: bool = True) -> None:
         self.durable = durable
         self._fast_streak_min = FAST_STREAK_MIN if durable else 1
@@ -264,16 +267,23 @@ class RealDisk:
             FILES.close(descriptor)
 
     def refresh(self, path: str) -> None:
-        """Sync a file and advise the kernel to drop its pages, which Linux does for clean ones."""
         if not self.durable:
             return
         descriptor = FILES.open(path, _OPEN_FLAGS, FILE_MODE)
         try:
             system.sync_data(descriptor)
-            if hasattr(os, "posix_fadvise"):
-                os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
         finally:
             FILES.close(descriptor)
+        self.evict(path)
+
+    def evict(self, path: str) -> None:
+        if hasattr(os, "posix_fadvise"):
+            with suppress(FileNotFoundError):
+                descriptor = FILES.open(path, os.O_RDONLY)
+                try:
+                    os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+                finally:
+                    FILES.close(descriptor)
 
     def space(self, path: str) -> tuple[int, int]:
         usage = shutil.disk_usage(path)

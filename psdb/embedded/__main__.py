@@ -1,45 +1,63 @@
-"""Entry point of the embedded server: `python -m psdb.embedded DIR [VERSION] [FLAG]`."""
+"""Entry point of the embedded server: `python -m psdb.embedded DIR [VERSION] [FLAG ...]`."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from psdb.cli.exit_codes import EXIT_FAILED
-from psdb.embedded.directory import ALREADY_SERVED, COPY, ENDPOINT, LOCK, TEMPORARY
+from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK, RUNTIME, TEMPORARY
 from psdb.launch.imports import importing_server
 from psdb_base.mongodb_versions import CHOICES, LATEST
 from psdb_world.files import ownership
-from psdb_world.files.file_lock import lock_file
+from psdb_world.files.file_lock import FileLock, lock_file
 
 
 def main(directory: Path, version: str, flags: list[str]) -> int:
     """Serve a directory unless it already has an embedded server, and return the exit code."""
-    lock = directory / LOCK
-    is_first = not lock.exists()
+    runtime = Path(flags[flags.index(RUNTIME) + 1]) if RUNTIME in flags else directory
+    is_first = not (runtime / LOCK).exists()
     ownership.preserve(str(directory))
-    try:
-        held = lock_file(str(lock))
-    except BlockingIOError:
+    if (held := _lock(runtime)) is None:
         os.write(1, ALREADY_SERVED)
         return EXIT_FAILED
     try:
-        (directory / ENDPOINT).unlink(missing_ok=True)  # left by a server that was killed
+        (runtime / ENDPOINT).unlink(missing_ok=True)  # left by a server that was killed
         with importing_server():
-            from psdb.embedded.server import is_usable, run
+            from psdb.embedded.server import run
 
-        if COPY in flags or is_usable(directory, flags):
-            return run(directory, held, version, flags)
-        if is_first:
-            lock.unlink()  # a refusal leaves the directory as it was
-        return EXIT_FAILED
+        code = run(directory, runtime, held, version, flags)
+        if code is None and is_first and RUNTIME not in flags:
+            (runtime / LOCK).unlink()  # a refusal leaves the directory as it was
+        return EXIT_FAILED if code is None else code
     finally:
         is_ours = held.is_current
+        if RUNTIME in flags and is_ours:
+            _remove_runtime_directory(runtime)
         held()
-        if (TEMPORARY in flags or COPY in flags) and is_ours:
+        if TEMPORARY in flags and is_ours:
             shutil.rmtree(directory, ignore_errors=True)
+
+
+def _lock(runtime: Path) -> FileLock | None:
+    """Return None if another server holds the lock, or is removing its runtime directory."""
+    runtime.mkdir(0o700, exist_ok=True)
+    try:
+        held = lock_file(str(runtime / LOCK))
+    except (BlockingIOError, FileNotFoundError):
+        return None
+    return held if held.is_current else None
+
+
+def _remove_runtime_directory(runtime: Path) -> None:
+    with suppress(OSError):
+        # The lock is last, because the next server can start as soon as it is gone.
+        for path in sorted(runtime.iterdir(), key=lambda path: path.name == LOCK):
+            path.unlink()
+        runtime.rmdir()
 
 
 if __name__ == "__main__":

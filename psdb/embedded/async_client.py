@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 import asyncio
 from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any
@@ -11,10 +12,8 @@ from pymongo import timeout
 from psdb.driver import AsyncMongoClient
 from psdb.embedded import holding
 from psdb.embedded.client import CLOSE_SECONDS
-from psdb.embedded.lease import Lease, acquire
+from psdb.embedded.lease import Lease
 
-if TYPE_CHECKING:
-    from _typeshed import StrPath
 
 
 class AsyncEmbeddedClient(AsyncMongoClient[dict[str, Any]]):
@@ -41,17 +40,17 @@ class AsyncEmbeddedClient(AsyncMongoClient[dict[str, Any]]):
 
 
 async def _open(
-    path: StrPath | None, version: str | None, options: dict[str, Any]
+    acquire: Callable[[], Lease], options: dict[str, Any]
 ) -> AsyncEmbeddedClient:
     # After a cancellation the thread's result is discarded, which closes the lease's socket.
-    return AsyncEmbeddedClient(await asyncio.to_thread(acquire, path, version=version), options)
+    return AsyncEmbeddedClient(await asyncio.to_thread(acquire), options)
 
 
 class PendingClient(Coroutine[Any, Any, AsyncEmbeddedClient]):
     """A coroutine that opens a client, and is also an asynchronous context manager for it."""
 
-    def __init__(self, path: StrPath | None, version: str | None, options: dict[str, Any]) -> None:
-        self._opening = _open(path, version, options)
+    def __init__(self, acquire: Callable[[], Lease], options: dict[str, Any]) -> None:
+        self._opening = _open(acquire, options)
 
     def __await__(self) -> Generator[Any, None, AsyncEmbeddedClient]:
         return self._opening.__await__()

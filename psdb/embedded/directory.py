@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 import json
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -15,21 +16,26 @@ PREVIOUS_LOG: Final = "embedded.previous.log"
 
 HOST: Final = "127.0.0.1"
 USER: Final = "__psdb_owner"
+READER: Final = "__psdb_reader"
 USER_DATABASE: Final = "admin"
 
 TEMPORARY: Final = "--temporary"
 """A flag of the server: it removes its directory when it stops."""
-STANDALONE: Final = "--standalone"
-"""The directory is that of a single server."""
-COPY: Final = "--copy"
-"""The directory is temporary and read-only; see `psdb.recovery.readable_copy`."""
 TOOL: Final = "--tool"
-"""The lease is that of a command-line tool, for which no documents expire."""
+"""The lease itself changes nothing: no documents expire for it, and no file is recovered."""
+READ_ONLY: Final = "--read-only"
+"""Beside `TOOL`: the client cannot write."""
+EXISTING: Final = "--existing"
+"""Beside `TOOL`: the directory must hold data already."""
+RUNTIME: Final = "--runtime"
+"""Precedes the path of the server's `psdb.embedded.runtime_directory`."""
 
 ALREADY_SERVED: Final = b"already served\n"
 """The output of a server that lost the race for `LOCK`. A parent may not see its exit code."""
 READY: Final = b"ready\n"
 """The last output of a server that has started. Any other output is an error message."""
+REFUSED: Final = b"refused: "
+"""Replaces the reply to a request for a lease. The reason follows."""
 RELEASE: Final = b"r"
 STOPPING: Final = b"s"
 """The reply to the last `RELEASE`. The connection then stays open until the server exits."""
@@ -42,6 +48,10 @@ class Endpoint(NamedTuple):
         lease_request: What a client sends to `lease_port`.
         lease_reply: What the server answers. Another program on that port cannot know it.
         tool_request: What a tool sends instead of `lease_request`.
+        reader_password: The password of a user whose writes are refused.
+        is_writable: Whether the server accepts the writes of other users.
+        is_outdated: Whether the first write will upgrade the format of the files.
+        warnings: The reasons why the directory may lack data.
     """
 
     pid: int
@@ -52,11 +62,23 @@ class Endpoint(NamedTuple):
     lease_reply: str
     mongodb_version: str = "8.3"  # the servers of earlier releases publish none
     tool_request: str = ""
+    reader_password: str = ""
+    is_writable: bool = True
+    is_outdated: bool = False
+    warnings: Sequence[str] = ()
 
     @property
     def uri(self) -> str:
+        return self._uri_of(USER, self.password)
+
+    @property
+    def reader_uri(self) -> str:
+        """Equals `uri` for the server of an earlier release, which has no such user."""
+        return self._uri_of(READER, self.reader_password) if self.reader_password else self.uri
+
+    def _uri_of(self, user: str, password: str) -> str:
         return (
-            f"mongodb://{USER}:{self.password}@{HOST}:{self.port}/"
+            f"mongodb://{user}:{password}@{HOST}:{self.port}/"
             f"?authSource={USER_DATABASE}&authMechanism=SCRAM-SHA-256"
         )
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import warnings
+from psdb.embedded import runtime_directory
 import os
 import shutil
 import socket
@@ -23,6 +25,10 @@ from psdb.embedded.directory import (
     LOCK,
     LOG,
     READY,
+    EXISTING,
+    READ_ONLY,
+    REFUSED,
+    RUNTIME,
     RELEASE,
     STOPPING,
     TEMPORARY,
@@ -54,14 +60,13 @@ class Lease:
     """A connection that keeps a server running until it is released or this process ends."""
 
     def __init__(
-        self, connection: socket.socket, endpoint: Endpoint, directory: Path, *, temporary: bool
+        self, connection: socket.socket, endpoint: Endpoint, directory: Path, flags: list[str]
     ) -> None:
-        self.uri = endpoint.uri
-        self.mongodb_version = endpoint.mongodb_version
+        self.uri = endpoint.reader_uri if READ_ONLY in flags else endpoint.uri
+        self.endpoint = endpoint
         self.directory = directory
         self._connection = connection
-        self._server_pid = endpoint.pid
-        self._temporary = temporary
+        self._temporary = TEMPORARY in flags
         self._holder = os.getpid()
 
     def release(self) -> None:
@@ -80,15 +85,21 @@ class Lease:
 
     def _wait_for_exit(self) -> None:
         # At exit the reaper no longer runs, and may hold the lock that `wait` needs.
-        if not sys.is_finalizing() and (child := _children.get(self._server_pid)):
+        if not sys.is_finalizing() and (child := _children.get(self.endpoint.pid)):
             with suppress(subprocess.TimeoutExpired):
                 child.wait(_HANDSHAKE_SECONDS)
         if self._temporary:
             shutil.rmtree(self.directory, ignore_errors=True)
 
 
+def _places(directory: Path) -> list[Path]:
+    """Return the directories in which a server may have its lock, its endpoint and its log."""
+    return [directory, *filter(None, [runtime_directory.find(directory)])]
+
+
 def _patience(directory: Path, phase: str) -> Patience:
-    return Patience([directory / LOG], _WAIT_SECONDS, phase if is_terminal() else "")
+    logs = [place / LOG for place in _places(directory)]
+    return Patience(logs, _WAIT_SECONDS, phase if is_terminal() else "")
 
 
 def _receive(connection: socket.socket, patience: Patience) -> bytes:
@@ -113,10 +124,12 @@ def acquire(
         path: The data directory, or None for a new temporary one.
         meanwhile: Work to do while a new server starts.
         version: The version of MongoDB that the server must behave as.
-        flags: Those of a new server; see `psdb.embedded.directory`.
+        flags: The kind of lease; see `psdb.embedded.directory`.
     """
     wanted = str(mongodb_versions.parse(mongodb_versions.LATEST if version is None else version))
     path = None if path is None else _meaning_of(os.fspath(path))
+    if EXISTING in flags and not (path and Path(path).is_dir()):
+        raise OpenError(f"{path or 'a temporary database'} is not a data directory")
     if not sys.executable or getattr(sys, "frozen", False):
         raise OpenError("the server needs a Python interpreter, and sys.executable is not one")
     try:
@@ -126,12 +139,28 @@ def acquire(
     except OSError as error:
         where = "a temporary database" if path is None else path
         raise OpenError(f"cannot open {where}: {error.strerror or error}") from error
-    if version is not None and lease.mongodb_version != wanted:
+    if version is not None and lease.endpoint.mongodb_version != wanted:
         lease.release()
         raise OpenError(
             f"cannot open {directory} as MongoDB {wanted}: "
-            f"other clients are using it as MongoDB {lease.mongodb_version}"
+            f"other clients are using it as MongoDB {lease.endpoint.mongodb_version}"
         )
+    return lease
+
+
+def for_client(
+    path: StrPath | None,
+    version: str | None,
+    read_only: bool,
+    meanwhile: Callable[[], object] = lambda: None,
+) -> Lease:
+    """Return the lease of a client of `psdb.open`."""
+    lease = acquire(path, meanwhile, version, (TOOL, EXISTING, READ_ONLY) if read_only else ())
+    if read_only and not lease.endpoint.reader_password:
+        lease.release()
+        raise OpenError(f"cannot open {path} read-only while an earlier release is serving it")
+    for warning in lease.endpoint.warnings:
+        warnings.warn(warning, stacklevel=3)
     return lease
 
 
@@ -149,41 +178,58 @@ def _meaning_of(path: str) -> str | None:
 def _acquire(directory: Path, meanwhile: Callable[[], object], words: list[str]) -> Lease:
     patience = _patience(directory, "starting")
     while True:
-        if is_locked(str(directory / LOCK)):  # a server is starting, running or stopping
-            lease = _connect(directory, words)
+        lease = None
+        if (place := _locked_place(directory)) is not None:
+            lease = _connect(directory, place, words)
         else:
-            lease = _start(directory, meanwhile, words)
+            try:
+                lease = _start(directory, meanwhile, words)
+            except OpenError:
+                if _locked_place(directory) is None:  # otherwise a server with the other lock won
+                    raise
         if lease is not None:
             return lease
         if patience.has_run_out():
             raise OpenError(
                 f"cannot open {directory}: its server does not respond; "
-                f"{directory / LOCK} contains the process id"
+                f"{(place or directory) / LOCK} contains the process id"
             )
         time.sleep(_POLL_SECONDS)
 
 
-def _connect(directory: Path, words: list[str]) -> Lease | None:
+def _locked_place(directory: Path) -> Path | None:
+    """Return where a server that is starting, running or stopping has its lock, if there is one."""
+    # The runtime directory is first, because a server that has one always has its endpoint there.
+    return next((one for one in reversed(_places(directory)) if is_locked(str(one / LOCK))), None)
+
+
+def _connect(directory: Path, place: Path, words: list[str]) -> Lease | None:
     """Request a lease. Returns None if the server is still starting or already stopping."""
-    endpoint = Endpoint.read(directory)
+    endpoint = Endpoint.read(place)
     if endpoint is None:
         return None
     request = (TOOL in words and endpoint.tool_request) or endpoint.lease_request
     connection, expected = socket.socket(), endpoint.lease_reply.encode()
+    reply = b""
     with suppress(OSError):
         connection.settimeout(_HANDSHAKE_SECONDS)
         connection.connect((HOST, endpoint.lease_port))
         connection.sendall(request.encode())
         with connection.makefile("rb") as replies:
-            if replies.read(len(expected)) == expected:
-                return Lease(connection, endpoint, directory, temporary=TEMPORARY in words)
+            if (reply := replies.read(len(expected))) == expected:
+                return Lease(connection, endpoint, directory, words)
+            reply += replies.read() if reply.startswith(REFUSED) else b""
     connection.close()
+    if reply.startswith(REFUSED):
+        raise OpenError(f"cannot open {directory}: {os.fsdecode(reply.removeprefix(REFUSED))}")
     return None
 
 
 def _start(directory: Path, meanwhile: Callable[[], object], words: list[str]) -> Lease | None:
     """Start a server and request a lease. Returns None if another process was faster."""
     arguments = [sys.executable, "-P", "-m", "psdb.embedded", str(directory), *words]
+    place = runtime_directory.prepare(directory) if TOOL in words else directory
+    arguments += [RUNTIME, str(place)] if TOOL in words else []
     child = start_detached(arguments, server_environment())
     assert child.stdin is not None
     assert child.stdout is not None
@@ -195,7 +241,7 @@ def _start(directory: Path, meanwhile: Callable[[], object], words: list[str]) -
         lines = []
         for line in child.stdout:
             if line.endswith(READY):
-                lease = _connect(directory, words)
+                lease = _connect(directory, place, words)
                 with suppress(OSError):
                     child.stdin.write(RELEASE)  # a forked process may keep the pipe open
                 return lease

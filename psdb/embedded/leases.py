@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from psdb_base.errors import MongoError
 import asyncio
 import hmac
 import os
@@ -12,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from psdb.embedded.directory import HOST, STOPPING
+from psdb.embedded.directory import HOST, REFUSED, STOPPING
 
 _HANDSHAKE_SECONDS: Final = 10.0
 _ACCEPT_RETRY_SECONDS: Final = 0.1
@@ -26,7 +27,8 @@ class Leases:
         tool_request: What a command-line tool sends instead. It has the same length.
         reply: What it receives in return.
         stop: Called when the last lease ends.
-        on_use: Receives whether an application holds a lease, whenever that changes.
+        on_use: Receives whether an application holds a lease, whenever that changes. It refuses
+            the lease by raising MongoError.
     """
 
     def __init__(
@@ -77,7 +79,11 @@ class Leases:
             is_authentic = is_application or hmac.compare_digest(request, self._tool_request)
             if not is_authentic or not self._count:
                 return
-            self._count_applications(+is_application)
+            try:
+                self._count_applications(+is_application)
+            except MongoError as error:
+                await self._loop.sock_sendall(connection, REFUSED + os.fsencode(error.message))
+                return
             self._count += 1
             try:
                 await self._loop.sock_sendall(connection, self._reply)
@@ -90,10 +96,10 @@ class Leases:
                 connection.detach()  # the client learns of the exit when the system closes it
 
     def _count_applications(self, change: int) -> None:
-        was_used = bool(self._applications)
+        is_used = bool(self._applications + change)
+        if is_used != bool(self._applications):
+            self._on_use(is_used)
         self._applications += change
-        if bool(self._applications) != was_used:
-            self._on_use(not was_used)
 
     async def _receive_request(self, connection: socket.socket) -> bytes:
         received = b""

@@ -48,13 +48,13 @@ class LocalCluster:
         # Only the router accepts connections, and it authorizes every request that it forwards.
         security = {**options.get("security", {}), "authorization": "disabled"}
         member_options = {**options, "security": security}
-        self.config = ConfigServer(world, member_options, f"{dbpath}/config")
+        self.config = ConfigServer(world, member_options, self._path_of(dbpath, "config"))
         names = (
             [f"shard{number}" for number in range(shards)] if isinstance(shards, int) else shards
         )
         self.shards = {
             name: Member(
-                world, MEMBER_COMMANDS, member_options, f"{dbpath}/{name}", clock=self.config.clock
+                world, MEMBER_COMMANDS, member_options, self._path_of(dbpath, name), clock=self.config.clock
             )
             for name in names
         }
@@ -63,6 +63,9 @@ class LocalCluster:
         self.router = self.make_router(world, options)
         for member in self.members:  # as with the log, only the router can serve it to clients
             member.slow_log.queries = self.router.slow_log.queries
+
+    def _path_of(self, dbpath: str, name: str) -> str:
+        return f"{dbpath}/{name}"
 
     @property
     def shard(self) -> Member:
@@ -146,13 +149,16 @@ class LocalCluster:
             raise failed
 
 
-class CopiedCluster(LocalCluster):
-    """A cluster of `psdb.recovery.readable_copy`, whose shards are registered already."""
+class DetachedCluster(LocalCluster):
+    """A cluster of `psdb.recovery.detached`, whose shards are registered already."""
 
-    def __init__(self, world: World, options: Document, dbpath: str) -> None:
-        names = [name for name in world.disk.list(dbpath) if world.disk.list(f"{dbpath}/{name}")]
-        super().__init__(world, options, dbpath, [name for name in names if name != "config"])
+    def __init__(self, world: World, options: Document, dbpaths: dict[str, str]) -> None:
+        self._dbpaths = dbpaths
+        super().__init__(world, options, "", [name for name in dbpaths if name != "config"])
         self._started = asyncio.Event()
+
+    def _path_of(self, dbpath: str, name: str) -> str:  # noqa: ARG002
+        return self._dbpaths[name]
 
     def _handler_of(self, member: Member) -> Callable[[Connection, Message], Awaitable[Any]]:
         """Delay the requests of resumed coordinators, which may precede their receiver's start."""

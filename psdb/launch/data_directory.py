@@ -240,7 +240,7 @@ def check(directory: Path, expected: Kind) -> None:
 # -- completeness ----------------------------------------------------------------------------------
 
 
-def require_whole(directory: Path, expected: Kind) -> None:
+def require_whole(directory: Path, expected: Kind) -> Classification:
     """Raise unless a server of the expected kind may start on a directory.
 
     Raises like `check`, DirectoryError if the directory is not whole, or MongoError with
@@ -258,6 +258,7 @@ def require_whole(directory: Path, expected: Kind) -> None:
     ]
     if len(healing) < len(found.faults):
         raise found.refusal()
+    return found
 
 
 @contextmanager
@@ -343,6 +344,11 @@ def shard_identities(directory: Path, member: Inventory) -> list[bytes]:
     ]
     texts += [line for line in member.journal.lines if b'"ns":"admin.system.version"' in line]
     return [text for text in texts if b'"shardIdentity"' in text]
+
+
+def is_in_cluster(member: Inventory) -> bool:
+    """Return whether a server is a shard or a config server."""
+    return has_shards(member) or bool(shard_identities(Path(member.dbpath), member))
 
 
 def has_separate_servers(directory: Path) -> bool:

@@ -93,13 +93,13 @@ def is_kept(dbpath: Path) -> bool:
 
 
 @contextmanager
-def keeping(dbpath: Path, names: list[str]) -> Iterator[None]:
+def keeping(dbpath: Path, names: list[str], disk: Disk | None = None) -> Iterator[None]:
     """Record the members when they have started, and again when they have stopped.
 
     The caller may extend `names` meanwhile. Nothing is recorded on a full disk, or in a directory
     that has replaced this one.
     """
-    disk, unlock = RealDisk(durable=False), None
+    disk, unlock = disk or RealDisk(durable=False), None
     with suppress(OSError):
         unlock = disk.lock(str(dbpath / _LOCK))
         record(disk, dbpath, names)

@@ -83,11 +83,14 @@ def serve(
     *,
     is_checked: bool = False,
     on_ready: Callable[[], None] = lambda: None,
+    disk: Disk | None = None,
+    output: Output | None = None,
 ) -> int:
     """Run a server until it receives a stop signal or `shutdown`, and return the exit code.
 
     A `host` takes the place of the ready message and the dashboard, and of `on_ready`. `is_checked`
-    means that the caller has found the data directory to be whole.
+    means that the caller has found the data directory to be whole. `disk` replaces the real one,
+    and `output` is the log file if the caller has opened it.
     """
     if getattr(options, "dbpath", None):
         options.dbpath = str(Path(options.dbpath).absolute())
@@ -96,14 +99,15 @@ def serve(
         heaps.configure()
     stdout = Output(sys.stdout.fileno()) if sys.stdout is not None else None
     try:
-        log = _open_log(options, stdout)
+        log = _open_log(options, stdout, output)
         if options.rotates_log:
             log.rotate()
     except OSError as error:
         sys.stderr.write(f"Error: cannot write the log {options.logpath}: {error.strerror}\n")
         return EXIT_FAILED
     try:
-        if options.command != "router" and (code := _check_directory(options, log, is_checked)):
+        is_unchecked = options.command != "router" and disk is None
+        if is_unchecked and (code := _check_directory(options, log, is_checked)):
             return code
         keys = read_keys(options.keyFile) if options.keyFile else ()
         durable = getattr(options, "durability", None) != "none"
@@ -111,6 +115,7 @@ def serve(
         world = real_world(log=log.logger, durable=durable, tls=tls)
         world = replace(
             world,
+            disk=disk or world.disk,
             stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
             liveness=RealLiveness(tls, world.network.resolver, standby=standby.is_available()),
             cluster_keys=keys,
@@ -254,7 +259,7 @@ async def _serve(
         await servers.stop()
         return EXIT_CANNOT_LISTEN
     servers.set_port(port)
-    with _keeping_roster(options):
+    with _keeping_roster(options, world.disk):
         _announce(log, options, port)
         trimming = BackgroundTasks(world).supervise("MemoryTrimmer", lambda: _trim_memory(world))
         with logging_stalls(world, [node.operations for node in servers.nodes]):
@@ -273,11 +278,12 @@ def _report_invalid_certificate(world: World, log: Logger) -> None:
         log.bind(component="NETWORK").error(28652, "Invalid TLS certificate", error=str(error))
 
 
-def _keeping_roster(options: argparse.Namespace) -> AbstractContextManager[None]:
+def _keeping_roster(options: argparse.Namespace, disk: Disk) -> AbstractContextManager[None]:
     if options.command != "up":
         return nullcontext()
     dbpath = Path(options.dbpath)
-    return roster.keeping(dbpath, data_directory.member_names(dbpath, "one process"))
+    names = data_directory.member_names(dbpath, "one process")
+    return roster.keeping(dbpath, names, disk if disk.is_read_only else None)
 
 
 async def _host(
@@ -298,12 +304,11 @@ async def _host(
     await dashboard.serve_until(stopped, options, f"127.0.0.1:{port}")
 
 
-def _remove_seed_marker(options: argparse.Namespace) -> None:
+def _remove_seed_marker(options: argparse.Namespace, disk: Disk) -> None:
     """A standalone accepts writes, so its data is no longer disposable."""
     if options.command != "router" and not getattr(options, "replSet", ""):
-        marker = Path(options.dbpath, seed_marker.NAME)
-        if os.path.lexists(marker):
-            marker.unlink()
+        if disk.exists(marker := f"{options.dbpath}/{seed_marker.NAME}"):
+            disk.remove(marker)
 
 
 def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asyncio.Event:
@@ -318,7 +323,7 @@ def _handle_signals(front: Node, output: RealLog, *, supervised: bool) -> asynci
 
 
 async def _start(servers: _Servers, options: argparse.Namespace) -> None:
-    _remove_seed_marker(options)
+    _remove_seed_marker(options, servers.nodes[0].world.disk)
     await servers.start()
     if options.command == "up":
         config = LocalChannel(servers.nodes[1].handle, lambda: 0)
@@ -380,13 +385,13 @@ def _hides_connections(options: argparse.Namespace) -> bool:
     return has_dashboard and not options.verbose and _logs_to_terminal(options)
 
 
-def _open_log(options: argparse.Namespace, stdout: Output | None) -> RealLog:
+def _open_log(options: argparse.Namespace, stdout: Output | None, opened: Output | None) -> RealLog:
     """Open the log: JSON for a file or pipe, human-readable lines for a terminal."""
     is_terminal = _logs_to_terminal(options)
     Output.renames = options.logRotate != "reopen" and not options.syslog
     return RealLog(
         RealClock(),
-        Output.to_file(options.logpath) if options.logpath else stdout,
+        opened or (Output.to_file(options.logpath) if options.logpath else stdout),
         service=_SERVICES.get(options.command, "-"),
         readable=is_terminal,
         colors=is_terminal and "NO_COLOR" not in os.environ,
@@ -397,10 +402,13 @@ def _create_servers(world: World, options: argparse.Namespace, document: Documen
     from psdb_server.peers.shards import connect_over_network
 
     if options.command == "up":
-        from psdb.launch.cluster import CopiedCluster, LocalCluster
+        from psdb.launch.cluster import DetachedCluster, LocalCluster
 
-        kind = CopiedCluster if getattr(options, "is_copy", False) else LocalCluster
-        cluster = kind(world, document, options.dbpath)
+        cluster = (
+            DetachedCluster(world, document, options.detached)
+            if getattr(options, "detached", None)
+            else LocalCluster(world, document, options.dbpath)
+        )
         for node in cluster.members:
             node.store_options = store_options(options)
         return _Servers([cluster.router, *cluster.members], cluster.start, cluster.stop)
@@ -441,6 +449,8 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
     settings = StoreOptions(
         gc_freeze=True, cache_bytes=cache_bytes, on_loading=recovery_bar.of_this_process()
     )
+    if getattr(options, "detached", None):
+        settings = replace(settings, leaves_set=True)
     if options.oplogSize is not None:
         settings = replace(settings, oplog_bytes=options.oplogSize * 2**20)
     if options.oplogMinRetentionHours is not None:

@@ -146,6 +146,11 @@ def copy_member(
         blocks = _blocks(disk, f"{source.dbpath}/{file['path']}", file["bytes"], progress)
         write_file(world.disk, f"{target}/{file['path']}", blocks)
     write_file(world.disk, f"{target}/{manifests.NAME}", [manifests.line_of(source.manifest)])
+    copy_journal(source, world, target)
+
+
+def copy_journal(source: Inventory, world: World, target: str) -> None:
+    """Write the log after a member's checkpoint, as one segment."""
     lines = (line + b"\n" for line in source.journal.lines)
     write_journal(world, target, source.manifest, source.entry_format, lines)
 

@@ -41,6 +41,7 @@ from psdb_world.files.file_lock import lock_file
 from psdb_world.ports import Disk, World
 from psdb_world.real import real_world
 
+_TITLE: Final = "psdb restore"
 _IDLE_SECONDS_MAX: Final = 25
 """An idle primary logs a no-op within twice the default `periodicNoopIntervalSecs`."""
 
@@ -111,8 +112,6 @@ class Restore:
         members: What is restored of each set, by the name of its shard, the config server first.
     """
 
-    title = "psdb restore"
-
     def __init__(
         self, world: World, disk: Disk, directory: str, report: Callable[[str], None]
     ) -> None:
@@ -128,23 +127,13 @@ class Restore:
         """Verify the backup, and continue its logs with those of `sources`."""
         index = backup_files.read_index(self._directory, self._disk)
         inspect = partial(backup_files.inspect_member, self._disk, self._directory, index)
-        self.choose({name: await inspect(name) for name in index.members})
+        stored = {name: await inspect(name) for name in index.members}
+        self.members = latest_members(stored)
+        self._is_cluster = list(stored) != [backup_files.SINGLE]
+        self._has_member_names = _has_member_names(stored)
+        self._is_sharded = CONFIG in self.members
         if sources:
             self.members = await self._roll_forward(self.members, sources, until)
-
-    def choose(self, stored: dict[str, Inventory]) -> None:
-        """Select the members to restore, given all by the names of their directories."""
-        members: dict[str, Inventory] = {}
-        self._is_cluster = list(stored) != [backup_files.SINGLE]
-        # The backup of a stopped `psdb up` has every member of a set, as `SET-N`. Only the most
-        # recent one is restored, because a set can be initiated only if the others are empty.
-        self._has_member_names = self._is_cluster and CONFIG not in stored
-        for directory, member in stored.items():
-            name = directory.rpartition("-")[0] if self._has_member_names else directory
-            if name not in members or member.recency >= members[name].recency:
-                members[name] = member
-        self.members = dict(sorted(members.items(), key=lambda item: item[0] != CONFIG))
-        self._is_sharded = CONFIG in members
 
     async def _roll_forward(
         self, members: dict[str, Inventory], sources: Sequence[Source], until: Limit | None
@@ -177,7 +166,7 @@ class Restore:
             seed = seed_of(config) if config else 0
             subdirectory = f"{name}-{seed}" if self._has_member_names else name  # as in `psdb up`
             dbpath = f"{target}/{subdirectory}" if self._is_cluster else target
-            with Progress(self.title, backup_files.data_bytes([member.manifest])) as progress:
+            with Progress(_TITLE, backup_files.data_bytes([member.manifest])) as progress:
                 backup_files.copy_member(self._disk, member, self._world, dbpath, progress)
             documents = await self._apply_log(name, dbpath)
             self._restart_log(dbpath)
@@ -197,25 +186,21 @@ class Restore:
         The member leaves its replica set, whose other members are those of the original.
         """
         await HardState.create(self._world, dbpath)
-        with Progress(self.title, 0, "documents") as progress:
+        with Progress(_TITLE, 0, "documents") as progress:
             options = StoreOptions(background=False, leaves_set=True, on_loading=progress.update)
             engine = await Engine.open(self._world, dbpath, options=options)
         try:
             if self._is_sharded:
                 await self._cluster.rewrite(name, engine)
-            else:
-                await self._adapt_single(engine)
+            elif _is_part_of_cluster(engine):
+                self._report(
+                    "this is only a part of a sharded cluster, and still belongs to it; back up "
+                    "through a router to get an independent copy"
+                )
             await engine.checkpoint()
             return sum(c.count for c in engine.catalog.all())
         finally:
             await engine.close()
-
-    async def _adapt_single(self, engine: Engine) -> None:
-        if is_part_of_cluster(engine):
-            self._report(
-                "this is only a part of a sharded cluster, and still belongs to it; back up "
-                "through a router to get an independent copy"
-            )
 
     def _restart_log(self, dbpath: str) -> None:
         """Remove the checkpointed log, whose configurations new members would otherwise receive."""
@@ -225,7 +210,25 @@ class Restore:
         backup_files.write_journal(self._world, dbpath, manifest, entry_format, ())
 
 
-def is_part_of_cluster(engine: Engine) -> bool:
+def _has_member_names(stored: dict[str, Inventory]) -> bool:
+    """Return whether the directories are those of `psdb up`, which names each member `SET-N`."""
+    return list(stored) != [backup_files.SINGLE] and CONFIG not in stored
+
+
+def latest_members(stored: dict[str, Inventory]) -> dict[str, Inventory]:
+    """Return the most recent member of each set, given all by the names of their directories.
+
+    A set can be initiated only if its other members are empty. The config server comes first.
+    """
+    members: dict[str, Inventory] = {}
+    for directory, member in stored.items():
+        name = directory.rpartition("-")[0] if _has_member_names(stored) else directory
+        if name not in members or member.recency >= members[name].recency:
+            members[name] = member
+    return dict(sorted(members.items(), key=lambda item: item[0] != CONFIG))
+
+
+def _is_part_of_cluster(engine: Engine) -> bool:
     versions = engine.collection("admin", VERSION_COLLECTION)
     is_shard = versions is not None and versions.by_id(order.key(SHARD_IDENTITY)) is not None
     return is_shard or engine.collection("config", "shards") is not None

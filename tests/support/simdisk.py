@@ -391,6 +391,10 @@ class SimDisk:
         return future
 
     durable = True
+    is_read_only = False
+
+    def evict(self, path):
+        """Do nothing: only `refresh` has to reveal what a failed sync has lost."""
 
     def syncs(self, thread: str) -> int:
         """Count only the syncs that take time. The others end together with their work."""

@@ -123,6 +123,8 @@ def _check(request: Request, account: Account) -> None:
         collections = dict.fromkeys(resource for resource, _action in grants.required)
         for resource in collections:
             check.require(resource if resource[1] else ANY_RESOURCE, "performRawDataOperations")
+    if request.node.before_change is not None and request.command.changes_files(request.body):
+        request.node.before_change(account.name)
     if generic.autocommit is not None and generic.lsid is not None:
         held = request.node.held_grants
         if not held.add_statement(account, generic.lsid, generic.txn_number, grants.required):

@@ -92,6 +92,7 @@ COMMANDS: Final = (
         "Rewrite a collection's data file to reclaim space.",
         (Field("dryRun", "bool"), Field("force", "bool"), Field("freeSpaceTargetMB", "count")),
         rule=on_collection("compact"),
+        is_change=lambda body: not body.get("dryRun"),
         names_collection=True,
         target="collection",
         uses_files=True,

@@ -203,6 +203,8 @@ class Declaration(_Named, frozen=True, kw_only=True):
     # Storage and migrations
     uses_files: bool = False
     """Works on the files of its collection's storage engine, although it does not write."""
+    is_change: Callable[[Document], bool] | None = None
+    """Finds whether a request changes stored data, for a command whose `writes` does not say so."""
     needs_shard_key: bool = False
     """Redistributes a collection only if that is sharded already."""
     delays_migration: bool = False
@@ -228,6 +230,12 @@ class Declaration(_Named, frozen=True, kw_only=True):
     def stores_result(self, body: Document) -> bool:
         """Return whether a request for this read also writes, as one with `$out` does."""
         return self.has_output is not None and self.has_output(body)
+
+    def changes_files(self, body: Document) -> bool:
+        """Return whether a request is impossible on a directory that is opened read-only."""
+        if self.is_change is not None:
+            return self.is_change(body)
+        return self.writes or self.stores_result(body)
 
 
 read: Final = partial(

@@ -77,6 +77,7 @@ COMMANDS: Final = (
         "Set a database's profiling level.",
         (Field("slowms", "int"), Field("sampleRate", "number"), Field("filter")),
         rule=derived("server_rules", "require_profile"),
+        is_change=lambda body: body["profile"] not in (-1, 0),
         first_error=FirstError.OPTIONS,
         target="int",
     ),

@@ -388,6 +388,7 @@ COMMANDS: Final = (
         "shardDrainingStatus",
         "Report what a shard still has.",
         rule=on_cluster("shardDrainingStatus"),
+        is_change=lambda _body: False,
         first_error=FirstError.DATABASE,
         since=Version.V8_3,
     ),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+from typing import Any, NoReturn
 import os
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
@@ -13,14 +15,25 @@ from psdb_world.real import RealDisk, RealFile
 T = TypeVar("T")
 
 
+def open_read_only(path: str) -> DiskFile:
+    return RealFile(path, os.O_RDONLY | system.NO_FOLLOW)
+
+
 class ReadOnlyDisk(RealDisk):
-    """Opens existing files for reading only, so it works on a read-only file system.
+    """Opens existing files for reading only, and refuses every change.
 
     It starts no thread, which lets a supervisor use it before it forks.
     """
 
+    is_read_only = True
+
     def open(self, path: str) -> DiskFile:
-        return RealFile(path, os.O_RDONLY | system.NO_FOLLOW)
+        return open_read_only(path)
+
+    def _refuse(self, *paths: Any, **_named: Any) -> NoReturn:
+        raise OSError(errno.EROFS, os.strerror(errno.EROFS), *paths[:1])
+
+    make_dirs = remove = remove_dir = rename = refresh = lock = _refuse
 
     def submit(self, thread: str, work: Callable[[], T]) -> Awaitable[T]:  # noqa: ARG002
         async def run() -> T:

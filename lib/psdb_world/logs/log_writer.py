@@ -7,6 +7,7 @@ latest lines regardless.
 
 from __future__ import annotations
 
+import shutil
 import os
 import select
 import threading
@@ -93,6 +94,16 @@ class Output:
         if self.renames:
             with suppress(FileNotFoundError):  # another program has moved it
                 self._rename(f"{self._path}.{when}")
+        self._reopen()
+
+    def move(self, path: str) -> None:
+        """Continue in another file, which first receives the lines so far. Raises OSError."""
+        self.flush()
+        shutil.copyfile(self._path, path)
+        self._path = path
+        self._reopen()
+
+    def _reopen(self) -> None:
         descriptor = _open(self._path)
         os.dup2(descriptor, self._descriptor, inheritable=False)
         os.close(descriptor)

@@ -113,7 +113,8 @@ class RangeDeleter:
     def _tasks(self) -> list[Document]:
         """Return the tasks, and forget what is known about those that have ended."""
         migrations = self._migrations
-        tasks = migrations.sharding.records.all(names.DELETIONS) if self._role.is_primary else []
+        may_delete = self._role.is_primary and not migrations.world.disk.is_read_only
+        tasks = migrations.sharding.records.all(names.DELETIONS) if may_delete else []
         now, seen = migrations.world.clock.monotonic(), self._first_seen
         keys = [bytes(task["_id"]) for task in tasks]
         self._first_seen = {key: seen.get(key, now) for key in keys}

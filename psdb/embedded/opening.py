@@ -1,0 +1,99 @@
+"""The choice of how the embedded server opens a directory."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct, field
+
+from psdb import recovery
+from psdb.launch import data_directory
+from psdb.launch.data_directory import BACKUP_INDEX, CONFIG, DISK, DirectoryError, Kind
+from psdb_store.files import derived, manifest
+from psdb_store.files.inventory import JOURNAL, take_inventory
+from psdb_store.log import hard_state, segments
+from psdb_world.files.overlay_disk import OverlayDisk
+
+_SERVER_DIRECTORIES: Final = ("data", derived.DIRECTORY, JOURNAL)
+_WRITABLE: Final = stat.S_IWUSR | stat.S_IWGRP | stat.S_IWOTH
+
+
+class Opening(Struct):
+    """How a directory is served.
+
+    Attributes:
+        disk: None if the server changes the files from the start.
+        detached: The servers of `psdb.recovery.detached`, if the directory needs that.
+        is_writable, is_outdated, warnings: See `psdb.embedded.directory.Endpoint`.
+    """
+
+    dbpath: str
+    is_standalone: bool = False
+    disk: OverlayDisk | None = None
+    detached: dict[str, str] = field(default_factory=dict)
+    is_writable: bool = True
+    is_outdated: bool = False
+    warnings: list[str] = field(default_factory=list)
+
+
+@contextmanager
+def for_application(path: Path) -> Iterator[Opening]:
+    """Open a directory as `psdb up` does. Raises like `data_directory.require_whole`."""
+    data_directory.require_whole(path, "one process")
+    yield Opening(str(path))
+
+
+@contextmanager
+def for_reader(path: Path, *, may_be_new: bool) -> Iterator[Opening]:
+    """Open any data directory or backup without changing it. Raises like `for_application`."""
+    _check_not_inside(path)
+    disk = OverlayDisk()
+    kind = None if (path / BACKUP_INDEX).exists() else _self_contained_kind(path, may_be_new)
+    if kind is None:
+        warnings: list[str] = []
+        with recovery.detached.opened(path, disk, warnings.append) as servers:
+            dbpath = str(path) if CONFIG in servers else next(iter(servers.values()))
+            yield Opening(dbpath, CONFIG not in servers, disk, servers, False, warnings=warnings)
+        return
+    is_outdated = any(
+        member.entry_format < segments.FORMAT
+        for member in data_directory.require_whole(path, kind).members.values()
+    )
+    # Root may write anywhere, but must respect a directory that was made read-only on purpose.
+    is_writable = os.access(path, os.W_OK) and bool(path.stat().st_mode & _WRITABLE)
+    yield Opening(str(path), kind == "server", disk, {}, is_writable, is_outdated)
+
+
+def _check_not_inside(path: Path) -> None:
+    """Refuse a part of a backup or of a server's files, where a new database would be created."""
+    resolved = path.resolve()
+    for part in (*reversed(resolved.parents), resolved):
+        holder = part.parent
+        if part.name in _SERVER_DIRECTORIES and (holder / JOURNAL).is_dir():
+            if (holder / hard_state.NAME).exists():
+                raise DirectoryError(f"{path} is only a part of a data directory; name {holder}")
+        # An unrelated file may have the name of the index, but a backup has no member state.
+        is_saved = (part / manifest.NAME).exists() and not (part / hard_state.NAME).exists()
+        if is_saved and (holder / BACKUP_INDEX).exists():
+            raise DirectoryError(f"{path} is only a part of a backup; name {holder}")
+
+
+def _self_contained_kind(path: Path, may_be_new: bool) -> Kind | None:
+    """Return the kind of a directory, or None if its deployment has several processes."""
+    if may_be_new and not data_directory.has_data(path):
+        if inner := data_directory.servers_in(path):
+            data_directory.check_readable(path)
+            raise DirectoryError(f"{path} is not a data directory, but {path / inner[0]} is")
+        return "one process"
+    kind = data_directory.kind_of(path)
+    with data_directory.stopped(path, kind):
+        if kind == "server":
+            member = asyncio.run(take_inventory(DISK, str(path)))
+            return None if member.membership or data_directory.is_in_cluster(member) else kind
+        return None if kind == "processes" or data_directory.has_separate_servers(path) else kind
