@@ -37,7 +37,7 @@ def follow(state: State, leader: str) -> None:
 def handle_append(state: State, message: Append) -> None:
     """Run the consistency check, truncate conflicting entries and append new ones (§5.3)."""
     follow(state, message.sender)
-    if state.is_paused:
+    if state.is_log_frozen:
         return  # like a lost message, which the leader sends again
     if message.last_index > state.commit or message.previous_index > state.commit:
         if not _matches_previous(state, message):

@@ -165,9 +165,9 @@ def _is_backlogged(state: State, peer: str, progress: PeerProgress) -> bool:
     """Return whether a peer must apply some of its entries before it receives more.
 
     A peer stores entries faster than it applies them, and must apply the difference before it can
-    take over. One that has applied all its committed entries, or is delayed, is never held back,
-    because a commit may depend on it. Nor is one that lacks the latest configuration, since that
-    may be what ends its delay.
+    take over. One that has applied all its committed entries, or is delayed or paused, is never
+    held back, because a commit may depend on it. Nor is one that lacks the latest configuration,
+    since that may be what ends its delay.
     """
     applied = max(progress.applied, state.log.before.index)
     if progress.flow is not Flow.REPLICATE or applied >= min(progress.match, state.commit):
@@ -175,6 +175,8 @@ def _is_backlogged(state: State, peer: str, progress: PeerProgress) -> bool:
     if progress.next <= state.config_index:
         return False
     if state.log.bytes_between(applied, progress.next - 1) < state.settings.window_bytes:
+        return False
+    if state.is_peer_paused(peer):
         return False
     return not any(member.id == peer and member.is_delayed for member in state.config.members)
 

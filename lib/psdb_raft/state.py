@@ -53,7 +53,9 @@ class State:
         stalled: Ticks for which the disk has had work and made no progress.
         behind_ticks: Leader: the stalled ticks in which a majority of other members was ahead.
         resigned: The reason for the last step-down, until it is reported to the driver.
-        is_paused: The member accepts no entries and does not campaign. A leader keeps its role.
+        is_paused: The member does not campaign. A leader keeps its role.
+        is_log_frozen: The member accepts no entries.
+        is_peer_paused: Returns whether a peer stores entries without applying them.
         unelectable: Members that declared themselves unelectable, which are never transfer targets.
             If this member is one of them, its priority is 0. Set by the driver.
     """
@@ -104,7 +106,8 @@ class State:
         self.leaderless = 0
         self.heartbeat_elapsed = 0
         self.frozen = 0
-        self.is_paused = False
+        self.is_paused = self.is_log_frozen = False
+        self.is_peer_paused: Callable[[str], bool] = lambda _peer: False
         self.save_ticks = 0
         self.stalled = 0
         self.behind_ticks = 0

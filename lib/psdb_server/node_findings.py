@@ -38,7 +38,15 @@ def of_server(node: NodeBase, host: str) -> Iterator[Finding]:
         cause = f"a fail point injects faults: {', '.join(names)}"
         command = "; ".join(admin_command(configureFailPoint=name, mode="off") for name in names)
         yield Finding(Kind.FAIL_POINT, host, cause, "Turn it off", command=command, run_on=host)
+    yield from of_temporary_space(node, host)
     yield from _of_waits(node, host)
+
+
+def of_temporary_space(node: NodeBase, host: str) -> Iterator[Finding]:
+    if not node.world.disk.temporary_space():
+        cause = "it cannot write temporary files, so large requests and results stay in memory"
+        remedy = "Make its TMPDIR, or else /tmp, a writable directory with free space"
+        yield Finding(Kind.NO_TEMPORARY_SPACE, host, cause, remedy)
 
 
 def _of_waits(node: NodeBase, host: str) -> Iterator[Finding]:

@@ -97,6 +97,7 @@ PARAMETERS: Final[dict[str, Parameter]] = {
     "logicalSessionRefreshMillis": Parameter(
         300_000, "int", at_startup=False, at_runtime=False, least=1
     ),
+    "maxBlocksSizeMB": Parameter(-1, "int", least=-1),
     "maxSessions": Parameter(1_000_000, "int", at_runtime=False, least=1),
     "maxTimeMSForHedgedReads": Parameter(150, "int", least=0, idle=_ONE_COPY),
     "maxTransactionLockRequestTimeoutMillis": Parameter(5, "int"),

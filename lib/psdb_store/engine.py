@@ -55,6 +55,7 @@ from psdb_store.records.collection import Collection
 from psdb_store.records.read_view import ReadView
 from psdb_store.startup import Recovered, recover
 from psdb_store.transactions.created_collections import CollectionCreator
+from psdb_store.transactions.quota import StagingQuota
 from psdb_store.transactions.registry import OpenTransactions
 from psdb_store.write_unit import WriteUnit
 from psdb_world import collector
@@ -81,6 +82,7 @@ class Engine:
         schedule: Triggers background checkpoints.
         catalog_lock: Held by the catalog change in progress.
         transactions: The open transactions.
+        quota: Limits the documents that the transactions of clients stage.
         damage: The files that are known to be damaged.
         on_resumed: Called when writes are accepted again after a full disk; see `full_disk`.
         release_lock: Unlocks the directory.
@@ -136,6 +138,7 @@ class Engine:
         self._space_waiter = SpaceWaiter(self)
         self.writer.on_disk_full = self._space_waiter.begin
         self.writer.failure = self.writer.refusal = journal.failure
+        journal.free_space = self.blocks.truncate_all
         journal.on_failure = self.writer.fail
         journal.commit = lambda: versions.commit_index
         self.catalog_lock = asyncio.Lock()
@@ -173,7 +176,13 @@ class Engine:
     def _join_budget(self) -> None:
         """Add to the budget what startup does not use: fixed memory and process-wide caches."""
         budget = self.record_cache.budget
-        budget.fixed_bytes = lambda: self.versions.kept_bytes + self.checkpointer.fixed_bytes
+        self.quota = StagingQuota(budget)
+        budget.fixed_bytes = lambda: (
+            self.versions.kept_bytes
+            + self.checkpointer.fixed_bytes
+            + self.quota.memory_bytes
+            + COLUMN_BUDGET.gathered_bytes
+        )
         budget.add("columns", COLUMN_BUDGET)
         budget.add("decoded", record.DOCUMENT_CACHE)
         loop = asyncio.get_running_loop()

@@ -11,8 +11,8 @@ from functools import partial
 
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError
+from psdb_store.files import delayed_state, relocation
 from psdb_store.files import manifest as manifests
-from psdb_store.files import relocation
 from psdb_store.files.damage import KEPT
 from psdb_store.files.durable import make_durable_dirs, write_file
 from psdb_store.files.inventory import JOURNAL, all_paths, check_log_end, take_inventory
@@ -62,14 +62,17 @@ def _replace_files(engine: Engine, copy: IncomingSnapshot, own_log: OwnLog) -> N
     # The engine may have written files while the copy was made, whose numbers must not recur.
     copy.manifest["nextFile"] = engine.checkpointer.next_file_number()
     kept = relocation.unused_directory(disk, dbpath, KEPT)
-    damaged = [path for path in all_paths(disk, dbpath) if path in engine.damage]
+    delayed = set(delayed_state.files_to_keep(engine))  # these stay together, for a repair
+    damaged = [
+        one for one in all_paths(disk, dbpath) if one in engine.damage and one not in delayed
+    ]
     manifest_path = f"{dbpath}/{manifests.NAME}"
     if manifests.NAME in damaged:
         damaged.remove(manifests.NAME)
         write_file(disk, f"{dbpath}/{kept}/{manifests.NAME}", [disk.read(manifest_path)])
     relocation.move_files(disk, dbpath, [(path, f"{kept}/{path}") for path in damaged])
     if own_log is OwnLog.CONTINUES:
-        replace_manifest(engine, copy.manifest)
+        replace_manifest(engine, copy.manifest, continues_log=True)
     else:
         make_durable_dirs(disk, f"{dbpath}/{JOURNAL}")
         switch_manifest(engine, copy.manifest)

@@ -35,6 +35,7 @@ def sizes(catalog: Catalog, record_cache: RecordCache) -> Document:
         "documents": Int64(documents),
         "dataSize": Int64(data_bytes),
         "storageSize": Int64(sum(storage_size(c) for c in collections)),
+        "blocksSize": Int64(sum(map(blocks_size, collections))),
         "indexSize": Int64(index_bytes),
         "cache": {
             "maxBytes": Int64(budget.bytes_max),
@@ -79,3 +80,8 @@ def storage_size(collection: Collection) -> int:
     if collection.is_view or (size and not collection.dirty):
         return size
     return max(size, collection.data_size_bytes, _NEW_FILE_BYTES)
+
+
+def blocks_size(collection: Collection) -> int:
+    """Return the disk space of a collection's derived blocks."""
+    return 0 if collection.data is None else sum(collection.data.cached_file.blocks.sizes)

@@ -158,6 +158,10 @@ class Disk(Protocol):
         """Return whether a file or directory exists."""
         ...
 
+    def modified(self, path: str) -> int:
+        """Return a number that is greater for a file that was written later; 0 if it is unknown."""
+        ...
+
     def list(self, path: str) -> list[str]:
         """Return a directory's sorted entries; empty if `path` is missing or is a file."""
         ...

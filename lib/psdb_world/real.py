@@ -12,7 +12,6 @@ an operation on a path fails if a lock file above that path has.
 # ruff: noqa: PTH100, PTH102, PTH106, PTH108, PTH112, PTH120
 from __future__ import annotations
 
-from contextlib import suppress
 import asyncio
 import errno
 import os
@@ -21,6 +20,7 @@ import shutil
 import socket
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from psdb_world.files import ownership
@@ -219,6 +219,12 @@ class RealDisk:
 
     def exists(self, path: str) -> bool:
         return os.path.lexists(path)
+
+    def modified(self, path: str) -> int:
+        try:
+            return os.lstat(path).st_mtime_ns
+        except OSError:
+            return 0
 
     def list(self, path: str) -> list[str]:
         try:

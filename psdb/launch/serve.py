@@ -35,6 +35,7 @@ from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import LargeDocuments, Pause
 from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node
+from psdb_server.node_findings import of_temporary_space
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import seed_marker
 from psdb_store.options import StoreOptions
@@ -260,6 +261,8 @@ async def _serve(
         return EXIT_CANNOT_LISTEN
     servers.set_port(port)
     with _keeping_roster(options, world.disk):
+        for one in of_temporary_space(front, front.host):
+            log.warning(7100073, "The server needs attention", cause=one.cause, remedy=one.remedy)
         _announce(log, options, port)
         trimming = BackgroundTasks(world).supervise("MemoryTrimmer", lambda: _trim_memory(world))
         with logging_stalls(world, [node.operations for node in servers.nodes]):

@@ -519,6 +519,7 @@ class Member(Node):
             engine.on_resumed = self._resume_alone
         self.proofs.stored_key = lambda: time_key.stored(engine)
         engine.record_cache.uses_blocks = lambda: self.optimizations.attempts("bsonBlocks")
+        engine.blocks.bytes_max = lambda: self.parameters["maxBlocksSizeMB"] << 20
         engine.writer.shard_key = self.sharding.shard_key
         engine.writer.batches_inserts = not Former.SINGLE_INSERT_ENTRIES.applies(
             self.parameters.version

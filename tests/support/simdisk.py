@@ -393,6 +393,9 @@ class SimDisk:
     durable = True
     is_read_only = False
 
+    def modified(self, path):
+        return 0
+
     def evict(self, path):
         """Do nothing: only `refresh` has to reveal what a failed sync has lost."""
 

@@ -44,7 +44,6 @@ COMMANDS: Final = (
         rule=INTERNAL,
         admin_only=True,
         writes=True,
-        is_change=lambda _body: False,
         write_concern=True,
         in_transaction=InTransaction.ENDS,
         urgent=True,

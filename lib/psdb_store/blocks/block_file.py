@@ -22,8 +22,8 @@ from __future__ import annotations
 import posixpath
 import struct
 from bisect import bisect_left
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from functools import partial
 from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Final
@@ -199,6 +199,14 @@ class BlockFile:
         while more := self.read(entries, len(raws), caches=False):
             raws += more
         return raws + [b""] * (len(entries) - len(raws))
+
+    def intact(self) -> Iterator[dict[int, bytes]]:
+        """Yield the content of each block that has its checksum, for a repair."""
+        with suppress(*_FAULTS):
+            self._size = self._cache.file(self.paths[0]).size()
+            for span in range(self._cache.file(self.paths[1]).size() // _WORD - 1):
+                with suppress(*_FAULTS):
+                    yield self._blocks(span, span + 1)
 
     def extend_to(self, spans: int, size: int) -> None:
         """Make the blocks that a writer has appended readable."""

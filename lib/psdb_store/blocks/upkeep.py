@@ -5,7 +5,9 @@
 2. A compaction copies the live documents from the blocks of the old file to those of the new one.
 3. A background task converts the lines whose blocks are missing: after an upgrade, a restore, a
    fault, or the deletion of `derived/`. Readers convert the lines that it has not reached.
-4. When the disk is nearly full, all blocks are removed, because the journal needs the space more.
+4. All blocks are removed when required work needs their space, or when they exceed their limit.
+   By default they must leave room for a copy of the data files, because a backup or another
+   server on the same disk cannot ask for it.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import posixpath
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from itertools import compress, islice
 from typing import Final
@@ -21,7 +23,7 @@ from typing import Final
 from psdb_base.errors import MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import yield_point
-from psdb_store.blocks.block_file import DIRECTORY, BlockFile, BlockWriter
+from psdb_store.blocks.block_file import DIRECTORY, BlockFile, BlockWriter, block_paths
 from psdb_store.blocks.line_scan import Lines, converted, read_lines
 from psdb_store.errors import is_disk_full
 from psdb_store.files import derived
@@ -38,7 +40,8 @@ from psdb_world.ports import World
 _STEP_BYTES: Final = 2 * 1024 * 1024
 """The JSON that is converted while a checkpoint waits."""
 _PAUSE_SECONDS: Final = 0.1
-_RETRY_SECONDS: Final = 60.0
+_CHECK_SECONDS: Final = 5.0
+"""The interval at which blocks are compared with their limit."""
 _SUSPENDED_SECONDS: Final = 3600.0
 """The pause after a failed write. A quota may not show in the free space."""
 
@@ -49,6 +52,7 @@ class BlockUpkeep:
     Attributes:
         lock: Held by a checkpoint, and by each step of other work on data files and their blocks.
         may_write: Returns whether background work may change files now.
+        bytes_max: Returns the limit of all blocks, or a negative number for the default.
         has_files: Set once a collection is large enough for blocks.
     """
 
@@ -57,6 +61,7 @@ class BlockUpkeep:
         self.space, self.catalog, self._pager = space, catalog, pager
         self.lock = asyncio.Lock()
         self.may_write: Callable[[], bool] = lambda: True
+        self.bytes_max: Callable[[], int] = lambda: -1
         self.has_files, self._has_work = asyncio.Event(), asyncio.Event()
         self._suspended_until = 0.0
         self._needs_space = False
@@ -85,12 +90,31 @@ class BlockUpkeep:
         self._needs_space = True
         self._has_work.set()
 
+    def _removable(self) -> list[BlockFile]:
+        """Return all blocks except those of damaged files, which `psdb repair` needs."""
+        files = [c.data for c in self.catalog.all() if c.data is not None]
+        return [data.cached_file.blocks for data in files if not data.is_damaged]
+
+    @property
+    def _removable_bytes(self) -> int:
+        return sum(sum(blocks.sizes) for blocks in self._removable())
+
+    def _fits(self, size_bytes: int) -> bool:
+        """Return whether the blocks would be within their limit with this much more."""
+        if (limit := self.bytes_max()) < 0:
+            size_bytes += sum(c.storage_size_bytes for c in self.catalog.all())
+        elif self._removable_bytes + size_bytes > limit:
+            return False
+        return has_room(self.space.disk, self.space.dbpath, size_bytes)
+
+    def _exceeds_limit(self) -> bool:
+        return not self._fits(0) and self._removable_bytes > 0
+
     def _writer(self, blocks: BlockFile, size_bytes: int) -> BlockWriter | None:
         """Return a writer if the disk has room for the blocks of this much JSON."""
         disk, dbpath = self.space.disk, self.space.dbpath
-        if self._clock.monotonic() < self._suspended_until or not has_room(
-            disk, dbpath, size_bytes
-        ):
+        is_suspended = self._needs_space or self._clock.monotonic() < self._suspended_until
+        if is_suspended or not self._fits(size_bytes):
             return None
         return BlockWriter(disk, dbpath, blocks, self._note_failure)
 
@@ -146,26 +170,54 @@ class BlockUpkeep:
     async def make_room(self, size_bytes: int) -> None:
         """Remove the blocks if a data file of this size fits only without them. Hold `lock`."""
         room = partial(has_room, self.space.disk, self.space.dbpath)
-        if not room(size_bytes):
-            used = sum(sum(data.cached_file.blocks.sizes) for _, data in self.files())
-            if room(size_bytes - used):
-                self.note_full_disk()
-                await self.remove_unused()
+        if not room(size_bytes) and room(size_bytes - self._removable_bytes):
+            await self.remove_all()
 
-    async def remove_unused(self) -> None:
-        """Remove the blocks of former data files, or all if space is short. Hold `lock`."""
+    async def give_way(self) -> None:
+        """Remove the blocks for work outside a checkpoint, which has run out of space."""
+        if self._removable_bytes:
+            async with self.lock:
+                if self.may_write():
+                    await self.remove_all()
+
+    def truncate_all(self) -> bool:
+        """Free the space of the blocks from any thread, and return whether there were any.
+
+        The journal cannot wait for `lock`, whose holder may be waiting for a commit. Readers treat
+        the empty files like any other fault, until the background task has removed them.
+        """
+        disk, dbpath, freed = self.space.disk, self.space.dbpath, 0
+        kept = {block_paths(path)[0] for path in list(self.space.record_cache.damage.errors)}
+        for path in (f"{DIRECTORY}/{name}" for name in disk.list(f"{dbpath}/{DIRECTORY}")):
+            if path == block_paths(path)[0] and derived.is_own(path) and path not in kept:
+                with suppress(OSError), closing(disk.open(f"{dbpath}/{path}")) as file:
+                    freed += file.size()
+                    file.truncate(0)
+        self._needs_space |= freed > 0
+        return freed > 0
+
+    async def remove_all(self) -> bool:
+        """Remove the blocks, and return whether there were any. Hold `lock`."""
+        size_bytes, self._needs_space = self._removable_bytes, True
+        await self.remove_unused(())
+        return size_bytes > 0
+
+    async def remove_unused(self, pinned: Iterable[str]) -> None:
+        """Remove the blocks that nothing uses or pins, or all if space is short. Hold `lock`."""
         disk, directory = self.space.disk, f"{self.space.dbpath}/{DIRECTORY}"
         needs_space, self._needs_space = self._needs_space, False
-        if not (present := disk.list(directory)):
+        if not (present := list(filter(derived.is_own, disk.list(directory)))):
             return
-        kept = [c.data.cached_file.blocks for c in self.catalog.all() if c.data is not None]
-        if needs_space or not has_room(disk, self.space.dbpath, 0):
+        kept = {c.data.cached_file.blocks for c in self.catalog.all() if c.data is not None}
+        if needs_space := needs_space or self._exceeds_limit():
             self._log.warning(7100018, "Removing the derived blocks to free disk space")
             self._suspended_until = self._clock.monotonic() + _SUSPENDED_SECONDS
             self._has_work.set()
-            while kept:
-                kept.pop().close()
+            for blocks in self._removable():
+                blocks.close()
+                kept.remove(blocks)
         names = {posixpath.basename(path) for blocks in kept for path in blocks.paths}
+        names.update(() if needs_space else map(posixpath.basename, pinned))
         if not names.issuperset(present):
             await disk.submit(
                 derived.THREAD, partial(derived.retain_derived, disk, directory, names)
@@ -174,7 +226,7 @@ class BlockUpkeep:
     # -- the background task -----------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Write the missing blocks, and then wait until some are missing again."""
+        """Write the missing blocks, and keep them within their limit."""
         while True:
             self._has_work.clear()
             if self.files():
@@ -182,9 +234,9 @@ class BlockUpkeep:
             if await self.step():
                 await asyncio.sleep(_PAUSE_SECONDS)
                 continue
-            is_done = all(data.cached_file.blocks.is_complete for _, data in self.files())
+            seconds = _CHECK_SECONDS if self.files() else None
             with suppress(TimeoutError):
-                async with asyncio.timeout(None if is_done else _RETRY_SECONDS):
+                async with asyncio.timeout(seconds):
                     await self._has_work.wait()
 
     async def step(self) -> bool:
@@ -192,8 +244,8 @@ class BlockUpkeep:
         async with self.lock:
             if not self.may_write():
                 return False
-            if self._needs_space:
-                await self.remove_unused()
+            if self._needs_space or self._exceeds_limit():
+                await self.remove_all()
             for c, data in self.files():
                 blocks = data.cached_file.blocks
                 start, end = blocks.covered_bytes, blocks.saved_bytes

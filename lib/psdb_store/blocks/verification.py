@@ -4,6 +4,9 @@ Readers of such a file no longer see its lines, so its damage would go unnoticed
 are lost too. A slow background pass therefore checks every line and every block. It reports damage
 as a reader would, which starts the healing of a member. Its position is kept in a derived file,
 because a server that restarts daily would otherwise never reach the end of a large collection.
+
+A file that is newer than the manifest may have been edited while the server was stopped. It is
+verified as soon as the server has started, without pauses.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from psdb_base.errors import MongoError
 from psdb_store.blocks.line_scan import converted, read_lines, verify_file
 from psdb_store.blocks.upkeep import BlockUpkeep
 from psdb_store.errors import StorageDamagedError
-from psdb_store.files import derived
+from psdb_store.files import derived, manifest
 from psdb_store.files.data_file import DataFile
 from psdb_store.files.file_writer import FileSpace
 from psdb_store.options import StoreOptions
@@ -49,9 +52,18 @@ class Verifier:
         self._clock, self._upkeep, self._options = clock, upkeep, options
         self._disk, self._path = upkeep.space.disk, f"{upkeep.space.dbpath}/{_PATH}"
         self._saved_at = 0.0
+        dbpath, modified = upkeep.space.dbpath, self._disk.modified
+        self._changed = [
+            bytes(c.uuid)
+            for c, data in upkeep.files()
+            if data.digest is None  # otherwise startup has read it
+            and modified(f"{dbpath}/{data.path}") > modified(f"{dbpath}/{manifest.NAME}")
+        ]
 
     async def run(self) -> None:
         await self._upkeep.has_files.wait()
+        while self._changed:
+            await self._verify_changed(self._changed.pop())
         position, interval = self._load(), self._options.verification_seconds
         while True:
             seconds = (position.due_ms - self._clock.now_ms()) / 1000
@@ -65,11 +77,24 @@ class Verifier:
             position = _Position(self._clock.now_ms() + int(1000 * interval))
             await self._save(position)
 
+    async def _verify_changed(self, uuid: bytes) -> None:
+        upkeep = self._upkeep
+        async with upkeep.lock:
+            if (c := upkeep.catalog.by_uuid.get(uuid)) is not None and c.data is not None:
+                try:
+                    await verify_file(upkeep.space, c.data)
+                except MongoError:
+                    if upkeep.may_write():  # the next manifest is newer, so a restart needs a pass
+                        derived.remove_derived(self._disk, self._path)
+
     async def _verify(self, uuid: bytes, path: str, offset: int) -> None:
         """Verify a file up to its present end. A compaction, which does the same, ends this."""
         if (c := self._upkeep.catalog.by_uuid.get(uuid)) is None or (data := c.data) is None:
             return
         end = data.cached_file.blocks.saved_bytes
+        with suppress(OSError):  # the page cache would hide damage on the device
+            evict = partial(self._disk.evict, f"{self._upkeep.space.dbpath}/{path}")
+            await self._disk.submit(derived.THREAD, evict)
         while offset < end:
             async with self._upkeep.lock:
                 if c.dropped or data.path != path:

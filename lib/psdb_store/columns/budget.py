@@ -32,16 +32,22 @@ class ColumnMemory:
     Attributes:
         bytes_max: The limit.
         used_bytes: The size when it was last measured, plus the changes reported since then.
+        gathered_bytes: The memory of the ranges that running queries have gathered.
         scans: The number of scans started, which serves as the clock for eviction.
         on_growth: The `MemoryBudget.update` of the engine that was opened last.
     """
 
     def __init__(self) -> None:
-        self.bytes_max = self.used_bytes = 0
+        self.bytes_max = self.used_bytes = self.gathered_bytes = 0
         self.scans = 0
         self.on_growth: Callable[[], None] = lambda: None
         self._measured_in = self._evicted_in = -1
         self.tenants: WeakSet[Tenant] = WeakSet()
+
+    def add_gathered(self, size_bytes: int) -> None:
+        self.gathered_bytes += size_bytes
+        if size_bytes > 0:
+            self.on_growth()
 
     def measure(self) -> None:
         self.used_bytes = sum(tenant.size_bytes for tenant in self.tenants)

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from operator import attrgetter, is_
 from typing import Final
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, finalize
 
 from psdb_base.numpy_import import np
 from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, pausable
@@ -66,10 +66,13 @@ class _Range:
         while _RANGES and sum(_RANGES.values()) + size_bytes > _ALL_RANGES_BYTES_MAX:
             next(iter(_RANGES)).release()
         _RANGES[self] = size_bytes
+        self._uncount = finalize(self, COLUMN_BUDGET.add_gathered, -size_bytes)
+        COLUMN_BUDGET.add_gathered(size_bytes)
 
     def release(self) -> None:
         """Free the columns, also in the batches that still refer to them."""
         _RANGES.pop(self, None)
+        self._uncount()
         self.columns.clear()
         self._versions, self._rids = [], np.empty(0, np.int64)
 

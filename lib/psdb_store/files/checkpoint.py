@@ -23,7 +23,6 @@ import posixpath
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from itertools import accumulate, compress, islice
 from operator import not_
 from typing import Any, TypeAlias
@@ -43,16 +42,15 @@ from psdb_store.errors import StorageDamagedError, is_disk_full
 from psdb_store.files import compaction, session_file
 from psdb_store.files.checkpoint_schedule import CheckpointSchedule
 from psdb_store.files.claims import Claim, Claims
-from psdb_store.files.damage import set_aside
 from psdb_store.files.data_file import THREAD, deletion_line, header_line, record_line, record_lines
 from psdb_store.files.derived import DerivedFileError
 from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import replace_file
 from psdb_store.files.file_writer import PIECE_BYTES, FileWriter, file_fields
 from psdb_store.files.free_space import check_room, has_room
-from psdb_store.files.leftovers import remove_data_file
 from psdb_store.files.line_reader import entries_of
-from psdb_store.files.manifest import NAME, document_fragment, empty, line_of, manifest_line
+from psdb_store.files.manifest import NAME, document_fragment, manifest_line
+from psdb_store.files.obsolete import ObsoleteFiles
 from psdb_store.log.log_reader import LogReader
 from psdb_store.log.raft_log import RaftLog
 from psdb_store.log.segments import WITH_DOLLAR_NAMES, Position
@@ -139,31 +137,9 @@ class Checkpointer:
         self._session_file = recovered.session_file
         self._lock = asyncio.Lock()
         self._abandoned = False
-        self._pins = 0
-        self._deferred: list[str] = []  # removed after the next checkpoint
+        self.obsolete = ObsoleteFiles(space, schedule.start)
+        self._deferred: list[str] = []  # obsolete once the manifest is replaced
         self.claims = Claims(self._disk, self._dbpath)
-
-    async def pin(self) -> tuple[bytes, Callable[[], None]]:
-        """Return the manifest line, and keep its files until the returned function is called.
-
-        This does not wait for a running checkpoint, which may itself be waiting for a commit that
-        needs the member that will receive the snapshot. No file is removed while a pin is held.
-        """
-        self._pins += 1
-        path = f"{self._dbpath}/{NAME}"
-
-        def read() -> bytes:
-            return self._disk.read(path) if self._disk.exists(path) else line_of(empty())
-
-        try:
-            data: bytes = await self._disk.submit(THREAD, read)
-        except BaseException:
-            self._unpin()
-            raise
-        return data.rstrip(b"\n"), self._unpin
-
-    def _unpin(self) -> None:
-        self._pins -= 1
 
     @property
     def fixed_bytes(self) -> int:
@@ -180,7 +156,12 @@ class Checkpointer:
         async with self._lock, self._blocks.lock:
             if self.is_held and not is_closing:
                 return
-            await self._run(is_closing=is_closing)
+            try:
+                await self._run(is_closing=is_closing)
+            except OSError as error:
+                if not (is_disk_full(error) and await self._blocks.remove_all()):
+                    raise
+                await self._run(is_closing=is_closing)  # before the journal takes their space
             if pager.to_page(catalog.all(), is_closing=is_closing):  # they now have a data file
                 await self._run(is_closing=is_closing)
             pager.measure(catalog.all())
@@ -206,6 +187,8 @@ class Checkpointer:
         is_saved = not paged and not rewrites and pager.has_saved(catalog.all())
         if self._state.applier.applied == self.position and is_saved:
             await self._record_position()
+            if self.obsolete.waiting:
+                await self._remove_obsolete({bytes(c.uuid) for c in catalog.all()})
             return
         capture = self._capture()
         try:
@@ -221,11 +204,9 @@ class Checkpointer:
         for captured in capture.collections:
             await self._blocks.extend(captured.c, captured.unsaved, captured.appended_at)
             await self._make_evictable(captured.c, captured.unsaved)
-        await self._remove(capture.discarded)
-        if not self._pins:  # a snapshot includes derived files
-            await self._blocks.remove_unused()
-            await pager.remove_unused(catalog.all(), {one.uuid for one in capture.collections})
-        await self._log_reader.trim(self.position.index)
+        self.obsolete.waiting += self._deferred + capture.discarded
+        self._deferred = []
+        await self._remove_obsolete({one.uuid for one in capture.collections})
 
     async def _record_position(self) -> None:
         try:
@@ -473,22 +454,15 @@ class Checkpointer:
 
     # -- removing --------------------------------------------------------------------------------
 
-    async def _remove(self, paths: list[str]) -> None:
-        """Remove files that the manifest no longer lists, and directories left empty."""
-        self._deferred += paths
-        if not self._pins:  # otherwise a snapshot is being read; the next checkpoint removes them
-            paths, self._deferred = self._deferred, []
-            for path in paths:
-                await self._disk.submit(THREAD, partial(self._remove_one, path))
-                self._damage.forget(path)
-        remaining = self._deferred + self._state.catalog.discarded
+    async def _remove_obsolete(self, uuids: set[bytes]) -> None:
+        """Remove what neither a pin nor the manifest, whose collections are `uuids`, needs."""
+        catalog, obsolete = self._state.catalog, self.obsolete
+        await obsolete.remove()
+        remaining = obsolete.waiting + self._deferred + catalog.discarded
         await self._disk.submit(THREAD, lambda: self.claims.release(self, keeping=remaining))
-
-    def _remove_one(self, path: str) -> None:
-        if path in self._damage:
-            set_aside(self._disk, self._dbpath, [path])
-        else:
-            remove_data_file(self._disk, self._dbpath, path)
+        await self._blocks.remove_unused(obsolete.pinned)
+        await self._pager.remove_unused(catalog.all(), uuids, obsolete.pinned)
+        await self._log_reader.trim(self.position.index)
 
 
 def _abandoned() -> MongoError:

@@ -18,6 +18,7 @@ All functions block. Run the long ones on `THREAD`, which also keeps them in ord
 from __future__ import annotations
 
 import posixpath
+import re
 import struct
 import weakref
 from collections.abc import Container, Sequence
@@ -35,6 +36,9 @@ DIRECTORY: Final = "derived"
 THREAD: Final = "derived"
 MAGIC: Final = b"psdb derived 1\r\n"
 _PREAMBLE: Final = struct.Struct("<16sQQ")
+_OWN_NAME: Final = re.compile(
+    r"([0-9]+(\.blocks|\.offsets)?|[0-9a-f-]{16,}(\.root|\.pages)?|manifest|verification)(\.tmp)?"
+)
 _WRITE_BYTES: Final = 1024 * 1024
 
 
@@ -161,8 +165,15 @@ def open_derived(
     return DerivedFile(disk, path, table, encoded)
 
 
+def is_own(path: str) -> bool:
+    """Return whether the server gives such a name to a derived file or to its directory."""
+    return _OWN_NAME.fullmatch(posixpath.basename(path)) is not None
+
+
 def remove_derived(disk: Disk, path: str) -> None:
     """Remove a file, or a directory of files, as far as possible. What remains only takes space."""
+    if not is_own(path):
+        return
     try:
         disk.remove(path)  # first, so that a symbolic link is not followed
     except OSError:

@@ -16,7 +16,7 @@ from psdb_store.files import claims, relocation
 from psdb_store.files.data_file import BLOCK_BYTES, has_length, truncate_excess, verify
 from psdb_store.files.durable import make_durable_dirs, write_file
 from psdb_store.files.free_space import PROBE
-from psdb_store.files.inventory import METADATA, Inventory, data_paths
+from psdb_store.files.inventory import JOURNAL, METADATA, Inventory, data_paths
 from psdb_store.files.manifest import files_of
 from psdb_world.log import Logger
 from psdb_world.ports import Disk
@@ -30,6 +30,10 @@ _REMEDY: Final = (
     """elif $l.c and $l.gone then del(.[$l.gone | tostring]) elif $l.c and $l.psdb then . """
     """else .["+" + (input_line_number | tostring)] = $l end) | .[]' FILE """
     "| psdb import -d DATABASE -c COLLECTION"
+)
+_JOURNAL_REMEDY: Final = (
+    "The journal does not continue this segment. To read the documents in it, run: "
+    "jq -c '.effects[]?' FILE"
 )
 
 
@@ -72,6 +76,9 @@ class Leftovers:
                     error=str(error),
                     remedy=_REMEDY,
                 )
+        for name in inventory.journal.unlisted:
+            with suppress(OSError):
+                self._move(f"{JOURNAL}/{name}", None)
         record.save()
 
     def cut_excess(self, path: str, size: int, *, is_claimed: bool) -> None:
@@ -114,7 +121,7 @@ class Leftovers:
             "Set aside data that the manifest does not list",
             source=f"{self._dbpath}/{path}",
             file=f"{self._dbpath}/{self._kept}/{path}",
-            remedy=_REMEDY,
+            remedy=_JOURNAL_REMEDY if path.startswith(JOURNAL) else _REMEDY,
         )
 
 

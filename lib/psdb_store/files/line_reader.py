@@ -43,6 +43,16 @@ def entries_from(
     ]
 
 
+def tag_of(entry: int) -> int:
+    """Return the part of an entry that comes from its line's checksum."""
+    return entry & _TAG_MASK
+
+
+def tag_of_line(line: bytes) -> int:
+    """Return that part for the checksum that a line states. Raises ValueError if it has none."""
+    return tag_of(int(line[_TAG], 16))
+
+
 def entries_of(lines: list[bytes], offset: int, checksums: list[int] | None = None) -> list[int]:
     """Return the entries of consecutive lines. The entry of a deletion is 0."""
     entries = entries_from(

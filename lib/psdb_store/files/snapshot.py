@@ -1,7 +1,7 @@
 """Raft snapshots: pinning a checkpoint for transfer, and receiving and installing one.
 
 A snapshot is a manifest plus the valid bytes of the files that it lists. Checkpoints continue while
-it is pinned: they append after those bytes and defer the removal of replaced files.
+it is pinned: they append after those bytes and defer the removal of those files.
 
 The receiver writes the files under file numbers of its own. It claims them, and later the files
 that they replace, so that startup removes the unlisted ones. Installation has three steps:
@@ -28,10 +28,12 @@ from msgspec import Struct
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
 from psdb_store.errors import StorageDamagedError, is_disk_full
+from psdb_store.files import delayed_state
 from psdb_store.files.claims import Claim
 from psdb_store.files.data_file import check_exists, new_digest, verify
 from psdb_store.files.durable import parse_metadata_line, replace_file
 from psdb_store.files.free_space import PROBE_SECONDS, check_room
+from psdb_store.files.inventory import has_pending_moves
 from psdb_store.files.manifest import (
     FORMAT,
     NAME,
@@ -139,7 +141,7 @@ async def pin(engine: Engine) -> PinnedSnapshot:
     # the entries that follow the snapshot.
     unpin_log = engine.log_reader.pin(checkpointer.position.index)
     try:
-        line, release = await checkpointer.pin()
+        line, release = await checkpointer.obsolete.pin()
     except BaseException:
         unpin_log()
         raise
@@ -294,12 +296,15 @@ def switch_manifest(engine: Engine, manifest: dict[str, Any]) -> None:
     file.fdatasync()
     file.close()
     disk.fsync_dir(directory)
-    replace_manifest(engine, manifest)
+    replace_manifest(engine, manifest, continues_log=False)
 
 
-def replace_manifest(engine: Engine, manifest: dict[str, Any]) -> None:
+def replace_manifest(engine: Engine, manifest: dict[str, Any], *, continues_log: bool) -> None:
     """Replace the manifest of a closed engine. The next startup removes the old one's files."""
     disk = engine.world.disk
+    if delayed_state.files_to_keep(engine):
+        delayed_state.replace_manifest(engine, line_of(manifest), continues_log=continues_log)
+        return
     with suppress(StorageDamagedError):  # its files are then unknown, and are set aside
         engine.checkpointer.claims.add(engine, _claim_of(read_manifest(disk, engine.dbpath)))
     replace_file(disk, f"{engine.dbpath}/{NAME}", line_of(manifest))
@@ -312,10 +317,15 @@ def _claim_of(manifest: dict[str, Any]) -> Claim:
 async def reopen(old: Engine, replace_files: Callable[[], None]) -> Engine:
     """Close an engine without saving, replace its files, and return a newly opened engine."""
     disk = old.world.disk
+
+    def replace() -> None:
+        if not has_pending_moves(disk, old.dbpath):  # otherwise startup completes the last attempt
+            replace_files()
+
     await old.close(save=False, keep_lock=True)
     try:
         await disk.submit(THREAD, lambda: None)  # drain another snapshot's pending write
-        await _given_space(lambda: disk.submit(JOURNAL_THREAD, replace_files))
+        await _given_space(lambda: disk.submit(JOURNAL_THREAD, replace))
     finally:
         old.release_lock()
     for c in old.catalog.all():

@@ -45,6 +45,12 @@ async def derived_pieces(
                 yield place * _FILES_PER_COLLECTION + slot, offset, data
 
 
+def derived_paths(disk: Disk, dbpath: str, manifest: dict[str, Any]) -> list[str]:
+    """Return the files that `derived_pieces` reads."""
+    sources = (_sources(disk, dbpath, row) for row in manifest["collections"])
+    return [path for files in sources for path, _ in files.values()]
+
+
 def _sources(disk: Disk, dbpath: str, row: dict[str, Any]) -> dict[int, tuple[str, int]]:
     """Return the paths of a collection's files, and their lengths as of its manifest entry."""
     found: dict[int, tuple[str, int]] = {}

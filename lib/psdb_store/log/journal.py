@@ -23,7 +23,7 @@ from typing import Final
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.offset_index import OffsetIndex
-from psdb_store.errors import disk_failure, newer_format
+from psdb_store.errors import disk_failure, is_disk_full, newer_format
 from psdb_store.files.durable import replace_file
 from psdb_store.log.hard_state import HardState
 from psdb_store.log.lines import has_valid_checksum, line_hash, seal_parts
@@ -73,7 +73,10 @@ class Journal:
         on_failure: Called when a write fails.
         is_sole_copy: No other member could take over if this disk hangs, so a fast disk may be
             written from the event loop thread (decision 0008).
+        is_being_copied: Any prefix of the files must be a valid log beside any version of
+            `member.json`. No padding is overwritten, and that file does not require new segments.
         had_single_writer: The latest result of `is_single_writer`.
+        free_space: Removes optional files on the journal thread; returns whether there were any.
         commit: Returns the commit index, for marker lines.
     """
 
@@ -101,12 +104,13 @@ class Journal:
         self.on_durable: Callable[[], None] = _noop
         self.on_failure: Callable[[MongoError], None] = _ignore
         self.commit: Callable[[], int] = lambda: 0
+        self.free_space: Callable[[], bool] = lambda: False
         self._sealing = SealingQueue(world, self._enqueue, self._fail)
         self.unsealed = self._sealing.entries
         self._verified = b"", ""  # a line with a valid checksum, and its hash
         self._pending: list[bytes] = []
         self._pending_first = 0
-        self._is_held = self.had_single_writer = False
+        self._is_held = self.is_being_copied = self.had_single_writer = False
         self._last_writer = self._writes_without_wait = 0
         self.is_sole_copy = options.alone
         self._scheduled = False
@@ -271,7 +275,7 @@ class Journal:
             lines, first, end = self._take_pending()
             work = self._prepare(lines, first)
             try:
-                outcome = self._disk.run_inline(THREAD, work)
+                outcome = self._disk.run_inline(THREAD, partial(self._with_space, work))
             except OSError as error:
                 self._fail_write(error)
                 return
@@ -293,7 +297,21 @@ class Journal:
 
     def _write(self, work: Callable[[], DiskFile], end: Position) -> None:
         """Send a write to the journal thread. It makes the log durable up to `end`."""
-        self._await_write(asyncio.ensure_future(self._disk.submit(THREAD, work)), end)
+        self._await_write(
+            asyncio.ensure_future(self._disk.submit(THREAD, partial(self._with_space, work))), end
+        )
+
+    def _with_space(self, work: Callable[[], DiskFile]) -> DiskFile:
+        """Run a write. If the disk is full, repeat it with the space of the optional files."""
+        try:
+            return work()
+        except OSError as error:
+            segment, size, format_ = self._before_write
+            is_renewed = segment.format != format_  # its file is then closed
+            if is_renewed or not (is_disk_full(error) and self.free_space()):
+                raise
+        self._file.truncate(size)
+        return work()
 
     def _await_write(self, write: asyncio.Future[DiskFile], end: Position) -> None:
         self._writing = write
@@ -313,6 +331,7 @@ class Journal:
         if (
             segment.size > self._padded
             and self._disk.durable
+            and not self.is_being_copied
             and self._writes - self._busy_since > options.pad_after_writes
             and (segment.size - start) * _WRITES_PER_PAD <= options.pad_bytes
         ):
@@ -368,7 +387,8 @@ class Journal:
                 target.write(head)
                 _append_synced(target, data)
                 disk.fsync_dir(directory)
-                self._member.raise_log_end(first)
+                if not self.is_being_copied:
+                    self._member.raise_log_end(first)
             except OSError:
                 target.close()
                 raise
@@ -486,7 +506,7 @@ class Journal:
         last, size = self.segments[-1].name, self.segments[-1].size
         for name in reversed(self._disk.list(self.directory)):
             if NAME.fullmatch(name) and name > last:
-                await self._disk.submit(THREAD, self._last_remover(name))
+                await self._disk.submit(THREAD, self._remover(name))
         await self._disk.submit(THREAD, partial(self._reopen_at, last, size))
         self._padded, self._marked_index = 0, -1
         if self.durable.index > self.end.index:
@@ -507,7 +527,7 @@ class Journal:
         await self._disk.submit(THREAD, partial(self._member.lower_log_end, end.index))
         while self.segments[-1].before.index > end.index:
             removed = self.segments.pop()
-            await self._disk.submit(THREAD, self._last_remover(removed.name))
+            await self._disk.submit(THREAD, self._remover(removed.name))
         segment = self.segments[-1]
         segment.size = await self._offset_of(segment, end.index + 1)
         segment.marks.drop_above(end.index)
@@ -532,8 +552,8 @@ class Journal:
             offset += len(line) + 1
         return segment.size
 
-    def _last_remover(self, name: str) -> Callable[[], None]:
-        """Return a function that durably removes the last segment.
+    def _remover(self, name: str) -> Callable[[], None]:
+        """Return a function that durably removes a segment.
 
         The removal must be durable before anything else changes: a segment that reappeared after a
         crash would continue a different log or leave a gap.
@@ -544,9 +564,6 @@ class Journal:
             self._disk.fsync_dir(self.directory)
 
         return work
-
-    def _remover(self, name: str) -> Callable[[], None]:
-        return lambda: self._disk.remove(f"{self.directory}/{name}")
 
     # -- reading and retention -------------------------------------------------------------------
 

@@ -52,6 +52,7 @@ class JournalContents(Struct):
         applied, landmarks, last_line: See `Scan`.
         cut: The file, line and reason of a torn tail, if there is one.
         obsolete: The names of the files that are not part of the log.
+        unlisted: The names of older segments that the log does not continue.
         is_installing: The only segment still has the name of an interrupted snapshot installation.
     """
 
@@ -65,6 +66,7 @@ class JournalContents(Struct):
     last_line: bytes = b""
     cut: tuple[str, int, str] | None = None
     obsolete: list[str] = field(default_factory=list)
+    unlisted: list[str] = field(default_factory=list)
     is_installing: bool = False
 
 
@@ -176,7 +178,7 @@ def _read_headers(
     """Find the chain of segments; return the names of files with a torn header.
 
     Only the last file may lack a header, after a crash during its creation. Old segments that
-    precede the chain, because a crash undid their removal, are obsolete.
+    are disconnected from the chain may have been put back by a user.
     """
     chain = contents.segments
     torn: list[str] = []
@@ -193,7 +195,7 @@ def _read_headers(
             segment.size = _size(disk, path)
             chain.insert(0, segment)
         elif chain[0].before.index <= contents.base.index:
-            contents.obsolete.append(name)
+            contents.unlisted.append(name)
         else:
             missing = f"; {chain[0].previous}.jsonl is missing" if chain[0].previous else ""
             raise StorageDamagedError(path, 1, f"this segment does not continue the log{missing}")

@@ -274,10 +274,13 @@ class Pager:
             store.release_other_files()
         self._roots[bytes.fromhex(row["uuid"])] = name, posixpath.basename(file.path)
 
-    async def remove_unused(self, collections: list[Collection], uuids: set[bytes]) -> None:
+    async def remove_unused(
+        self, collections: list[Collection], uuids: set[bytes], pinned: set[str]
+    ) -> None:
         """Remove the files that neither the manifest's collections nor the current ones need."""
         self._roots = {uuid: names for uuid, names in self._roots.items() if uuid in uuids}
         names = {name for pair in self._roots.values() for name in pair}
+        names.update(map(posixpath.basename, pinned))
         names.update(
             posixpath.basename(file.path)
             for c in collections

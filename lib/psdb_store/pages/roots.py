@@ -164,7 +164,7 @@ def verify_pages(disk: Disk, path: str, pages_path: str) -> str:
 
 
 def read_root(
-    disk: Disk, files: PageFiles, dbpath: str, name: str, identity: str
+    disk: Disk, files: PageFiles, dbpath: str, name: str, identity: str | None
 ) -> tuple[Root, PageFile]:
     """Return a stored root and the open file of its pages. Raises DerivedFileError."""
     path = f"{dbpath}/{DIRECTORY}/{name}"

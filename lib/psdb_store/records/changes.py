@@ -95,6 +95,8 @@ class Changes:
         elif not rows.raws:
             are_plain = NOT_PLAIN not in [old.doc for old in rows.olds]
             id_keys = c.keys_of(rows.old_docs, rows.rids, are_plain=are_plain)
+        if by is not None and not is_insert and c.data is not None:
+            c.data.cached_file.verify_lines(rows.olds)
         if by is not None and (is_insert or c.intents is not None):
             self._check_records(rows, id_keys, by)
         if self.indexes and (rows.stubbed or self._net):

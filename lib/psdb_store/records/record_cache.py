@@ -207,7 +207,7 @@ class CachedFile:
         self._reader = LineReader()
         self._resident: deque[Record] = deque()
         self._stale_bytes = 0  # of superseded records that are still in that queue
-        self._dropped = False
+        self._dropped = self._has_read_blocks = False
         cache.register(self)
 
     # -- residency -------------------------------------------------------------------------------
@@ -235,6 +235,16 @@ class CachedFile:
         """Whether all its evicted records could be read back with memory to spare."""
         budget, wanted = self._cache.budget, self.evicted_bytes + self.evicted_count * RECORD_BYTES
         return 4 * (budget.used_bytes + wanted) < 3 * budget.bytes_max
+
+    def verify_lines(self, records: list[Record]) -> None:
+        """Verify the lines of records that are about to change. Raises StorageDamagedError.
+
+        Recovery needs the old version to replay the change, and must not depend on a block for it.
+        """
+        if self._has_read_blocks and (rids := [one.rid for one in records if one.cached_file]):
+            entries, done = sorted(self.directory.get_all(rids)), 0
+            while done < len(entries):
+                done += len(self._lines(entries, done))
 
     def detach(self, record: Record) -> None:
         """Make a record that is being superseded permanently resident, reading it if needed."""
@@ -375,6 +385,7 @@ class CachedFile:
         self._cache.reads += len(entries)
         while done < len(entries):
             done += len(lines := self._lines(entries, done))
+            self._cache.conversions += len(lines)
             found.append(b"".join(lines))
             if len(found[-1]) > bytes_max and max(map(len, lines)) > bytes_max:
                 return None
@@ -404,6 +415,9 @@ class CachedFile:
             raws = self.blocks.read(entries, done) if uses_blocks else []
             if not raws or not all(raws):
                 raws = raws_of_lines(self._lines(entries, done))
+                self._cache.conversions += len(raws)
+            else:
+                self._has_read_blocks = True
             self._cache.reads += len(raws)
             yield raws
             done += len(raws)
@@ -422,7 +436,6 @@ class CachedFile:
             if getattr(error.__cause__, "errno", None) == errno.EIO:  # a bad sector
                 cache.damage.report(self.path, StorageDamagedError(path, 0, "unreadable"))
             raise
-        cache.conversions += len(lines)
         return lines
 
     def _read_evicted(self, records: list[Record]) -> Iterator[tuple[list[Record], list[bytes]]]:

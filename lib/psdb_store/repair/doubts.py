@@ -46,12 +46,15 @@ class Doubts:
     def settle(self, rid: int) -> None:
         self._by_rid.pop(rid, None)
 
+    def checksums(self) -> list[tuple[int, bytes]]:
+        """Return the records whose last line is damaged, each with that line's checksum field."""
+        return [(rid, doubt.checksum) for rid, doubt in self._by_rid.items() if doubt.checksum]
+
     def settle_by_checksum(self, records: Mapping[int, bytes]) -> None:
         """Settle the doubts about versions that have the checksum of their damaged line."""
-        for rid, doubt in list(self._by_rid.items()):
-            if doubt.checksum and (raw := records.get(rid)) is not None:
-                if record_line(rid, document_line(raw, decode(raw))).startswith(doubt.checksum):
-                    del self._by_rid[rid]
+        for rid, checksum in self.checksums():
+            if (raw := records.get(rid)) is not None and line_of(rid, raw).startswith(checksum):
+                self.settle(rid)
 
     def findings(self, records: Mapping[int, bytes]) -> Iterator[str]:
         """Describe the remaining doubts. A lost document is named only if the journal names it."""
@@ -60,6 +63,10 @@ class Doubts:
                 yield f"the document {id_text(raw)} may be outdated: {doubt.reason}"
             elif doubt.key is not None:
                 yield f"the document {orjson.dumps(doubt.key).decode()} is lost: {doubt.reason}"
+
+
+def line_of(rid: int, raw: bytes) -> bytes:
+    return record_line(rid, document_line(raw, decode(raw)))
 
 
 def id_text(raw: bytes) -> str:

@@ -3,6 +3,7 @@
 The data files are read first, and the journal is applied on top:
 
 - A file that has the manifest's digest is taken as it is, and gets only the later entries.
+- A damaged file is first completed from its blocks; see `derived_copies`.
 - Any other file also gets the retained entries that it should contain already, which restore the
   documents of its damaged lines. `diff.reapply` makes that safe for its intact documents, provided
   that no entry is missing afterward, so the entries before a gap are skipped for them.
@@ -39,6 +40,7 @@ from psdb_store.options import StoreOptions
 from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collection
 from psdb_store.records.collection import Collection
 from psdb_store.repair.conflicts import remove_conflicts
+from psdb_store.repair.derived_copies import DerivedCopy
 from psdb_store.repair.doubts import Doubts
 from psdb_store.repair.intact_lines import has_digest, intact_lines, legible_rows
 from psdb_store.repair.scratch import Scratch, ScratchRecords
@@ -66,7 +68,7 @@ class Salvage:
 
     def __init__(self, world: World, dbpath: str) -> None:
         self._disk, self.dbpath = world.disk, dbpath
-        self._random = world.random
+        self._world, self._random = world, world.random
         self.is_edited = self.has_losses = False
         self._hints: dict[bytes, dict[str, Any]] = {}
         self.findings: list[str] = []
@@ -135,6 +137,20 @@ class Salvage:
             # one is from an interrupted checkpoint, and has nothing that a whole log lacks.
             elif file_number(path) >= manifest["nextFile"] and not self._has_whole_log:
                 self._read_file(path, None)
+        for uuid in sorted(self._damaged):
+            self._read_derived(uuid)
+
+    def _read_derived(self, uuid: bytes) -> None:
+        row = self._expected[uuid]
+        copy = DerivedCopy(self._world, self.dbpath, row, self.records[uuid], self._doubts[uuid])
+        if copy.restore(may_rewind=self._has_whole_log):
+            self._damaged.remove(uuid)
+            self._unexplained.pop(uuid, None)
+        if copy.restored:
+            self._highest[uuid] = max(self._highest[uuid], self.records[uuid].last_rid)
+            self.findings.append(
+                f"{row['ns']}: {copy.restored} documents are restored from the derived blocks"
+            )
 
     def _read_listed(self, path: str, uuid: bytes, entry: dict[str, Any]) -> None:
         if has_digest(self._disk, f"{self.dbpath}/{path}", entry):

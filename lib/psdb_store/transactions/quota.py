@@ -11,16 +11,25 @@ from math import inf
 from typing import Final
 
 from psdb_base.errors import Code, MongoError
+from psdb_base.memory_budget import MemoryBudget
 
 _SMALL_SHARE: Final = 1 / 128
 _RESERVE_SHARE: Final = 1 / 4
+_MEMORY_PER_BYTE: Final = 2
+"""A staged document is held as BSON, and as the JSON for its log entry."""
 
 
 class StagingQuota:
-    def __init__(self) -> None:
+    def __init__(self, budget: MemoryBudget) -> None:
         self.bytes_max = inf
-        self._total = 0
+        self._budget = budget
+        self._total = self._reported = 0
         self._staged: dict[object, int] = {}
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory for which the caches must shrink."""
+        return _MEMORY_PER_BYTE * self._total
 
     def check(self, transaction: object) -> None:
         """Raise TransactionTooLargeForCache (388) or WriteConflict (112) if it may not grow."""
@@ -42,6 +51,9 @@ class StagingQuota:
     def add(self, transaction: object, size: int) -> None:
         self._staged[transaction] = self._staged.get(transaction, 0) + size
         self._total += size
+        if abs(self._total - self._reported) > self._budget.step_bytes:
+            self._reported = self._total
+            self._budget.update()
 
     def release(self, transaction: object) -> None:
         self._total -= self._staged.pop(transaction, 0)

@@ -204,6 +204,8 @@ class Transaction(RowWriter):
             self.quota.check(self)
         if not rows.olds:
             rows.rids = list(range(self._next_rid, self._next_rid + len(rows.raws)))
+        elif (data := rows.collection.data) is not None:
+            data.cached_file.verify_lines(rows.olds)
         if rows.raws and rows.fields is not None:
             rows.decode(key_fields(rows.collection.secondary, rows))
         return state, rows.records(self.view.at)

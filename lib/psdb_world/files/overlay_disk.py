@@ -72,7 +72,8 @@ class _Inode:
 
     def __init__(self, path: str, disk: Disk, real: os.stat_result | None) -> None:
         self.path: str | None = path
-        self.source, self.prefix_bytes = (path, real.st_size) if real else (None, 0)
+        self.source = path if real else None
+        self.prefix_bytes = real.st_size if real else 0
         self.tail = _Tail(disk)
         self.is_transient = real is None
 
@@ -290,7 +291,12 @@ class OverlayDisk(RealDisk):
     @_until_commit
     def lock(self, path: str) -> Callable[[], None]:
         self._unlock[path] = share_lock(path)
-        return lambda: self._unlock.pop(path, lambda: None)()
+
+        def release() -> None:
+            if unlock := self._unlock.pop(path, None):  # the commit replaces it
+                unlock()
+
+        return release
 
     # -- the redo log ------------------------------------------------------------------------------
 
@@ -320,7 +326,7 @@ class OverlayDisk(RealDisk):
                     if not is_dispensable(path) and _version(path) != version:
                         raise OSError(errno.ESTALE, "changed by another process", path)
                 self._replay(is_dispensable)
-                paths = {file: path for file in self.files.copy() if (path := file.inode.path)}
+                paths = {file: file.inode.path for file in self.files.copy() if file.inode.path}
                 opened = {file: RealDisk.open(self, path) for file, path in paths.items()}
             except OSError as error:
                 self._failure = error

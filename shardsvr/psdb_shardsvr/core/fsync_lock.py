@@ -6,6 +6,7 @@ Its purpose is that the files in the dbpath do not change, and can be copied:
    because a running command may be waiting for it.
 2. The member is *frozen*: background writers wait too.
 3. `commands.maintenance.fsync` pauses replication, writes a checkpoint and holds later ones.
+   A secondary without which its set has no majority goes on appending to its journal.
 
 The lock is counted: each acquisition needs its own unlock.
 """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -15,6 +16,7 @@ from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions.sessions import Transactions
 from psdb_store.engine import Engine
+from psdb_store.files import delayed_state
 from psdb_world.ports import Clock, Disk
 
 _DISK_SHARE: Final = 0.95
@@ -30,6 +32,14 @@ def of_space(disk: Disk, engine: Engine, host: str) -> Iterator[Finding]:
             cause = f"its disk is {used / total:.0%} full, with {total - used >> 20} MiB left"
             remedy = f"Free space on the volume of {engine.dbpath}, or enlarge it"
             yield Finding(Kind.FILLING_DISK, host, cause, remedy)
+        for name in filter(str.isdecimal, disk.list(f"{engine.dbpath}/{delayed_state.KEPT}")):
+            path = f"{engine.dbpath}/{delayed_state.KEPT}/{name}"
+            cause = "it had to copy the current data despite its delay, and has set its own aside"
+            remedy = (
+                f"Read the earlier data with psdb shell --dbpath {shlex.quote(path)}, and delete "
+                "that directory when it is no longer needed"
+            )
+            yield Finding(Kind.LOST_DELAY, host, cause, remedy)
 
 
 def of_fsync_lock(lock: FsyncLock, role: ReplicationRole, host: str) -> Iterator[Finding]:

@@ -198,7 +198,7 @@ class Ports:
 
     def spill(self) -> Any:
         """Open a temporary file in the dbpath."""
-        return SpillFile(self.runner.world, self.runner.storage.dbpath)
+        return SpillFile(self.runner.storage.engine)
 
     def foreign(self, database: str, collection: str) -> Foreign:
         """Open another collection or view, which must be stored entirely on this member."""

@@ -6,6 +6,7 @@ import re
 from typing import Final
 
 from psdb_server.execution.spill import Spill
+from psdb_store.engine import Engine
 from psdb_store.errors import DiskFullError
 from psdb_store.files.free_space import has_room
 from psdb_world.ports import World
@@ -16,9 +17,9 @@ _NAME: Final = re.compile(r"[0-9a-f]{32}")
 class SpillFile(Spill):
     """A file that is deleted on close or, after a crash, at the next startup."""
 
-    def __init__(self, world: World, dbpath: str) -> None:
-        disk = world.disk
-        directory = f"{dbpath}/spill"
+    def __init__(self, engine: Engine) -> None:
+        world, disk, self._blocks = engine.world, engine.world.disk, engine.blocks
+        directory = f"{engine.dbpath}/spill"
         disk.make_dirs(directory)
         self._path = f"{directory}/{world.random.uuid().hex()}"
         super().__init__(disk, disk.open(self._path))
@@ -26,7 +27,9 @@ class SpillFile(Spill):
     async def append(self, data: bytes) -> int:
         """Raises OutOfDiskSpace (14031) rather than take the space that writes need."""
         if not has_room(self._disk, self._path, len(data)):
-            raise DiskFullError("the temporary file of a query")
+            await self._blocks.give_way()
+            if not has_room(self._disk, self._path, len(data)):
+                raise DiskFullError("the temporary file of a query")
         return await super().append(data)
 
     async def close(self) -> None:

@@ -36,6 +36,7 @@ from psdb_wire.identity import WrongServerError
 _WARNING_SHARE: Final = 0.7
 """The share of a journal's size from which its use is reported."""
 _OPLOG_MEGABYTES_MIN: Final = 990
+_ACKNOWLEDGING: Final = (states.PRIMARY, states.SECONDARY, states.ARBITER)
 
 
 def report(replica_set: ReplicaSetState) -> Report:
@@ -107,7 +108,10 @@ def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
     obstacle = "no other member has data" if is_alone else replica_set.healing_obstacle
     if replica_set.is_healing:  # the obstacle was that of an earlier attempt
         obstacle = ""
-    found = [*of_storage(engine, host, obstacle), *replica_set.server.lock_findings(host)]
+    found = list(of_storage(engine, host, obstacle))
+    is_logging = driver is not None and not driver.core.is_log_frozen and not replica_set.is_primary
+    locks = replica_set.server.lock_findings(host)
+    found += [one.with_severity(stops_writes=not is_logging) for one in locks]
     if replica_set.has_standalone_writes:
         cause, _, remedy = states.STANDALONE_WRITES.partition(". ")
         found.append(Finding(Kind.STANDALONE_WRITES, host, cause, remedy, ERROR))
@@ -133,6 +137,30 @@ def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
         remedy += ", or enlarge the journal"
         found.append(Finding(kind, host, cause, remedy, severity, _resize(replica_set), host))
     return found
+
+
+def locked_members(replica_set: ReplicaSetState) -> set[str]:
+    """Return the ids of the other members that `fsyncLock` keeps from applying entries."""
+    return {
+        view.member_id
+        for view in replica_set.peer_views.values()
+        if any(one.kind == Kind.FSYNC_LOCKED for one in view.findings)
+    }
+
+
+def is_needed(replica_set: ReplicaSetState) -> bool:
+    """Return whether this member votes, and the other unlocked, working ones are no majority."""
+    config, locked = replica_set.config, locked_members(replica_set)
+    if config is None or replica_set.own not in config.voters:
+        return False
+    working = [
+        row
+        for row in config.voters
+        if row is not replica_set.own and row.member_id not in locked
+        if replica_set.peer_views.get(row.host, PeerView()).state in _ACKNOWLEDGING
+        if not any(one.severity == ERROR for one in _of_member(replica_set, config, row))
+    ]
+    return len(working) < config.majority
 
 
 def write_concern_obstacle(replica_set: ReplicaSetState, w: object) -> str:
@@ -244,13 +272,18 @@ def _no_primary(
 
 
 def _lagging(replica_set: ReplicaSetState, config: ReplSetConfig) -> Iterator[Finding]:
-    """On the primary, report the members that the journal will soon have left behind."""
+    """On the primary, report the members that the journal has left behind, or soon will."""
     assert replica_set.driver is not None
     core, engine = replica_set.driver.core, replica_set.storage.engine
     segments = engine.journal.segments
     size = max(1, engine.options.oplog_bytes, engine.journal.size_bytes)
     for row in config.data_members:
         peer, view = core.progress.get(row.member_id), replica_set.peer_views.get(row.host)
+        attempts, reason = replica_set.failed_syncs.get(row.member_id, (0, ""))
+        if attempts > 1 and peer is not None and peer.match < engine.checkpointer.position.index:
+            cause = f"{attempts} attempts to copy all data to it have failed: {reason}"
+            remedy = "Correct that, or remove the member; the primary goes on trying"
+            yield Finding(Kind.FAILING_SYNC, row.host, cause, remedy)
         if peer is None or view is None or not (at := peer.match or view.log_position[1]):
             continue
         # Whole segments are trimmed, and the last one never is.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from psdb_base.documents.values import Document
@@ -139,7 +140,9 @@ class ReplicaSet(ReplicaSetState):
         driver.applies = lambda: (
             not lock.is_frozen and self.fail_points.fire("rsSyncApplyStop") is None
         )
-        driver.core.is_paused = lock.is_frozen
+        driver.is_needed = partial(diagnosis.is_needed, self)
+        driver.core.is_peer_paused = lambda peer: peer in diagnosis.locked_members(self)
+        driver.core.is_paused = driver.core.is_log_frozen = lock.is_frozen
         self.driver = driver
         driver.start()
         return driver

@@ -63,6 +63,8 @@ class ReplicaSetState(ReplicationRole):
         is_full: This witness has no room for more entries.
         maintenance: How many times maintenance mode has been entered and not left.
         is_healing: The member is copying another's data to replace its damaged files.
+        failed_syncs: By member id, the number of consecutive snapshots that could not be sent, and
+            the last reason.
         healing_obstacle: Why the last attempt to replace damaged files failed, or "".
         election_time: The cluster time of this member's last election win.
         election_wall: The wall time of that election, in milliseconds.
@@ -97,6 +99,7 @@ class ReplicaSetState(ReplicationRole):
         self.maintenance = 0
         self.is_healing = False
         self.healing_obstacle = ""
+        self.failed_syncs: dict[str, tuple[int, str]] = {}
         self.election_time = Timestamp(0, 0)
         self.election_wall = 0
         self.change_in_progress = False

@@ -26,6 +26,7 @@ from psdb_raft.messages import InstallSnapshot, from_fields, to_fields
 from psdb_shardsvr.replication import witness
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.consensus.raft_config import raft_config
+from psdb_shardsvr.replication.peer_view import PeerView
 from psdb_shardsvr.replication.set_state import ReplicaSetState
 from psdb_shardsvr.replication.transport import Transport
 from psdb_store.engine import Engine
@@ -37,8 +38,10 @@ from psdb_world.futures import shield
 
 PIECE_BYTES: Final = 1024 * 1024
 _REPLY_SECONDS: Final = 30.0
-_PAUSE_SECONDS: Final = 1.0
-"""The delay before a failed transfer is retried."""
+_PAUSE_SECONDS_MAX: Final = 32
+"""The delay before a failed transfer is retried doubles from one second up to this."""
+_CATCH_UP_SECONDS: Final = 10.0
+"""How long the entries after an installed snapshot are kept for its receiver."""
 TAKES_DERIVED: Final = "takesDerived"
 """A field of the reply to a piece."""
 MANIFEST: Final = -1
@@ -72,6 +75,8 @@ class Snapshots:
 
         Replaying a short log is cheap, and gives the member the history for change streams. A
         delayed member must not have the latest state, and the log is all that an arbiter stores.
+        If the set has a delayed member, all others need the log too: as primary, a member without
+        it could bring the delayed one up to date only by a snapshot.
         """
         driver, config = self._set.driver, self._set.config
         row = None if config is None else config.by_member_id(member_id)
@@ -82,7 +87,7 @@ class Snapshots:
         has_config = engine.state.membership_at(engine.checkpointer.position.index) is not None
         return (
             peer is not None
-            and not peer.is_delayed
+            and not any(one.is_delayed for one in driver.core.config.members)
             and not engine.damage.errors
             # Otherwise a new checkpoint may be needed, and wait for this member's acknowledgment.
             and (has_config or not peer.voter)
@@ -101,11 +106,24 @@ class Snapshots:
         try:
             index = await self._try(member_id)
             if index is None:
-                await asyncio.sleep(_PAUSE_SECONDS)
+                await self._back_off(member_id)
         finally:
             # Unregister first: once notified, the core may request another for the same member.
             self._sending.pop(member_id, None)
         driver.snapshot_finished(member_id, index)
+
+    async def _back_off(self, member_id: str) -> None:
+        """Wait before the next attempt, but not beyond a restart or reconnection of the member."""
+
+        def contact() -> tuple[str, int]:
+            view = self._set.peer_views.get(self._transport.address(member_id) or "", PeerView())
+            return view.life, view.up_since
+
+        attempts, before = self._set.failed_syncs.get(member_id, (1, ""))[0], contact()
+        for _ in range(min(1 << attempts - 1, _PAUSE_SECONDS_MAX)):
+            await asyncio.sleep(1)
+            if contact() != before:
+                return
 
     async def _try(self, member_id: str) -> int | None:
         """Send a snapshot. Return its index once installed, or None on failure."""
@@ -117,8 +135,11 @@ class Snapshots:
                 log.info(7200010, "Sending a snapshot", to=host)
                 index = await self._transfer(member_id, host)
                 log.info(7200011, "Sent a snapshot", to=host, index=index)
+            self._set.failed_syncs.pop(member_id, None)
         except (MongoError, OSError) as error:
             log.warning(7200012, "Could not send a snapshot", to=host, error=str(error))
+            attempts = self._set.failed_syncs.get(member_id, (0, ""))[0]
+            self._set.failed_syncs[member_id] = attempts + 1, str(error)
         return index
 
     async def _transfer(self, member_id: str, host: str) -> int:
@@ -158,9 +179,10 @@ class Snapshots:
                     await piece(*part)
             message = self._message(member_id, pinned)
             await request({"_replSetSnapshotEnd": number, "m": to_fields(message)})
-        finally:
-            # The receiver still needs the entries that follow the snapshot.
-            asyncio.get_running_loop().call_later(10.0, pinned.release)
+        except BaseException:
+            pinned.release()
+            raise
+        asyncio.get_running_loop().call_later(_CATCH_UP_SECONDS, pinned.release)
         return pinned.position.index
 
     def _check_wanted(self, term: int, member_id: str, host: str) -> None:

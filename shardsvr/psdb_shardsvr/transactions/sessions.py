@@ -27,7 +27,6 @@ from psdb_shardsvr.transactions.metrics import TransactionMetrics
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.snapshot_reads import History
 from psdb_store.transactions.prepared import OUTCOME, PreparedTransaction
-from psdb_store.transactions.quota import StagingQuota
 from psdb_world.background import BackgroundTasks
 from psdb_world.ports import World
 
@@ -69,7 +68,6 @@ class Transactions:
         self.latest: dict[SessionId, SessionTransaction] = {}
         self.begun_writes: dict[SessionId, int] = {}
         self.committing: dict[tuple[SessionId, int], Coordinator[Any]] = {}
-        self._quota = StagingQuota()
         self.metrics = TransactionMetrics()
 
     # -- starting and continuing -----------------------------------------------------------------
@@ -159,7 +157,7 @@ class Transactions:
             self._history.note_read()
         work = self._storage.engine.transactions.begin(time)
         if (share := self._parameters["transactionTooLargeForCacheThreshold"]) < 1:
-            work.quota = self._quota
+            work.quota = self._storage.engine.quota
             work.quota.bytes_max = share * max(self._storage.options.cache_bytes, _CACHE_BYTES_MIN)
         begun = SessionTransaction(work, (lsid, number), read_concern, now)
         begun.work.on_end = lambda: self._ended(begun)

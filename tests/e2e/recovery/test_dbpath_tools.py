@@ -107,7 +107,7 @@ def test_a_stopped_cluster_and_its_parts(tmp_path):
     assert export(data / "shard1-0", "only a part of a sharded cluster") == CURRENT[9:]
     assert files(data) == before
     for name in ("config", "shard0", "shard1"):  # as if they had been started by hand
-        shutil.copytree(data / f"{name}-0", tmp_path / "servers" / name)
+        shutil.copytree(data / f"{name}-0", tmp_path / "servers" / name.replace("shard", "server"))
     before = files(tmp_path / "servers")
     assert export(tmp_path / "servers") == CURRENT
     assert files(tmp_path / "servers") == before
@@ -217,6 +217,7 @@ def test_a_second_name_of_a_directory_does_not_displace_its_files(tmp_path):
         fill(client)
     directory = tmp_path / "shard0/data/test"
     directory.symlink_to(directory.rename(directory.with_name("moved")))
+    assert tool("import", "--dbpath", tmp_path, "-c", "d", text="{}").returncode == 0
     assert export(tmp_path) == CURRENT
     assert list(directory.glob("c/*.jsonl"))
     assert not list(tmp_path.glob("shard0/unlisted/*"))

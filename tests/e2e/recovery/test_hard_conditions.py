@@ -1,11 +1,9 @@
 """Backups that must be durable or come from a full disk, and servers that are slow to start."""
 
-import os
 import re
 import shutil
 import subprocess
 import sys
-from contextlib import suppress
 
 import pytest
 from pymongo import MongoClient
@@ -13,6 +11,7 @@ from pymongo import MongoClient
 from e2e.cluster.up import Cluster
 from support.backup_kit import good
 from support.recovery_kit import count, insert
+from support.small_disks import fill, mounted
 
 
 def synced_by(tmp_path, *arguments):
@@ -38,20 +37,8 @@ def test_backups_and_restored_files_are_flushed(tmp_path):
 
 @pytest.fixture
 def small_disk(tmp_path):
-    disk = tmp_path / "disk"
-    disk.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", "size=12m", "tmpfs", disk]
-    if not shutil.which("mount") or subprocess.run(mount, capture_output=True).returncode:
-        pytest.skip("needs the privilege to mount a file system")
-    yield disk
-    subprocess.run(["umount", "--lazy", disk], check=True)
-
-
-def fill(disk, spare_bytes):
-    with suppress(OSError), (disk / "filler").open("ab", buffering=0) as file:
-        while file.write(bytes(4096)):
-            pass
-    os.truncate(disk / "filler", (disk / "filler").stat().st_size - spare_bytes)
+    with mounted(tmp_path / "disk", 12) as disk:
+        yield disk
 
 
 @pytest.mark.external

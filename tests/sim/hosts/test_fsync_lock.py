@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from sim.hosts.deployment import admin
 from sim.hosts.scripted import THREE, count_on, finding, insert, play
@@ -37,6 +38,31 @@ def test_a_locked_secondary_keeps_its_files_and_then_catches_up(writes):
         assert await count_on(two) == 1 + writes
 
     play(script, THREE)
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("members", [2, 3])
+def test_a_locked_secondary_that_the_majority_needs_only_appends_to_its_journal(members):
+    async def script(trial, cluster, one, two, *others):
+        core = one.member.replica_set.driver.core
+        core.settings = replace(core.settings, window_bytes=50_000)
+        await insert(one)
+        await admin(two, LOCK)
+        for node in others:
+            node.cut_power()
+        before = two.machine.disk.files()
+        for _ in range(30):
+            await insert(one, text="x" * 5000)
+            for path, data in (after := two.machine.disk.files()).items():
+                assert data.startswith(before.get(path, b""))
+                assert "/journal/" in path or data == before[path]
+            before = after
+        assert (await finding(trial, two, "fsyncLocked"))["severity"] == "warning"
+        await admin(two, UNLOCK)
+        await trial.within(30, lambda: two.member.engine.commit_index == one.member.engine.log_end)
+        assert await count_on(two) == 31
+
+    play(script, THREE[:members])
 
 
 def test_a_locked_member_does_not_take_over():

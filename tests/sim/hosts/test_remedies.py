@@ -11,15 +11,18 @@ from unittest import mock
 import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
+from msgspec.structs import replace
 
+from psdb.recovery.backup_files import clear
 from psdb_base.errors import MongoError
 from psdb_shardsvr.replication import heartbeats
+from psdb_store.files.inventory import take_inventory
 from sim.client import SimClient
 from sim.cluster import DISK_FAILURE_LINES
 from sim.hosts.deployment import ARBITER, DELAYED, HIDDEN, Shape, admin, force
 from sim.hosts.faults import as_standalone, build_index_alone, name_of, restart
 from sim.hosts.incident import remedy
-from sim.hosts.scripted import THREE, insert
+from sim.hosts.scripted import THREE, insert, logged
 from sim.replica_workload import DB
 from support.sim_damage import edit, expect_errors
 
@@ -28,6 +31,7 @@ SHARDED = Shape({"rs0": THREE, "config": [{}]}, key=b"key")
 TWO_SHARDS = Shape({"rs0": [{}], "second": [{}], "config": [{}]})
 WITH_ARBITER = Shape({"rs0": [{}, {}, ARBITER]}, key=b"key", short_logs=True)
 SHORT_LOGS = Shape({"rs0": THREE}, short_logs=True)
+BRIEFLY_DELAYED = DELAYED | {"secondaryDelaySecs": 60}
 TRANSACTION = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
 
 
@@ -343,6 +347,67 @@ async def test_a_member_behind_the_journal(incident, one, _two, three):
     await three.start()
 
 
+@remedy("failingSync", shape=SHORT_LOGS)
+async def test_a_member_without_room_for_a_copy(incident, one, _two, three):
+    stop(three)
+    for _ in range(5):
+        await incident.write(pad="x" * 2000)
+    await incident.finding("needsSync")
+    three.machine.disk.capacity_bytes = three.machine.disk.used_bytes + 100_000
+    await three.start()
+    assert "no space" in (await incident.finding("failingSync", writable=True))["cause"]
+    await asyncio.sleep(60)
+    assert len(logged(one, "Could not send a snapshot")) < 12
+    three.machine.disk.capacity_bytes = None
+
+
+async def lost_delay(incident, one, delayed, is_damaged):
+    await incident.write(name="name")
+    await insert(one, 7, collection="dropped")
+    await asyncio.sleep(BRIEFLY_DELAYED["secondaryDelaySecs"] + 2)
+    await delayed.run(delayed.member.engine.checkpoint())
+    await admin(one, {"drop": "dropped"}, DB)
+    stop(delayed)
+    if is_damaged:
+        expect_errors(delayed)
+        edit(delayed, f"/data/{DB}/docs/", b'"name"}', b'"nome"}')
+    else:
+        await write_until(incident, one, "needsSync")
+    await delayed.start()
+    disk, kept = delayed.machine.disk, f"{delayed.member.engine.dbpath}/delayed"
+    assert f"{kept}/1" in (await incident.finding("lostDelay"))["remedy"]
+    rows = (await take_inventory(disk, f"{kept}/1")).manifest["collections"]
+    (row,) = (row for row in rows if row["ns"] == f"{DB}.dropped")
+    assert disk.read(f"{kept}/1/{row['files'][0]['path']}").count(b'"rid"') == 7
+    clear(disk, kept)
+
+
+@remedy("lostDelay", shape=Shape({"rs0": [{}, {}, BRIEFLY_DELAYED]}, short_logs=True))
+async def test_a_delayed_member_that_needs_a_snapshot(incident, one, _two, delayed):
+    await lost_delay(incident, one, delayed, is_damaged=False)
+
+
+@remedy("lostDelay", shape=[{}, {}, BRIEFLY_DELAYED])
+async def test_a_delayed_member_that_heals(incident, one, _two, delayed):
+    await lost_delay(incident, one, delayed, is_damaged=True)
+
+
+@remedy(shape=[{}, {}, BRIEFLY_DELAYED])
+async def test_a_new_member_gets_the_log_that_a_delayed_one_may_need(incident, one, two, _delayed):
+    engine = one.member.engine
+    engine.options = replace(engine.options, replay_bytes=0)
+    await one.run(engine.checkpoint())
+    await empty(two)
+    assert await incident.trial.within(60, lambda: two.member.engine.collection(DB, "docs"))
+    assert two.member.engine.journal.first_index == 1
+
+
+@remedy("noTemporarySpace", shape=[{}])
+async def test_an_unusable_temporary_directory(incident, one):
+    with mock.patch.object(one.machine.disk, "temporary_space", int):
+        await incident.finding("noTemporarySpace", writable=True)
+
+
 @remedy("damageWithoutSource", "healing")
 async def test_a_damaged_file(incident, one, two, three):
     await incident.write(name="name", pad="x" * 200)
@@ -405,7 +470,9 @@ async def test_a_forgotten_lock(incident, one, *_):
 async def test_locked_secondaries(incident, _one, *others):
     for node in others:
         await admin(node, {"fsync": 1, "lock": True})
-    await incident.paste("fsyncLocked", writable=False)
+    await incident.expect_writes()
+    await incident.paste("fsyncLocked", writable=True)
+    await asyncio.sleep(3)  # for the heartbeats
     await incident.expect_writes()
     await incident.paste("fsyncLocked", writable=True)
 

@@ -10,12 +10,14 @@ import pytest
 from psdb_base.documents.order import key
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
+from psdb_shardsvr.pipelines.spill import SpillFile
 from psdb_store.columns.reader import ColumnReader
 from psdb_store.errors import StorageDamagedError
 from psdb_store.files import checkpoint
 from psdb_store.maintenance import compact, verify_files
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
+from psdb_store.repair.salvage import Salvage
 from support.simdisk import SimDisk
 from support.slices import sample
 from support.store_kit import DBPATH, check_consistent, open_engine, put, run, state_of
@@ -353,7 +355,7 @@ def test_a_full_disk_gets_the_space_of_the_blocks(damage):
             damage_blocks(disk, random.Random(damage))
         disk.capacity_bytes = disk.used_bytes
         with pytest.raises(MongoError, match="no space"):
-            await put(engine, engine.collection("db", "c"), {"_id": -1})
+            await put(engine, engine.collection("db", "c"), {"_id": -1, "text": "x" * 200_000})
         await asyncio.sleep(5)
         assert not block_files(disk)
         assert state_of(engine) == state
@@ -375,4 +377,131 @@ def test_a_compaction_gets_the_space_of_the_blocks(monkeypatch):
         assert (c.data.path != path, block_files(disk), state_of(engine)) == (True, {}, state)
 
     monkeypatch.setattr("psdb_store.files.free_space.RESERVE_BYTES_MAX", 0)
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize("work", ["write", "checkpoint", "spill"])
+def test_required_work_gets_the_space_of_the_blocks_at_once(monkeypatch, work):
+    async def scenario(world):
+        await stopped(world)
+        engine, disk = await open_engine(world, **PAGED), world.disk
+        await put(engine, c := engine.collection("db", "c"), {"_id": -1})
+        await engine.journal.settle()
+        disk.capacity_bytes = disk.used_bytes + 10
+        if work == "write":
+            await put(engine, c, {"_id": -2})
+        else:
+            await (SpillFile(engine).append(bytes(99)) if work == "spill" else engine.checkpoint())
+        state, disk.capacity_bytes = state_of(engine), None
+        await engine.close(save=False)
+        assert state_of(await open_engine(world, **PAGED)) == state
+
+    monkeypatch.setattr("psdb_store.files.free_space.RESERVE_BYTES_MAX", 0)
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize(("limit", "stay"), [(-1, False), (100, False), (2**20, True)])
+def test_blocks_leave_room_for_a_copy_of_the_data_unless_they_have_a_limit(limit, stay):
+    async def scenario(world):
+        await stopped(world)
+        engine, disk = await open_engine(world, **PAGED, background=True), world.disk
+        engine.blocks.bytes_max = lambda: limit
+        disk.capacity_bytes = disk.used_bytes + engine.collection("db", "c").data.size - 1
+        await asyncio.sleep(2 * HOUR)
+        size = sum(map(len, block_files(disk).values()))
+        assert (size > 0, engine.stats()["blocksSize"]) == (stay, size)
+
+    run(scenario, SimDisk())
+
+
+def misspelled(lines):
+    return [line.replace(b"mark1", b"mork1") for line in lines]
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("deletes", [False, True])
+def test_no_write_depends_on_a_block(in_transaction, deletes):
+    async def scenario(world):
+        await stopped(world)
+        edit_lines(engine := await open_engine(world, eager_documents=20), misspelled)
+        record = (c := engine.collection("db", "c")).by_id(key(12))
+        raw = encode(record.peek() | {"m": "new"})
+        writer = engine.transactions.begin() if in_transaction else engine.unit()
+        with writer, pytest.raises(StorageDamagedError):
+            writer.delete(c, record) if deletes else writer.update(c, record, raw)
+
+    run(scenario, SimDisk())
+
+
+def test_a_file_that_is_newer_than_the_manifest_is_verified_at_startup():
+    async def scenario(world):
+        await stopped(world)
+        engine = await open_engine(world, **PAGED, background=True)
+        await asyncio.sleep(100)
+        await engine.close()
+        edit_lines(engine, misspelled)
+        for modified, seconds in ((lambda path: path.endswith(".jsonl"), 1), (lambda _: 0, 100)):
+            world.disk.modified = modified
+            engine = await open_engine(world, **PAGED, background=True)
+            await asyncio.sleep(seconds)
+            assert engine.damage.errors
+            await engine.close()
+
+    run(scenario, SimDisk())
+
+
+@pytest.mark.parametrize(
+    ("edit", "has_root"),
+    [
+        (misspelled, True),
+        (lambda lines: [line.replace(b"mark", b"longer") for line in lines], False),
+        (lambda lines: [*lines[:5], bytes(900), *lines[30:]], True),
+        (
+            lambda lines: [line for line in lines if b"gone" not in line and b"new" not in line],
+            True,
+        ),
+        (lambda _lines: [], True),
+    ],
+    ids=["changed", "shifted", "zeroed", "outdated", "emptied"],
+)
+def test_a_repair_takes_lost_lines_from_their_blocks(edit, has_root):
+    async def scenario(world):
+        await stopped(world)
+        engine = await open_engine(world, **PAGED, segment_bytes=1, oplog_bytes=0)
+        with engine.unit() as unit:
+            unit.remove(c := engine.collection("db", "c"), 3)
+            unit.put(c, {"_id": 5, "m": "new", "long": "x" * 3000})
+            unit.commit()
+        await engine.create_collection("db", "other", {})
+        await engine.checkpoint()
+        await put(engine, c, {"_id": "only in the journal"})
+        raws = [record.raw for record in c.scan(None, 100)]
+        await engine.close(save=False)
+        edit_lines(engine, edit)
+        for path in [path for path in world.disk.files() if ".root" in path and not has_root]:
+            world.disk.remove(path)
+        salvage = Salvage(world, DBPATH)
+        assert list(salvage.records[bytes(c.uuid)].values()) == raws
+        assert "restored from the derived blocks" in salvage.findings[-1]
+        assert not salvage.has_losses
+
+    run(scenario, SimDisk())
+
+
+def test_a_pin_keeps_only_the_files_of_its_manifest():
+    async def scenario(world):
+        def numbers():
+            paths = [path for path in world.disk.files() if "/db/c/" in path or ".blocks" in path]
+            return sorted(int(path.rpartition("/")[2][:8]) for path in paths)
+
+        await stopped(world)
+        engine = await open_engine(world, **PAGED, background=True)
+        _, unpin = await engine.checkpointer.obsolete.pin()
+        for _ in range(4):
+            await compact(engine, engine.collection("db", "c"))
+        assert numbers() == [1, 1, 5, 5]
+        unpin()
+        await asyncio.sleep(1)
+        assert numbers() == [5, 5]
+
     run(scenario, SimDisk())

@@ -8,7 +8,7 @@ from psdb_store.files.derived import DerivedFileError, open_derived, remove_deri
 from psdb_world.real import RealDisk
 from support.simdisk import SimDisk
 
-PATH = "/data/derived/a/file"
+PATH = "/data/derived/1/2"
 PAGES = [b"first", b"", b"third"]
 
 
@@ -39,19 +39,19 @@ def test_another_or_a_missing_file_is_refused():
             attempt()
     with pytest.raises(DerivedFileError, match="checksum"):
         first.page(0)
-    remove_derived(disk, "/data/derived")
+    remove_derived(disk, "/data/derived/1")
     with pytest.raises(DerivedFileError, match="missing"):
         read(disk)
-    assert disk.list("/data") == []
+    assert disk.list("/data/derived") == []
 
 
 def test_removal_spares_readers_and_the_targets_of_links(tmp_path):
     disk, outside = RealDisk(), tmp_path / "outside"
     outside.mkdir()
     (outside / "kept").touch()
-    file = write_derived(disk, f"{tmp_path}/derived/file", "mine", b"", PAGES)
-    (tmp_path / "derived" / "link").symlink_to(outside)
+    file = write_derived(disk, f"{tmp_path}/1/2", "mine", b"", PAGES)
+    (tmp_path / "1" / "3").symlink_to(outside)
     file.hold_open()
-    remove_derived(disk, f"{tmp_path}/derived")
+    remove_derived(disk, f"{tmp_path}/1")
     assert file.page(2) == b"third"
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["kept", "outside"]

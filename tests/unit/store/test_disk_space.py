@@ -147,9 +147,9 @@ def test_writes_resume_when_space_returns(nth, segment_bytes):
 
 def test_a_query_does_not_spill_into_the_reserve():
     async def scenario(world):
-        world.disk.capacity_bytes = 1000
-        spill = SpillFile(world, DBPATH)
-        await spill.append(bytes(950))
+        spill = SpillFile(await open_engine(world))
+        world.disk.capacity_bytes = 100_000
+        await spill.append(bytes(95_000 - world.disk.used_bytes))
         with pytest.raises(DiskFullError):
             await spill.append(b"x")
 

@@ -88,3 +88,20 @@ def test_a_full_disk_only_postpones_it(stopped, monkeypatch):
 
     run(scenario, disk)
     assert files(disk, "unlisted/") == {f"1/{ITEMS}": MINE, f"2/{added}": earlier[ORDERS]}
+
+
+def test_an_old_segment_is_set_aside_and_other_files_among_derived_ones_stay(stopped):
+    async def trim(world):
+        engine = await open_engine(world, segment_bytes=1, oplog_bytes=0)
+        for name in "abc":
+            await engine.create_collection("other", name, {})
+        await engine.close()
+
+    disk, earlier = stopped
+    run(trim, disk)
+    old = {path: data for path, data in earlier.items() if path.startswith("journal/")}
+    mine = {f"derived/{name}/mine.json": MINE for name in ("blocks", "collections", "incoming")}
+    disk.load({f"{DBPATH}/{path}": data for path, data in (old | mine).items()})
+    run(restart, disk)
+    assert files(disk, "unlisted/1/") == old
+    assert mine.items() <= files(disk).items()

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from psdb_base.encoding.bson_codec import encode
 from psdb_base.memory_budget import WEIGHTS, MemoryBudget
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_server.prepared.compiler import bind_update
@@ -70,5 +71,22 @@ def test_the_statement_caches_of_all_collections_share_the_budget():
         for c in tenants:
             await engine.create_index(c, {"key": {"a": 1}, "name": "a"})
         assert statements.used_bytes == 0
+
+    run(scenario, SimDisk())
+
+
+def test_a_large_open_transaction_evicts_documents():
+    async def scenario(world):
+        engine = await open_engine(world, cache_bytes=4 * MB)
+        c, cache = await engine.create_collection("d", "c", {}), engine.record_cache
+        await put(engine, c, *({"_id": n, "s": "x" * 10_000} for n in range(450)))
+        await engine.checkpoint()
+        before, transaction = cache.resident_bytes, engine.transactions.begin()
+        transaction.quota = engine.quota
+        for n in range(1, 106):
+            transaction.insert(c, encode({"_id": -n, "s": "x" * 10_000}))
+        assert cache.resident_bytes < min(before - MB, 2 * MB)
+        transaction.end()
+        assert cache.budget.used_bytes < 2.5 * MB
 
     run(scenario, SimDisk())

@@ -23,7 +23,7 @@ from psdb_shardsvr.sharding.shard_index import shard_index
 from psdb_store.maintenance import disk_space
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import Record
-from psdb_store.statistics import storage_size
+from psdb_store.statistics import blocks_size, storage_size
 
 
 def as_number(value: int) -> Any:
@@ -144,6 +144,8 @@ async def db_stats(request: Request[Member]) -> Reply:
             "indexFreeStorageSize": 0.0,
             "totalFreeStorageSize": free / scale,
         }
+    if blocks := sum(map(blocks_size, stored)):
+        reply["blocksSize"] = blocks / scale
     used, total = disk_space(request.node.engine)
     return reply | {"fsUsedSize": used / scale, "fsTotalSize": total / scale}
 

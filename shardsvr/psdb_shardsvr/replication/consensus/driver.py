@@ -58,6 +58,7 @@ class Driver:
         on_snapshot: Called when a peer needs a snapshot.
         on_install: Installs a received snapshot.
         applies: Returns whether a follower may currently apply entries.
+        is_needed: Returns whether the set has no majority without this member.
         send: Sends a message and its log lines to a member.
     """
 
@@ -73,6 +74,7 @@ class Driver:
         self.on_snapshot: Callable[[str], None] = _ignore
         self.on_install: Callable[[InstallSnapshot], Awaitable[Engine]] | None = None
         self.applies: Callable[[], bool] = lambda: True
+        self.is_needed: Callable[[], bool] = lambda: False
         self.send: Callable[[Message, list[bytes]], None] = _ignore_message
         self.storage = StorageQueue(self)
         self._appended: deque[tuple[int, int]] = deque()
@@ -167,6 +169,8 @@ class Driver:
             self._syncs = syncs
             self.core.disk_progressed()
         self.core.tick()
+        if self.core.is_paused:
+            self._freeze_log(not self.is_needed())
         self.engine.journal.is_sole_copy = self.is_serving and self.core.is_sole_voter
         if not self.storage.is_busy:
             # Reported once per tick rather than per entry, as no peer is waiting for it.
@@ -188,10 +192,11 @@ class Driver:
     async def pause(self) -> None:
         """Stop storing entries, terms and votes, and wait for those that are being stored.
 
-        The core withholds a vote until it is saved. That costs no availability, because a primary
-        that needed this vote would also need this member's acknowledgments.
+        Every write waits for a majority, so a member that `is_needed` goes on storing them. A copy
+        of its files is still valid; see `Journal.is_being_copied`.
         """
         self.core.pause()
+        self._freeze_log(not self.is_needed())
         if self.core.is_leader and not self.noop_index:
             self.step_down(self.core.frozen, "fsyncLock")
         await self.settled()
@@ -201,7 +206,12 @@ class Driver:
 
     def resume(self) -> None:
         self.core.is_paused = False
-        if self._unsaved_state is not None:
+        self._freeze_log(False)
+
+    def _freeze_log(self, is_frozen: bool) -> None:
+        self.core.is_log_frozen = is_frozen
+        self.engine.journal.is_being_copied = self.core.is_paused
+        if self._unsaved_state is not None and not is_frozen:
             self._save(self._unsaved_state)
 
     # -- events ----------------------------------------------------------------------------------
@@ -336,7 +346,9 @@ class Driver:
     async def _save_hard_states(self) -> None:
         """Persist hard states one at a time. A newer one supersedes any that is waiting."""
         try:
-            while self._unsaved_state is not None and not (self.is_closed or self.core.is_paused):
+            while self._unsaved_state is not None and not (
+                self.is_closed or self.core.is_log_frozen
+            ):
                 state, self._unsaved_state = self._unsaved_state, None
                 await self.engine.member.advance(state.term, state.vote)
                 if not self.is_closed:
