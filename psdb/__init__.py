@@ -25,7 +25,11 @@ class OpenError(RuntimeError):
 
 
 def open(  # noqa: A001
-    path: StrPath | None = None, *, mongodb_version: str | None = None, read_only: bool = False, **options: Any
+    path: StrPath | None = None,
+    *,
+    mongodb_version: str | None = None,
+    read_only: bool = False,
+    **options: Any,
 ) -> EmbeddedClient:
     """Open the database in a directory, and return a `pymongo.MongoClient` for it.
 
@@ -56,7 +60,11 @@ def open(  # noqa: A001
 
 
 def open_async(
-    path: StrPath | None = None, *, mongodb_version: str | None = None, read_only: bool = False, **options: Any
+    path: StrPath | None = None,
+    *,
+    mongodb_version: str | None = None,
+    read_only: bool = False,
+    **options: Any,
 ) -> PendingClient:
     """Open a database as `open` does, for a `pymongo.AsyncMongoClient`.
 

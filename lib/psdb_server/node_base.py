@@ -6,7 +6,6 @@ background tasks. It knows nothing of commands, so that `Request` and authorizat
 
 from __future__ import annotations
 
-from psdb_server.auth.accounts import Name
 import asyncio
 from collections.abc import Callable
 from typing import Any, Final
@@ -21,7 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_database_name
 from psdb_base.identifiers.session_id import SessionId
 from psdb_query.context import Moment
-from psdb_server.auth.accounts import Accounts
+from psdb_server.auth.accounts import Accounts, Name
 from psdb_server.auth.held_grants import HeldGrants
 from psdb_server.auth.localhost_exception import LocalhostException
 from psdb_server.auth.time_proofs import TimeProofs

@@ -138,8 +138,7 @@ class Engine:
         self._space_waiter = SpaceWaiter(self)
         self.writer.on_disk_full = self._space_waiter.begin
         self.writer.failure = self.writer.refusal = journal.failure
-        journal.free_space = self.blocks.truncate_all
-        journal.on_failure = self.writer.fail
+        journal.on_failure, journal.free_space = self.writer.fail, self.blocks.truncate_all
         journal.commit = lambda: versions.commit_index
         self.catalog_lock = asyncio.Lock()
         creator = CollectionCreator(

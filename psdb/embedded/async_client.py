@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 import asyncio
-from collections.abc import Coroutine, Generator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any
 
 from pymongo import timeout
 
@@ -13,7 +12,6 @@ from psdb.driver import AsyncMongoClient
 from psdb.embedded import holding
 from psdb.embedded.client import CLOSE_SECONDS
 from psdb.embedded.lease import Lease
-
 
 
 class AsyncEmbeddedClient(AsyncMongoClient[dict[str, Any]]):
@@ -39,9 +37,7 @@ class AsyncEmbeddedClient(AsyncMongoClient[dict[str, Any]]):
     aclose = close
 
 
-async def _open(
-    acquire: Callable[[], Lease], options: dict[str, Any]
-) -> AsyncEmbeddedClient:
+async def _open(acquire: Callable[[], Lease], options: dict[str, Any]) -> AsyncEmbeddedClient:
     # After a cancellation the thread's result is discarded, which closes the lease's socket.
     return AsyncEmbeddedClient(await asyncio.to_thread(acquire), options)
 

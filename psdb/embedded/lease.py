@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
-from psdb.embedded import runtime_directory
 import os
 import shutil
 import socket
@@ -12,6 +10,7 @@ import sys
 import tempfile
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -19,17 +18,18 @@ from typing import TYPE_CHECKING, Final
 
 from psdb import OpenError
 from psdb.cli.progress import is_terminal
+from psdb.embedded import runtime_directory
 from psdb.embedded.directory import (
     ALREADY_SERVED,
+    EXISTING,
     HOST,
     LOCK,
     LOG,
-    READY,
-    EXISTING,
     READ_ONLY,
+    READY,
     REFUSED,
-    RUNTIME,
     RELEASE,
+    RUNTIME,
     STOPPING,
     TEMPORARY,
     TOOL,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from psdb_base.errors import MongoError
 import asyncio
 import hmac
 import os
@@ -14,6 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from psdb.embedded.directory import HOST, REFUSED, STOPPING
+from psdb_base.errors import MongoError
 
 _HANDSHAKE_SECONDS: Final = 10.0
 _ACCEPT_RETRY_SECONDS: Final = 0.1

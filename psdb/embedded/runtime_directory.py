@@ -11,7 +11,6 @@ import os
 import stat
 import sys
 import tempfile
-from functools import cache
 from pathlib import Path
 from typing import Final
 

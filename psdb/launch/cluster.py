@@ -54,7 +54,11 @@ class LocalCluster:
         )
         self.shards = {
             name: Member(
-                world, MEMBER_COMMANDS, member_options, self._path_of(dbpath, name), clock=self.config.clock
+                world,
+                MEMBER_COMMANDS,
+                member_options,
+                self._path_of(dbpath, name),
+                clock=self.config.clock,
             )
             for name in names
         }

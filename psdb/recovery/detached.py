@@ -114,6 +114,9 @@ async def _become_new_member(world: World, member: Inventory) -> None:
     await HardState.create(world, member.dbpath)
     log, directory = member.journal, f"{member.dbpath}/{JOURNAL}"
     # A backup of format 1 has no journal, and that of a delayed member has unapplied entries.
-    if not log.segments or log.end != (await take_inventory(world.disk, member.dbpath, 0)).journal.end:
+    if (
+        not log.segments
+        or log.end != (await take_inventory(world.disk, member.dbpath, 0)).journal.end
+    ):
         backup_files.clear(world.disk, directory)
         backup_files.copy_journal(member, world, member.dbpath)

@@ -6,28 +6,17 @@ The server changes no file until the tool writes; see `psdb.embedded.server`.
 from __future__ import annotations
 
 import argparse
-import asyncio
-import os
-import signal
-import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from psdb import recovery
 from psdb.cli.argument_types import seed_list
 from psdb.cli.messages import print_error
 from psdb.embedded import lease
 from psdb.embedded.directory import EXISTING, READ_ONLY, TOOL
-from psdb.launch import data_directory
-from psdb.launch.data_directory import BACKUP_INDEX, DISK, DirectoryError
+from psdb.launch.data_directory import DirectoryError
 from psdb.tools.connecting import arguments, set_client_options
-from psdb_base.errors import Code, MongoError
-from psdb_store.files import derived, manifest
-from psdb_store.files.inventory import JOURNAL, take_inventory
-from psdb_store.log import hard_state
-from psdb_world.files.file_lock import is_locked
 
 _ADDRESS_FLAGS: Final = ("host", "port", "positional_uri", "uri")
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import errno
-from typing import Any, NoReturn
 import os
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from psdb_world.platforms import system
 from psdb_world.ports import DiskFile

@@ -7,9 +7,9 @@ latest lines regardless.
 
 from __future__ import annotations
 
-import shutil
 import os
 import select
+import shutil
 import threading
 import time
 from collections.abc import Callable

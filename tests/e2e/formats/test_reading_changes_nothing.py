@@ -11,7 +11,7 @@ import pytest
 import psdb
 from e2e.dashboard.dashboards import Dashboard
 from e2e.formats.contents import RAW, contents
-from e2e.formats.test_released_formats import RELEASES, Stored
+from e2e.formats.stored import RELEASES, Stored
 from support.slices import sample
 from support.small_disks import fill, fingerprint, mounted
 from support.waiting import wait_until

@@ -8,17 +8,16 @@ one minute after the directory was last used, so that retryable write records ha
 from __future__ import annotations
 
 import asyncio
-import base64
 import json
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
-import bson
 import pytest
 
 from e2e.cluster.up import Cluster
-from e2e.formats.contents import Ask, answer, ask_for, contents, validated
+from e2e.formats.contents import Ask, ask_for, contents
+from e2e.formats.stored import RELEASES, Stored
 from psdb.cli import main
 from psdb.launch.cluster import LocalCluster
 from psdb_base.documents.values import Document
@@ -36,82 +35,16 @@ from sim.cluster import SimNode
 from sim.loop import START_SECONDS, SimLoop, run
 from sim.network import Fabric
 from sim.world import EPOCH_MS, SimMachine
-from support.archives import open_archive
 from support.ports import is_free
 from support.servers import RawClient, Server
 from support.waiting import wait_until
 
-HERE = Path(__file__).resolve().parent
-RELEASES = sorted(path.name for path in HERE.iterdir() if list(path.glob("*.tar.xz")))
 PORT = 27018
 SET = ("127.0.8.1", "127.0.8.2", "127.0.8.3")
 SHARDED = {"config": "127.0.8.8", "shard0": "127.0.8.1", "shard1": "127.0.8.2"}
 ROUTER = "127.0.8.9"
 MINUTE_MS = 60_000
 WAIT_SECONDS_MAX = 60.0
-
-
-class Stored:
-    """A data directory of a release and its expected contents.
-
-    Attributes:
-        described: The description that `make.py` stored with it.
-    """
-
-    def __init__(self, release: str, name: str) -> None:
-        self._archive = HERE / release / f"{name}.tar.xz"
-        text = (HERE / release / f"{name}.json").read_text(encoding="utf-8")
-        self.described: Document = json.loads(text)
-
-    def unpack(self, directory: Path) -> Path:
-        """Extract the files into a directory."""
-        with open_archive(self._archive) as archive:
-            archive.extractall(directory)
-        return directory
-
-    def files(self, below: str, root: str) -> dict[str, bytes]:
-        """Return the files under a directory in the form that a simulated disk uses."""
-        found = {}
-        with open_archive(self._archive) as archive:
-            for member in archive:
-                if member.isfile() and member.name.startswith(below):
-                    file = archive.extractfile(member)
-                    assert file is not None
-                    found[f"{root}/{member.name.removeprefix(below)}"] = file.read()
-        return found
-
-    async def check(self, ask: Ask, *, sharded: bool = False, retry: bool = True) -> None:
-        """Compare a server's data with the fixture, and check that retries change nothing."""
-        if retry:
-            for row in self.described["retried"]:
-                command = bson.decode(base64.b64decode(row["command"]))
-                assert await answer(ask, command) == row["answer"], command
-        found = await contents(ask, sharded=sharded)
-        expected = self.described["contents"]
-        _keep_set_parameters(found, expected)
-        _show_bounds_as_doubles(expected)
-        assert found == expected
-        assert await validated(ask, found) == []
-
-
-def _keep_set_parameters(found: Document, expected: Document) -> None:
-    """Omit unset cluster parameters from both sides, because they differ between releases."""
-    name = "reply to getClusterParameter"
-    if name in expected:
-        rows = expected[name]["clusterParameters"]
-        rows = [row for row in rows if "clusterParameterTime" in row]
-        names = [row["_id"] for row in rows]
-        for document, kept in ((expected, rows), (found, found[name]["clusterParameters"])):
-            document[name]["clusterParameters"] = [row for row in kept if row["_id"] in names]
-
-
-def _show_bounds_as_doubles(expected: Document) -> None:
-    """Bounds of `2d` indexes are doubles, as in MongoDB. Release c3f0074 listed them as given."""
-    for described in expected.values():
-        for index in described.get("indexes", ()) if type(described) is dict else ():
-            for name in {"min", "max"} & index.keys():
-                (number,) = index[name].values()
-                index[name] = {"$numberDouble": str(float(number))}
 
 
 async def use(ask: Ask) -> None:
