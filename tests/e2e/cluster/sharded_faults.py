@@ -28,9 +28,10 @@ PAD = "x" * 900
 
 @dataclass
 class Known:
-    """One writer's expected counts by document, and the documents whose state is uncertain."""
+    """One writer's expected counts and changed keys by `_id`, and its uncertain documents."""
 
     counts: dict[int, int] = field(default_factory=dict)
+    changed_keys: dict[int, float] = field(default_factory=dict)
     unsure: set[int] = field(default_factory=set)
 
 
@@ -89,8 +90,14 @@ class Writers:
                     mine.counts[k] = 0
                     items.insert_one({"_id": k, "k": k % self.documents + 0.5, "n": 0, "pad": PAD})
                     continue
-                query = {"k": k} if kind < 0.9 else {"_id": k}
-                if kind < 0.6:
+                key = mine.changed_keys.get(k, k)
+                query = {"k": key} if kind < 0.9 else {"_id": k}
+                if kind < 0.4:
+                    # No split point lies between the two keys, so the document stays on its shard.
+                    mine.changed_keys[k] = (key + k + 0.25) / 2
+                    change = {"$set": {"k": mine.changed_keys[k]}, "$inc": {"n": 1}}
+                    done = items.update_one(query, change).matched_count
+                elif kind < 0.6:
                     done = items.update_one(query, {"$inc": {"n": 1}}).matched_count
                 else:
                     done = items.find_one_and_update(query, {"$inc": {"n": 1}}) is not None
@@ -127,7 +134,8 @@ class Writers:
     def check(self) -> None:
         """Compare the cluster's data with the acknowledged writes."""
         for router in self.routers:
-            rows = list(router.balanced.items.find({}, {"n": 1}))
+            rows = list(router.balanced.items.find({}, {"k": 1, "n": 1}))
+            keys = {row["_id"]: row["k"] for row in rows}
             found = {row["_id"]: row["n"] for row in rows}
             assert len(found) == len(rows), "documents are there twice"
             assert router.balanced.items.count_documents({}) == len(rows)
@@ -138,6 +146,9 @@ class Writers:
                     if found.get(k) != n and k not in mine.unsure
                 }
                 assert not wrong, f"(found, acknowledged): {list(wrong.items())[:10]}"
+                for k, key in mine.changed_keys.items():
+                    assert keys[k] == key or k in mine.unsure, f"{k} has the key {keys[k]}"
+            assert any(mine.changed_keys for mine in self.known)
             assert set(found) <= {k for mine in self.known for k in mine.counts}
 
 
