@@ -16,172 +16,36 @@ FUNCTION_LINES_MAX = 70
 LINE_COLUMNS_MAX = 100
 PRAGMA = re.compile(r"  # (type: ignore|noqa).*")
 
-# The banned calls, and the modules that may use them.
-REAL_WORLD = {
-    "lib/psdb_world/platforms/loopback.py",
-    "lib/psdb_world/testing/application_clock.py",
-    "lib/psdb_world/files/descriptors.py",
-    "lib/psdb_world/testing/faults.py",
-    "lib/psdb_world/files/file_lock.py",
-    "lib/psdb_world/heaps.py",
-    "lib/psdb_world/network/keepalive.py",
-    "lib/psdb_world/network/resolver.py",
-    "lib/psdb_world/supervision/lifeline.py",
-    "lib/psdb_world/supervision/liveness.py",
-    "lib/psdb_world/logs/log_writer.py",
-    "lib/psdb_world/platforms/posix.py",
-    "lib/psdb_world/platforms/windows.py",
-    "lib/psdb_world/files/ownership.py",
-    "lib/psdb_world/files/read_only_disk.py",
-    "lib/psdb_world/real.py",
-    "lib/psdb_world/supervision/stalls.py",
-    "lib/psdb_world/supervision/standby.py",
-    "lib/psdb_world/standby_worker/__main__.py",
-    "lib/psdb_world/network/tls_listener.py",
-    "lib/psdb_world/worker.py",
+BANNED = {
+    "asyncio.shield",  # see psdb_world.futures
+    "asyncio.wait",
+    "datetime.now",
+    "datetime.utcnow",
+    "eval",
+    "exec",
+    "import pickle",
+    "import uuid",
+    "print",
+    "random.random",
+    "uuid.uuid4",
 }
-PROCESS = {
-    "lib/psdb_world/supervision/detached.py",
-    "psdb/launch/environment.py",
-    "lib/psdb_server/diagnostics/host_info.py",
-    "lib/psdb_server/diagnostics/process_info.py",
-    "psdb/launch/fork_server.py",
-    "psdb/container/entrypoint.py",
-    "psdb/container/health.py",
-    "psdb/container/initdb.py",
-    "psdb/container/user.py",
-    "psdb/launch/daemon.py",
-    "psdb/container/health_settings.py",
-    "psdb/launch/system_log.py",
-    "psdb/tools/ping.py",
-    "psdb/tools/directories.py",
-    "psdb/paths.py",
-    "psdb/launch/orphans.py",
-    "psdb/launch/serve.py",
-    "psdb/launch/spawner.py",
-    "psdb/launch/supervisor.py",
-}
-TESTS = {  # They run servers for users' tests, in a temporary directory.
-    "psdb/pytest_plugin.py",
-    "psdb/testing/control.py",
-    "psdb/testing/leftovers.py",
-    "psdb/testing/scans.py",
-    "psdb/testserver/command.py",
-    "psdb/testserver/deployment.py",
-    "psdb/launch/ports.py",
-    "psdb/testserver/run.py",
-    "psdb/testserver/service.py",
-}
-EMBEDDED = {f"psdb/embedded/{name}.py" for name in ("__main__", "lease", "leases", "server")}
-"""They manage a server process for an application, outside the database itself."""
-DASHBOARD = {
-    f"psdb/dashboard/{name}.py"
-    for name in ("command", "monitoring/server_monitor", "sessions", "monitoring/cluster_monitor")
-}
-"""The dashboard is not a database server: its own threads poll the cluster in real time."""
-SYNC = {
-    f"psdb/sync/{name}.py"
-    for name in (
-        "command",
-        "cutover",
-        "follower",
-        "job",
-        "reports",
-        "runner",
-        "transfer",
-        "verification",
-    )
-}
-"""A client of two deployments, with its own threads and directory."""
-SHELL = {f"psdb/shell/{name}.py" for name in ("engine", "host", "worker")}
-"""A client that runs its user's scripts in a child process."""
-CLIENTS = (
-    {
-        "psdb/cli/progress.py",
-        "psdb/launch/activity.py",
-        "psdb/launch/orphans.py",
-        "psdb/launch/daemon.py",
-        "psdb/launch/scaling.py",
-        "psdb/tools/status.py",
-    }
-    | DASHBOARD
-    | EMBEDDED
-    | SHELL
-    | SYNC
-)
-SCRIPTS = {"lib/psdb_world/script_worker/__main__.py"}  # a separate program
-"""External clients of running servers, which wait in real time."""
-NOTATION = {"psdb/tools/constructors.py"}
-"""A client evaluates `new Date()` and `UUID()`."""
-BANNED_CALLS = {
-    "asyncio.shield": set(),  # see psdb_world.futures
-    "asyncio.wait": set(),
-    "datetime.now": set(),
-    "datetime.utcnow": set(),
-    "eval": set(),
-    "exec": set(),
-    "open": REAL_WORLD | {"psdb/container/health.py"},
-    "print": set(),
-    "random.random": set(),
-    "time.monotonic": REAL_WORLD | CLIENTS,
-    "time.sleep": CLIENTS
-    | SCRIPTS
-    | {  # on separate threads
-        "lib/psdb_world/files/descriptors.py",
-        "lib/psdb_world/testing/faults.py",
-        "lib/psdb_world/supervision/lifeline.py",
-        "lib/psdb_world/logs/log_writer.py",
-        "lib/psdb_world/platforms/windows.py",
+"""The calls and imports that no module may have."""
+SYSTEM_MODULES = (
+    "gc", "os", "random", "secrets", "shutil", "socket", "subprocess", "tempfile", "threading",
+    "time",
+)  # fmt: skip
+OUTSIDE = {"open", *(f"import {name}" for name in SYSTEM_MODULES)}
+"""Those that a server must leave to its `World`, so that the simulator can replace them."""
+REAL_WORLD = ("lib/psdb_world/", "psdb/")
+"""The implementation of the ports, and the launchers and clients, which are never simulated."""
+EXEMPT = {
+    "lib/psdb_base/numpy_support.py": {"import os"},
+    "lib/psdb_server/diagnostics/host_info.py": {"import os", "import socket", "import subprocess"},
+    "lib/psdb_server/diagnostics/process_info.py": {
+        "import os",
+        "import socket",
+        "import subprocess",
     },
-    "time.time": REAL_WORLD | SYNC,
-    "time.time_ns": REAL_WORLD | NOTATION,
-    "uuid.uuid4": set(),
-}
-BANNED_IMPORTS = {
-    "gc": {"lib/psdb_world/collector.py"},
-    "os": REAL_WORLD
-    | PROCESS
-    | SCRIPTS
-    | SHELL
-    | SYNC
-    | TESTS
-    | EMBEDDED
-    | {"lib/psdb_base/numpy_support.py", "psdb/launch/imports.py"}
-    | {"psdb/launch/first_user.py", "psdb/cli/options.py", "psdb/cli/argument_types.py"},
-    "pickle": set(),
-    "random": {"lib/psdb_world/ports.py"},
-    "secrets": REAL_WORLD | SYNC | NOTATION,
-    "shutil": REAL_WORLD
-    | TESTS
-    | EMBEDDED
-    | {"psdb/launch/fork_server.py", "psdb/recovery/restore.py"},
-    "socket": REAL_WORLD | PROCESS | TESTS | EMBEDDED,
-    "subprocess": PROCESS
-    | SHELL
-    | {"lib/psdb_world/platforms/windows.py"}
-    | TESTS
-    | EMBEDDED
-    | {"lib/psdb_world/javascript.py", "lib/psdb_world/supervision/standby.py"},
-    "tempfile": TESTS
-    | EMBEDDED
-    | {"psdb/dashboard/web.py", "lib/psdb_world/platforms/windows.py", "psdb/tools/directories.py"}
-    | {
-        f"psdb/tools/transfer/{name}.py"
-        for name in ("exporting/output_file", "spool", "workbooks/writer")
-    },
-    "threading": (
-        REAL_WORLD
-        | SCRIPTS
-        | SHELL
-        | TESTS
-        | EMBEDDED
-        | DASHBOARD
-        | SYNC
-        | {"psdb/container/initdb.py", "psdb/launch/activity.py", "psdb/launch/system_log.py"}
-        | {"psdb/tools/health.py"}
-    ),
-    "time": REAL_WORLD | NOTATION | CLIENTS | SCRIPTS,
-    "uuid": set(),
 }
 SORTED_TABLES = (
     ("psdb_query.accumulators.table", "ACCUMULATORS"),
@@ -239,24 +103,24 @@ def dotted(node: ast.expr) -> str:
     return ""
 
 
+def uses(node: ast.AST) -> list[str]:
+    if isinstance(node, ast.Call):
+        return [dotted(node.func)]
+    if isinstance(node, ast.Import):
+        return [f"import {alias.name.partition('.')[0]}" for alias in node.names]
+    if isinstance(node, ast.ImportFrom):
+        return [f"import {(node.module or '').partition('.')[0]}"]
+    return []
+
+
 def test_the_outside_is_reached_through_the_world_only() -> None:
     wrong = []
     for name, text in sources():
+        allowed = OUTSIDE if name.startswith(REAL_WORLD) else EXEMPT.get(name, set())
+        banned = BANNED | OUTSIDE - allowed
         for node in ast.walk(ast.parse(text)):
-            if isinstance(node, ast.Call):
-                called = dotted(node.func)
-                if name not in BANNED_CALLS.get(called, {name}):
-                    wrong.append(f"{name}:{node.lineno} calls {called}")
-            elif isinstance(node, ast.Import):
-                wrong += [
-                    f"{name}:{node.lineno} imports {alias.name}"
-                    for alias in node.names
-                    if name not in BANNED_IMPORTS.get(alias.name.split(".")[0], {name})
-                ]
-            elif isinstance(node, ast.ImportFrom):
-                if name not in BANNED_IMPORTS.get((node.module or "").split(".")[0], {name}):
-                    wrong.append(f"{name}:{node.lineno} imports from {node.module}")
-            elif isinstance(node, ast.ExceptHandler) and node.type is None:
+            wrong += [f"{name}:{node.lineno} has {use}" for use in uses(node) if use in banned]
+            if isinstance(node, ast.ExceptHandler) and node.type is None:
                 wrong.append(f"{name}:{node.lineno} has a bare except")
     assert not wrong, "\n".join(wrong)
 

@@ -59,8 +59,6 @@ KEPT = {
     "log_message",
     "protocol_version",
     "version_string",
-    # Lines for developers, which no component writes yet; its verbosity can be set.
-    "debug",
     # It exists only to reserve space.
     "_padding",
     # expat reads these.
@@ -74,8 +72,6 @@ KEPT = {
     "verify_flags",
     # PyMongo reads this.
     "_server_selection_timeout",
-    # A login will.
-    "needs",
 }
 
 
