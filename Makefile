@@ -16,7 +16,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay soak compat \
-  parity jstests tools lint format docs bench bench-scale lock clean
+  parity jstests tools lint format docs bench bench-scale dist lock clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
@@ -42,6 +42,7 @@ help:
 	@echo "make docs         regenerate the reference pages and build the manual in site/"
 	@echo "make bench        compare with MongoDB, or with another checkout (AGAINST=PATH)"
 	@echo "make bench-scale  benchmark sharded clusters and write docs/reference/scale.md"
+	@echo "make dist         build and test the wheel and the source archive in dist/"
 	@echo "make lock         regenerate requirements.lock and requirements-image.lock"
 	@echo "make clean        remove .venv, caches and build output, but not psdb-data"
 	@echo "The test targets pass ARGS to pytest, e.g. make test ARGS=--random-order"
@@ -177,6 +178,9 @@ docs: install
 	$(BIN)/python docs/tools/generate.py
 	$(BIN)/mkdocs build --strict
 
+dist:
+	.ci/dist
+
 lock:
 	$(BIN)/pip-compile --quiet --generate-hashes --allow-unsafe --extra dev --strip-extras \
 	  --no-emit-find-links --no-emit-index-url --output-file requirements.lock pyproject.toml
@@ -184,5 +188,5 @@ lock:
 	  --constraint requirements-image.in --output-file requirements-image.lock pyproject.toml
 
 clean:
-	rm -rf $(VENV) build *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis node_modules site
+	rm -rf $(VENV) build dist *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis node_modules site
 	find . -name __pycache__ -prune -exec rm -rf {} +
