@@ -7,6 +7,9 @@ theme:
   name: readthedocs
   highlightjs: false  # it would be loaded from a CDN
 
+hooks:
+  - docs/tools/changelog_page.py
+
 extra_css:
   - style.css
 
@@ -49,6 +52,7 @@ nav:
       - guides/dashboard.md
       - guides/monitoring.md
       - guides/upgrading.md
+      - guides/upgrading-older.md
       - guides/troubleshooting.md
   - Reference:
       - reference/cli.md
@@ -68,10 +72,12 @@ nav:
       - reference/scale.md
       - reference/formats.md
       - reference/public-api.md
+  - changelog.md
   - Internals:
       - internals/architecture.md
       - internals/source-map.md
       - internals/requests.md
+      - internals/memory.md
       - internals/prepared-statements.md
       - internals/write-path.md
       - internals/vectorized-execution.md
