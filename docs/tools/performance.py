@@ -53,13 +53,13 @@ def page() -> str:
         f"{_GENERATED} `bench/README.md` has the method.",
         *comparison.sections(results),
         f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
-        *_switches(),
         *_measured(_footprint, "footprint"),
         *_measured(_memory, "memory"),
         *_measured(_documents, "documents"),
         *_measured(_clickbench, "clickbench"),
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
+        *_switches(),
     ]
     return join(blocks)
 
@@ -80,7 +80,7 @@ def _switches() -> list[str]:
             row["workload"],
             f"{row['on_ms']:.2f}",
             f"{row['off_ms']:.2f}",
-            f"{row['gain']:.0%}" if row["sufficient"] else "under 10%",
+            f"{row['gain']:+.0%}",
         ]
         for row in results["rows"]
         if row["used"]
@@ -92,7 +92,7 @@ def _switches() -> list[str]:
         "shows a latency instead."
     )
     heading = ("Optimization", "Workload", "On, ms", "Off, ms", "Gain")
-    return ["### Optimizations", method, table(heading, rows)]
+    return ["## Optimizations", method, table(heading, rows)]
 
 
 def _footprint(results: Results) -> list[str]:
@@ -101,7 +101,7 @@ def _footprint(results: Results) -> list[str]:
         "`bench/footprint.py` loads one million documents with three fields into `psdb up`. Bytes "
         "are resident memory, with all documents cached."
     )
-    return [method, table(("Measurement", "Value"), rows)]
+    return ["### Footprint", method, table(("Measurement", "Value"), rows)]
 
 
 def _documents(results: Results) -> list[str]:
