@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 
 import pytest
+from bson import Code
 from pymongo import ReturnDocument, UpdateOne
 
-from integration.access.conftest import deployments, is_router, logged_in, spread
+from integration.access.conftest import create_user, deployments, is_router, logged_in, spread
 from psdb_server.dispatch.templates import LEARN_EVERY
 from support.waiting import wait_until
 
@@ -132,3 +133,16 @@ def test_the_stages_after_current_op(db):
         {"$set": SEEN | {"r": {"$rand": {}}}},
     ]
     check(list(db.client.admin.aggregate(stages, **OPTIONS)), 1)
+
+
+def test_stored_functions_need_no_privilege_of_their_own(guarded, db):
+    db.system.js.insert_one({"_id": "half", "value": Code("function(n) { return n / 2; }")})
+    create_user(db.client, "caller", {f"contexts.{name}": "find" for name in PLACEMENTS})
+    job = {"map": "function() { emit(0, half(this._id)); }", "reduce": "(key, all) => all[0]"}
+    with logged_in(guarded, "caller") as client:
+        assert client.contexts.whole.find_one({"$where": "half(this._id) == 4"})["_id"] == 8
+        for name in PLACEMENTS:
+            reply = client.contexts.command(
+                "mapReduce", name, **job, query={"_id": 8}, out={"inline": 1}
+            )
+            assert reply["results"] == [{"_id": 0, "value": 4}]

@@ -28,7 +28,7 @@ CREATE_OPTIONS = Weighted(
 KEY = Weighted(
     (8, ({"i": 1}, {"i": -1}, {"s": 1}, {"i": 1, "s": -1}, {"a": 1, "r.x": 1}, {"d": 1})),
     (3, ({"s": "text"}, {"i": "hashed"}, {"a": "hashed"}, {"$**": 1}, {"g": "2dsphere"})),
-    (2, ({"i": "hashed", "a": 1}, {"r.x": 1, "s": "text"}, {"_fts": 1}, {"i": 1.0})),
+    (2, ({"i": "hashed", "a": 1}, {"r.x": 1, "s": "text"}, {"i": 1.0})),
     (1, ({"_id": 1}, {"_id": -1}, {}, {"i": "~scalar"}, {"i.": 1}, {"$i": 1}, {"a": "2d"})),
 )
 INDEX_OPTIONS = (
@@ -48,6 +48,7 @@ INDEX_CHANGE = {"name": INDEX_NAME, "...": ({"hidden": "~bool"}, {"expireAfterSe
 CATALOG_COMMANDS = Weighted(
     (3, {"create": NAME, "...": CREATE_OPTIONS}),
     (6, {"createIndexes": NAME, "indexes": [INDEX, Repeat(INDEX, 0, 1)]}),
+    (0.2, {"createIndexes": NAME, "indexes": [{"key": {("_fts", "_ftsx"): 1}, "name": "x"}]}),
     (2, {"dropIndexes": NAME, "index": (INDEX_NAME, KEY, "*", "_id_", ["x", "y"])}),
     (2, {"collMod": NAME, "...": (VALIDATION, {"index": INDEX_CHANGE}, VIEW, {"cappedMax": 2})}),
     (3, {"insert": NAME, "documents": [Repeat({"_id": "~id", "...": "~document"}, 1, 3)]}),
