@@ -39,26 +39,29 @@ class Runner:
     shell: Path
     timeout: float
 
-    def passing(self, suite: Suite, scripts: list[Script], *, resume: bool) -> set[str]:
-        """Return the paths of the tests that pass. With `resume`, stored results are reused."""
+    def run(self, suite: Suite, scripts: list[Script], *, resume: bool) -> dict[str, set[str]]:
+        """Return the tests' paths by their result. `resume` reuses results other than timeouts."""
         (self.out / suite.name).mkdir(parents=True, exist_ok=True)
         stored = self.out / f"{suite.name}.jsonl"
         lines = stored.read_text().splitlines() if resume and stored.exists() else []
         results = {row["test"]: row["result"] for row in map(json.loads, lines)}
         with Deployment(self.programs) as deployment, stored.open("a", buffering=1) as file:
             for script in scripts:
-                if script.path in results:
+                if results.get(script.path, "timeout") != "timeout":
                     continue
                 deployment.provide(script.topology)
                 began = time.monotonic()
-                result = results[script.path] = self._run(suite, script, deployment.directory)
+                result = results[script.path] = self._run_one(suite, script, deployment.directory)
                 row = {"test": script.path, "result": result}
                 print(json.dumps(row | {"seconds": round(time.monotonic() - began, 1)}), file=file)
                 if _may_have_left_state(script, result):
                     deployment.close()
-        return {script.path for script in scripts if results[script.path] == "passed"}
+        return {
+            result: {script.path for script in scripts if results[script.path] == result}
+            for result in ("passed", "failed", "timeout")
+        }
 
-    def _run(self, suite: Suite, script: Script, directory: Path) -> str:
+    def _run_one(self, suite: Suite, script: Script, directory: Path) -> str:
         data = {**_TEST_DATA, "testName": Path(script.path).stem, **suite.test_data}
         if suite.has_workloads:
             data["fsmWorkloads"] = [script.path]

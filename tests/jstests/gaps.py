@@ -30,6 +30,7 @@ class Comparison:
     passed: set[str]
     gaps: set[str]
     reasons: dict[str, str]
+    undecided: set[str]
 
     @property
     def unexplained(self) -> list[str]:
@@ -43,5 +44,8 @@ class Comparison:
         lines = [f"{passed} of {counted} pass{share}, and {self.total - counted} fail on both"]
         lines += [f"gaps of the kind '{kind}': {kinds[kind]}" for kind in KINDS if kinds[kind]]
         lines += [f"passes, so its reason is obsolete: {test}" for test in obsolete]
+        lines += [
+            f"timed out on MongoDB, and may be a gap: {test}" for test in sorted(self.undecided)
+        ]
         lines += [f"gap without a reason: {test}" for test in self.unexplained]
         return "\n  ".join(lines)

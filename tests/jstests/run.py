@@ -34,7 +34,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--shell", type=absolute, help="the legacy mongo shell")
     add("--mongod", type=absolute, help="the mongod of MongoDB 8.3, with mongos beside it")
     add("--out", type=absolute, default=ROOT / ".cache/jstests", help="for results and logs")
-    add("--resume", action="store_true", help="skip the tests that have a result")
+    add("--resume", action="store_true", help="skip the tests that passed or failed")
     add("--only", default="", help="a regular expression for the tests' paths")
     add("--part", default="0/1", metavar="K/N", help="a fixed sample of one Nth")
     add("--timeout", type=float, default=120, help="seconds for each test")
@@ -69,10 +69,10 @@ def compare(name: str, ours: Runner, theirs: Runner, args: argparse.Namespace) -
     ]
     if not scripts:
         sys.exit(f"No test of the suite {name} is selected.")
-    passed = ours.passing(suite, scripts, resume=args.resume)
+    passed = ours.run(suite, scripts, resume=args.resume)["passed"]
     failed = [script for script in scripts if script.path not in passed]
-    gaps = theirs.passing(suite, failed, resume=args.resume)
-    return Comparison(len(scripts), passed, gaps, reasons)
+    reference = theirs.run(suite, failed, resume=args.resume)
+    return Comparison(len(scripts), passed, reference["passed"], reasons, reference["timeout"])
 
 
 def main() -> int:

@@ -18,11 +18,12 @@ def test_a_reason_needs_a_known_kind_and_an_explanation(tmp_path, line):
 
 
 def test_every_gap_counts_and_needs_a_reason():
-    comparison = Comparison(5, {"a", "b"}, {"c", "d"}, {"a": "bug", "c": "plan"})
+    comparison = Comparison(5, {"a", "b"}, {"c", "d"}, {"a": "bug", "c": "plan"}, {"e"})
     assert comparison.unexplained == ["d"]
     assert comparison.report().split("\n  ") == [
         "2 of 4 pass (50.0%), and 1 fail on both",
         "gaps of the kind 'plan': 1",
         "passes, so its reason is obsolete: a",
+        "timed out on MongoDB, and may be a gap: e",
         "gap without a reason: d",
     ]
