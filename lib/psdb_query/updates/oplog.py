@@ -61,14 +61,53 @@ class LoggedUpdate(Update):
         return self.apply({"_id": self._id}, env)
 
 
+class LoggedOperators(Update):
+    """The operators of an old entry. Like a diff, they skip a path that the document blocks."""
+
+    __slots__ = ("_spec", "_whole")
+    kind: Kind = "operators"
+
+    def __init__(self, spec: Document) -> None:
+        super().__init__(DEFAULT_CONTEXT)
+        self._spec, self._whole = spec, _compile_operators(spec)
+
+    def apply(
+        self,
+        doc: Document,
+        env: Env,
+        *,
+        position: str | None = None,  # noqa: ARG002 -- part of the interface
+        is_insert: bool = False,
+    ) -> Document:
+        if (new := _if_viable(self._whole, doc, env, is_insert=is_insert)) is not None:
+            return new
+        changes = {path: name for name, fields in self._spec.items() for path in fields}
+        for path, name in paced(sorted(changes.items()), 20):
+            single = _compile_operators({name: {path: self._spec[name][path]}})
+            doc = _if_viable(single, doc, env, is_insert=is_insert) or doc
+        return doc
+
+
+def _compile_operators(spec: Document) -> Update:
+    return OperatorUpdate(parse_operators(spec, DEFAULT_CONTEXT, None), DEFAULT_CONTEXT)
+
+
+def _if_viable(update: Update, doc: Document, env: Env, *, is_insert: bool) -> Document | None:
+    try:
+        return update.apply(doc, env, is_insert=is_insert)
+    except MongoError as error:
+        if error.code != Code.PATH_NOT_VIABLE:
+            raise
+        return None
+
+
 def compile_logged(identifier: Any, change: Document) -> Update:
     """Compile the field `o` of an insert or update entry."""
     if "_id" in change:
         return LoggedUpdate("replacement", identifier, change)
     version = change.get("$v", 1)
     if version == 1:  # MongoDB logged operators before version 5.0
-        spec = {name: value for name, value in change.items() if name != "$v"}
-        return OperatorUpdate(parse_operators(spec, DEFAULT_CONTEXT, None), DEFAULT_CONTEXT)
+        return LoggedOperators({name: value for name, value in change.items() if name != "$v"})
     if version != 2:
         raise MongoError(4772600, "Expected _id field or $v field missing or $v:1 or $v:2")
     if type(diff := change.get("diff")) is not dict:

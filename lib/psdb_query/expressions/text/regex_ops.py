@@ -32,6 +32,7 @@ from psdb_query.regex.engine import CompiledRegex, Match, compile_regex
 _RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 _MATCH_BYTES: Final = 100
 """The size charged for each match in addition to its text."""
+_CAPTURE_BYTES: Final = 16
 
 _Find = Callable[[CompiledRegex | None, str | None], Any]
 
@@ -135,7 +136,9 @@ def _find_all(compiled: CompiledRegex | None, text: str | None) -> list[dict[str
         match = compiled.search(text, start)
         if match is None:
             return found
-        size += _MATCH_BYTES + 4 * (match.end() - match.start())
+        size += (
+            _MATCH_BYTES + 4 * (match.end() - match.start()) + _CAPTURE_BYTES * len(match.groups())
+        )
         if size > _RESULT_BYTES_MAX:
             raise MongoError(
                 51151, "$regexFindAll: the size of buffer to store output exceeded the 64MB limit"
