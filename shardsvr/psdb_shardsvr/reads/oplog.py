@@ -34,19 +34,26 @@ if TYPE_CHECKING:
 _LAST: Final = (1 << 64) - 1
 _ORDERS: Final = ({"$natural": 1}, {"ts": 1}, {"$natural": -1}, {"ts": -1})
 _STEPS_PER_DOCUMENT: Final = 50
+_HEAD_BYTES: Final = 160
+"""This much of a line identifies it, by its checksum, index, term and time."""
 
 
 class NewestEntry:
-    """Caches the view of the last committed entry, which all tailing and polling clients read."""
+    """Caches the view of the last committed entry, which all tailing and polling clients read.
+
+    Of a long entry it keeps only the encoded last document, whose size has a limit.
+    """
 
     def __init__(self) -> None:
+        self._head = b""
         self._view: EntryView | None = None
+        self._encodings: dict[int, bytes] = {}
 
     def view_of(self, line: bytes, version: Version) -> EntryView:
-        view = self._view
-        if view is None or view.line != line:
-            view = EntryView(line, version)
-            self._view = view if len(line) <= FITTING_BYTES else None
+        if line[:_HEAD_BYTES] != self._head:
+            self._head, self._view, self._encodings = line[:_HEAD_BYTES], None, {}
+        view = self._view or EntryView(line, version, self._encodings)
+        self._view = view if len(line) <= FITTING_BYTES else None
         return view
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from psdb_base.mongodb_versions import LATEST
 from psdb_shardsvr.change_streams.events import changes_of
-from psdb_shardsvr.reads.oplog import LogScan
+from psdb_shardsvr.reads.oplog import LogScan, NewestEntry
 from psdb_world.hybrid_clock import int_to_timestamp
 from support.simdisk import SimDisk
 from support.store_kit import open_engine, put, run
@@ -54,5 +54,26 @@ def test_only_the_new_format_gives_effects_earlier_times(entry_format, events, d
         for offset in documents:
             scan = LogScan(engine, LATEST, {"ts": int_to_timestamp(time + offset)})
             assert [found - time for _, found in await scan.next()] == [offset]
+
+    run(main, SimDisk())
+
+
+@pytest.mark.parametrize("size", [1, 2000])
+def test_the_last_document_is_encoded_once_whatever_its_size(size, monkeypatch):
+    monkeypatch.setattr("psdb_shardsvr.reads.oplog.FITTING_BYTES", 1000)
+
+    async def main(world):
+        engine, newest = await open_engine(world), NewestEntry()
+        c = await engine.create_collection("d", "c", {})
+
+        async def last(cache):
+            view, time = next(
+                await LogScan(engine, LATEST, {}, backwards=True, newest=cache).next()
+            )
+            return view.encoded(time)
+
+        for n in range(2):
+            await put(engine, c, {"_id": n, "pad": "x" * size})
+            assert await last(newest) is await last(newest) == await last(None)
 
     run(main, SimDisk())

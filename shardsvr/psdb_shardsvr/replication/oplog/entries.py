@@ -30,7 +30,7 @@ from psdb_shardsvr.replication.oplog import catalog_entries
 from psdb_shardsvr.replication.oplog.catalog_entries import note
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.log.segments import WITH_SPANS
-from psdb_store.log.spans import BATCH_BYTES, BATCH_INSERTS
+from psdb_store.log.spans import BATCH_BYTES, BATCH_INSERTS, FITTING_BYTES
 from psdb_store.transactions.prepared import OUTCOME
 from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 
@@ -127,8 +127,7 @@ class Writes:
         return stamped(shown, self._entry, time)
 
 
-def _transaction(entry: LogEntry, operations: list[Document]) -> list[Document]:
-    """Return the `applyOps` documents of a transaction. All but the last have `partialTxn`."""
+def _fitting_groups(operations: list[Document]) -> list[list[Document]]:
     groups: list[list[Document]] = [[]]
     size = 0
     for operation in paced(operations, _STEPS_PER_EFFECT):
@@ -138,6 +137,12 @@ def _transaction(entry: LogEntry, operations: list[Document]) -> list[Document]:
             size = 0
         groups[-1].append(operation)
         size += added
+    return groups
+
+
+def _transaction(entry: LogEntry, operations: list[Document]) -> list[Document]:
+    """Return the `applyOps` documents of a transaction. All but the last have `partialTxn`."""
+    groups = [operations] if len(entry.line) <= FITTING_BYTES else _fitting_groups(operations)
     parts: list[Document] = []
     previous = _NO_TIME
     for time, group in enumerate(groups, _first_time(entry, len(groups))):
@@ -206,7 +211,10 @@ def _operation(effect: Effect) -> Document:
     if effect.ns == f"config.{LOGINS}":  # a monitoring user may read the oplog, but not passwords
         return note("shard login changed")
     if effect.op == "i":
-        return {**shown, "o": effect.document, "o2": effect.document_key}
+        shown["o"] = document = from_json(effect.body["o"])
+        is_id = "k" not in effect.body and "_id" in document
+        shown["o2"] = {"_id": document["_id"]} if is_id else effect.document_key
+        return shown
     if effect.op == "d":
         return {**shown, "o": effect.document_key}
     delta = effect.diff

@@ -29,7 +29,10 @@ _APPLY_OPS_FIELDS: Final = ("applyOps", "count", "partialTxn")
 class EntryView:
     """The oplog documents of one log entry, by their timestamps. Callers must not change them."""
 
-    def __init__(self, line: bytes, version: Version) -> None:
+    def __init__(
+        self, line: bytes, version: Version, encodings: dict[int, bytes] | None = None
+    ) -> None:
+        """`encodings` caches the last document's BSON, and can be shared by views of one entry."""
         self.line = line
         self._version = version
         self._span = span_of(line)
@@ -37,7 +40,7 @@ class EntryView:
         self._entry: LogEntry | None = None
         self._writes: entries.Writes | None = None
         self._documents: dict[int, Document] = {}
-        self._last_encoded = b""
+        self._encodings = {} if encodings is None else encodings
 
     def times(self, *, backwards: bool) -> Iterator[int]:
         span = self._span
@@ -66,10 +69,10 @@ class EntryView:
         return self._documents[time]
 
     def encoded(self, time: int) -> bytes:
-        if time != self._span.last:
-            return bson_codec.encode(self.document(time))
-        self._last_encoded = self._last_encoded or bson_codec.encode(self.document(time))
-        return self._last_encoded
+        raw = self._encodings.get(time) or bson_codec.encode(self.document(time))
+        if time == self._span.last:
+            self._encodings[time] = raw
+        return raw
 
     def _batch(self, time: int) -> Document:
         count, positions = self._span.effects, self._span.positions_at(time)
