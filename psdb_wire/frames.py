@@ -96,7 +96,7 @@ class Message(Struct):
     internal: bool = False
     """Whether an in-process router, not the connection's client, created the message."""
     replayed: Any = None
-    """From `applyOps`: the compiled update of an `update`, or the UUID that a collection gets."""
+    """From `applyOps`: a compiled update, the UUID that a collection gets, or `REPLAYED_VIEW`."""
 
 
 def _protocol_error(message: str) -> MongoError:

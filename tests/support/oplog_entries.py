@@ -174,7 +174,31 @@ def renames():
     yield command(ddl({"renameCollection": "d.none", "to": "d.a", "dropTarget": B}, A))
 
 
-KINDS = {kind.__name__: kind for kind in (targets, documents, options, diffs, catalog, renames)}
+def conflicts():
+    """Entries that meet what a later entry made, as when a dump is newer than its oplog."""
+    caseless = {"locale": "en", "strength": 2}
+    index = {"v": 2, "key": {"_id": 1}, "name": "_id_", "collation": caseless}
+    definition = {"create": "c", "collation": caseless, "idIndex": index}
+    created = ddl(definition), entry("i", "d.c", {"_id": "a"})
+    for op, key in product("iud", "AB"):
+        yield command(*created, entry(op, "d.c", {"_id": key, "x": 1}, o2={"_id": "a"}))
+    yield command(*created, delta({"i": {"x": 1}}, "A", "d.c"))
+
+    def view(op, name, **fields):
+        key = {"_id": f"d.{name}"}
+        return entry(op, "d.system.views", key if op == "d" else key | fields, o2=key)
+
+    collated = ddl({"create": "v", "viewOn": "w", "pipeline": [], "collation": caseless})
+    for source, pipeline in (("v", []), ("a", []), ("a", [{"$unionWith": "v"}])):
+        yield command(collated, view("i", "w", viewOn=source, pipeline=pipeline), view("d", "w"))
+    for op in "iu":
+        yield command(collated, view(op, "v", viewOn="a", pipeline=[]))
+
+
+KINDS = {
+    kind.__name__: kind
+    for kind in (targets, documents, options, diffs, catalog, renames, conflicts)
+}
 
 
 def outcomes(client, commands):

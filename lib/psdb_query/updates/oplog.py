@@ -33,11 +33,13 @@ _NULL_BYTES_MIN: Final = 3
 class LoggedUpdate(Update):
     """A replacement, or for the kind `operators` a checked diff, of the document with an `_id`."""
 
-    __slots__ = ("_change", "_id", "kind")
+    __slots__ = ("_change", "_collation", "_id", "kind")
 
-    def __init__(self, kind: Kind, identifier: Any, change: Document) -> None:
+    def __init__(
+        self, kind: Kind, identifier: Any, change: Document, collation: order.Collation | None
+    ) -> None:
         super().__init__(DEFAULT_CONTEXT)
-        self.kind, self._id, self._change = kind, identifier, change
+        self.kind, self._id, self._change, self._collation = kind, identifier, change, collation
 
     def apply(
         self,
@@ -48,9 +50,12 @@ class LoggedUpdate(Update):
         is_insert: bool = False,  # noqa: ARG002
     ) -> Document:
         new = self._change if self.kind == "replacement" else _Patcher().apply(doc, self._change)
-        if not order.equal(doc["_id"], new.get("_id", doc["_id"])):
+        new = {"_id": doc["_id"], **new}
+        if not order.equal(doc["_id"], new["_id"], self._collation):
             raise MongoError(13596, "an oplog entry cannot change the _id of a document")
-        return apply_replacement(doc, {"_id": doc["_id"], **new})
+        if not order.equal(doc["_id"], new["_id"]):  # it has the same key in another spelling
+            doc = {**doc, "_id": new["_id"]}
+        return apply_replacement(doc, new)
 
     def upsert(
         self,
@@ -101,10 +106,10 @@ def _if_viable(update: Update, doc: Document, env: Env, *, is_insert: bool) -> D
         return None
 
 
-def compile_logged(identifier: Any, change: Document) -> Update:
-    """Compile the field `o` of an insert or update entry."""
+def compile_logged(identifier: Any, change: Document, collation: order.Collation | None) -> Update:
+    """Compile the field `o` of an insert or update entry, for a collection with this collation."""
     if "_id" in change:
-        return LoggedUpdate("replacement", identifier, change)
+        return LoggedUpdate("replacement", identifier, change, collation)
     version = change.get("$v", 1)
     if version == 1:  # MongoDB logged operators before version 5.0
         return LoggedOperators({name: value for name, value in change.items() if name != "$v"})
@@ -115,7 +120,7 @@ def compile_logged(identifier: Any, change: Document) -> Update:
             4772601, f"Expected 'diff' field to be an object, instead got type: {type_name(diff)}"
         )
     _check_object_diff(diff)
-    return LoggedUpdate("operators", identifier, diff)
+    return LoggedUpdate("operators", identifier, diff, collation)
 
 
 def _is_of_array(diff: Document) -> bool:

@@ -88,3 +88,15 @@ def test_a_diff_cannot_request_an_array_beyond_the_size_limit(client, db):
     db.a.insert_one({"_id": 1, "l": []})
     reply = client.admin.command(command(delta({"sl": {"a": True, "l": 2**31 - 1}})), check=False)
     assert (reply["code"], db.a.find_one()) == (10334, {"_id": 1, "l": []})
+
+
+def test_an_invalid_view_replaces_nothing(client, db):
+    options = db.create_collection("v", viewOn="a", collation={"locale": "fr"}).options()
+    for fields, code in (
+        ({}, 182),
+        ({"viewOn": "b", "pipeline": [{"$none": 1}]}, 40324),
+        ({"viewOn": "b", "pipeline": [], "collation": {"locale": "none"}}, 2),
+    ):
+        change = entry("i", "d.system.views", {"_id": "d.v", **fields})
+        assert client.admin.command(command(change), check=False)["code"] == code
+        assert db.v.options() == options

@@ -41,6 +41,9 @@ from psdb_shardsvr.pipelines.out import still_defined_as
 from psdb_store.records.collection import Collection
 from psdb_store.statistics import storage_size
 
+REPLAYED_VIEW: Final = object()
+"""Marks a view from an oplog. It may conflict with newer views until a later entry changes it."""
+
 
 async def create(request: Request[Member]) -> Reply:
     """Create a collection, a view or a time-series collection."""
@@ -64,10 +67,9 @@ async def create(request: Request[Member]) -> Reply:
         member.catalog.check_database_case(request.db)
         if name != PROFILE:
             request.op.check_write_block(request.db)
+        uuid = None if request.message.replayed is REPLAYED_VIEW else request.message.replayed
         try:
-            await member.collections.create(
-                request.op, request.db, name, options, request.message.replayed
-            )
+            await member.collections.create(request.op, request.db, name, options, uuid)
         except MongoError as error:
             if error.code != Code.NAMESPACE_EXISTS:
                 raise
@@ -89,6 +91,8 @@ def _check_view(request: Request[Member], options: Document) -> None:
         collection=options["viewOn"],
         place="view",
     )
+    if request.message.replayed is REPLAYED_VIEW:
+        return
     _check_reads(request, options, 1)
     own = request.db, name_of(request)
     if request.node.engine.collection(*own) is None:  # views can outlive their source

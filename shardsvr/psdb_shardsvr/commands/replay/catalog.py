@@ -20,6 +20,7 @@ from psdb_server.dispatch.nested import nested_request
 from psdb_shardsvr.auth.store import ROLES, USERS
 from psdb_shardsvr.catalog.collections import VIEWS
 from psdb_shardsvr.commands.ddl.collection_options import checked_options
+from psdb_shardsvr.commands.ddl.collections import REPLAYED_VIEW
 from psdb_shardsvr.commands.replay.entries import Entry
 from psdb_shardsvr.commands.replay.steps import Step
 from psdb_shardsvr.member import Member
@@ -41,8 +42,10 @@ async def apply_change(request: Request[Member], entry: Entry) -> bool:
     if entry.verb == "create" and db == "admin" and command["create"] in (ROLES, USERS):
         await member.accounts.ready(command["create"])  # no client may create them
         return True
-    parsed = nested_request(request, db, command)  # an invalid entry must move nothing aside
-    if entry.verb == "create":
+    # An invalid entry must not move or drop anything.
+    checked = _view_creation(entry) if entry.op in ("i", "u") else command
+    parsed = nested_request(request, db, checked)
+    if "create" in checked:
         checked_options(parsed)
     steps = _steps(member, entry, Step(db, command))
     for step in steps:
@@ -83,14 +86,17 @@ def _same(c: Collection) -> Document:
     return {} if c.is_view or c.is_timeseries else {"collectionUUID": c.uuid}
 
 
-def _view_command(member: Member, entry: Entry) -> Document:
+def _view_creation(entry: Entry) -> Document:
     view = entry.change
-    name = str(view["_id"]).removeprefix(f"{entry.db}.")
+    fields = {key: view[key] for key in view if key in ("collation", "pipeline", "viewOn")}
+    return {"create": str(view["_id"]).removeprefix(f"{entry.db}."), **fields}
+
+
+def _view_command(member: Member, entry: Entry) -> Document:
+    fields = _view_creation(entry)
+    name = fields.pop("create")
     if entry.op == "d":
         return {"drop": name}
-    fields: Document = {
-        key: view[key] for key in view if key in ("collation", "pipeline", "viewOn")
-    }
     if (known := member.engine.collection(entry.db, name)) is None or not known.is_view:
         return {"create": name, **fields}
     fields.pop("collation", None)
@@ -104,13 +110,26 @@ def _steps(member: Member, entry: Entry, own: Step) -> list[Step]:
         return [own]
     named = _named(member, f"{own.db}.{next(iter(own.command.values()))}")
     if entry.op != "c":
-        creates = entry.op == "i" or (entry.op == "u" and entry.is_logged)
-        return [own] if (creates if named is None else named.is_view) else []
+        return _write_view(entry, own, named)
     if entry.verb == "create":
         return _create(member, entry, own, named)
     # A dump does not record the UUID of a time series, so no restore can preserve it.
     is_by_name = entry.uuid is None or (named is not None and named.is_timeseries)
     return [own] if is_by_name or by_uuid(member, entry.uuid) is not None else []
+
+
+def _write_view(entry: Entry, own: Step, named: Collection | None) -> list[Step]:
+    if entry.op != "d" and "viewOn" not in entry.change:
+        raise MongoError(Code.INVALID_VIEW_DEFINITION, "a view definition needs 'viewOn'")
+    own = own._replace(replayed=REPLAYED_VIEW)
+    if named is None:
+        return [own] if entry.op == "i" or (entry.op == "u" and entry.is_logged) else []
+    if not named.is_view:
+        return []
+    if entry.op == "d" or entry.change.get("collation") == named.options.get("collation"):
+        return [own]
+    # `collMod` cannot change the collation, but it rejects an invalid pipeline before the drop.
+    return [own, _drop(named), own._replace(command=_view_creation(entry))]
 
 
 def _create(member: Member, entry: Entry, own: Step, named: Collection | None) -> list[Step]:

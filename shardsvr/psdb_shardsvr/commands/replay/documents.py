@@ -47,7 +47,7 @@ async def apply_write(request: Request[Member], entry: Entry) -> bool:
         command: Document = {"delete": entry.name, "deletes": [{"q": query, "limit": 1}], **same}
         await Step(entry.db, command).run(request)
         return True
-    update = compile_logged(key["_id"], entry.change)
+    update = compile_logged(key["_id"], entry.change, c.collation)
     if c.is_timeseries:
         await _write_measurement(request, c, entry, query, update)
         return True

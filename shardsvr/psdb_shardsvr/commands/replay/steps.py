@@ -7,7 +7,6 @@ from typing import NamedTuple
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
-from psdb_query.updates import Update
 from psdb_server.dispatch.command import Request
 from psdb_shardsvr.member import Member
 from psdb_wire.frames import BODY_AT, OP_MSG, Message, build_op_msg
@@ -23,7 +22,7 @@ class Step(NamedTuple):
 
     db: str
     command: Document
-    replayed: Update | bytes | None = None
+    replayed: object = None
     is_implied: bool = False
 
     async def run(self, request: Request[Member]) -> Document:
