@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from operator import length_hint
+from sys import getsizeof
 from typing import Any, Final
 
 from bson.datetime_ms import DatetimeMS
@@ -51,16 +52,25 @@ def size_of(value: Any) -> int:
     return size
 
 
-def sizes_of(values: list[Any]) -> int:
-    """Estimate the encoded size of a list of values from a sample of at most three.
+def memory_of(value: Any) -> int:
+    """Estimate the memory of a decoded value, without field names, which documents often share."""
+    size, kind = getsizeof(value), type(value)
+    if kind is dict or kind is list:
+        parts = value.values() if kind is dict else value
+        size += sum(map(memory_of, parts if len(value) <= CHUNK else paced(parts)))
+    return size
+
+
+def sizes_of(values: list[Any], measure: Callable[[Any], int] = size_of) -> int:
+    """Estimate the size of a list of values from a sample of at most three.
 
     Summed over many lists, the estimates approach the true total even if the sizes vary widely.
     """
     count = len(values)
     if count <= _SAMPLE:
-        return sum(map(size_of, values))
+        return sum(map(measure, values))
     first, middle, last = values[0], values[count // 2], values[-1]
-    return (size_of(first) + size_of(middle) + size_of(last)) * count // 3
+    return (measure(first) + measure(middle) + measure(last)) * count // 3
 
 
 ARRAY_ELEMENTS_MAX: Final = 4_000_000

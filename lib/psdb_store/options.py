@@ -12,7 +12,6 @@ from psdb_base.limits import YIELD_DOCUMENTS
 _SEGMENT_BYTES_MIN: Final = 1024 * 1024
 _BACKLOG_BYTES_MIN: Final = 8 * 1024 * 1024
 _ADMISSION_BYTES_MIN: Final = 32 * 1024 * 1024
-_PINNED_BYTES_MIN: Final = 128 * 1024 * 1024
 
 
 class StoreOptions(Struct, frozen=True):
@@ -83,6 +82,7 @@ class StoreOptions(Struct, frozen=True):
     verification_bytes_per_second: int = 1024 * 1024
     history_ms: int = 0
     history_bytes: int = 64 * 1024 * 1024
+    pinned_bytes_min: int = 128 * 1024 * 1024
     gc_freeze: bool = False
     on_loading: Callable[[int, int], None] | None = None
 
@@ -107,7 +107,7 @@ class StoreOptions(Struct, frozen=True):
     @property
     def pinned_bytes(self) -> int:
         """The size of superseded versions beyond which the oldest snapshots expire."""
-        return max(self.cache_bytes * 3 // 4, _PINNED_BYTES_MIN)
+        return max(self.cache_bytes * 3 // 4, self.pinned_bytes_min)
 
     @property
     def segment_limit_bytes(self) -> int:

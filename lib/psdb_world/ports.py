@@ -425,6 +425,8 @@ class World(Struct, frozen=True):
     """The file in which collection scans are listed for tests; None if disabled."""
     connections_max: int = 1000
     """The maximum number of connections to each other server."""
+    spill_bytes: int | None = None
+    """The size at which a query stage spills if memory is too small for its usual limit."""
     stalls: StallMonitor | None = None
     """None in the simulator and in a server that is embedded in another program."""
     task_statistics: TaskStatistics = field(default_factory=TaskStatistics)

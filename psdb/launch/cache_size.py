@@ -1,4 +1,4 @@
-"""The default of `--cacheSizeMB`, for one server and for the members that share a machine."""
+"""The defaults that follow the memory limit: the cache, and the size at which stages spill."""
 
 from __future__ import annotations
 
@@ -7,13 +7,22 @@ from typing import Final
 
 from psdb_server.diagnostics.process_info import memory_total_bytes
 
-_MACHINE_MB_MIN: Final = 256
+_SMALL_MACHINE_MB: Final = 1024
+USUAL_MB_MIN: Final = 256
+"""The least default on a machine that is not small."""
 _MEMBER_MB_MIN: Final = 64
 
 
 def of_machine() -> int:
-    """Return the megabytes for all caches on this machine: half of the memory above 1 GB."""
-    return max((memory_total_bytes() // 2**20 - 1024) // 2, _MACHINE_MB_MIN)
+    """Return the megabytes for all caches: half of the memory above 1 GB, or a quarter of less."""
+    memory = memory_total_bytes() // 2**20
+    return max((memory - _SMALL_MACHINE_MB) // 2, min(memory // 4, USUAL_MB_MIN))
+
+
+def spill_bytes() -> int | None:
+    """Return the size at which a stage spills on a small machine, or None on any other."""
+    memory = memory_total_bytes()
+    return memory // 16 if memory < _SMALL_MACHINE_MB * 2**20 else None
 
 
 def of_member(role: str, roles: Sequence[str]) -> int:

@@ -119,6 +119,7 @@ def serve(
             disk=disk or world.disk,
             stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
             liveness=RealLiveness(tls, world.network.resolver, standby=standby.is_available()),
+            spill_bytes=cache_size.spill_bytes(),
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),
@@ -443,15 +444,17 @@ def _create_servers(world: World, options: argparse.Namespace, document: Documen
 
 def store_options(options: argparse.Namespace) -> StoreOptions:
     """Return the storage engine's settings for a command line."""
+    settings = StoreOptions(gc_freeze=True, on_loading=recovery_bar.of_this_process())
     if options.wiredTigerCacheSizeGB is not None:
         cache_bytes = int(options.wiredTigerCacheSizeGB * 2**30)
     elif options.cacheSizeMB is not None:
         cache_bytes = options.cacheSizeMB * 2**20
     else:
         cache_bytes = cache_size.of_machine() * 2**20
-    settings = StoreOptions(
-        gc_freeze=True, cache_bytes=cache_bytes, on_loading=recovery_bar.of_this_process()
-    )
+        # A small machine shrinks the cache, but must not make snapshots expire sooner.
+        usual = StoreOptions(cache_bytes=cache_size.USUAL_MB_MIN * 2**20)
+        settings = replace(settings, pinned_bytes_min=usual.pinned_bytes)
+    settings = replace(settings, cache_bytes=cache_bytes)
     if getattr(options, "detached", None):
         settings = replace(settings, leaves_set=True)
     if options.oplogSize is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from sys import getsizeof
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, IN_HEAP, Column
@@ -28,7 +29,11 @@ def can_sort(sorter: Sorter) -> bool:
 
 
 class SortKeys:
-    """The sort keys of the rows that a sort has read so far."""
+    """The sort keys of the rows that a sort has read so far.
+
+    Attributes:
+        text_bytes: The memory of their strings.
+    """
 
     def __init__(self, sorter: Sorter, limit: int | None) -> None:
         self._parts = sorter.parts
@@ -37,7 +42,7 @@ class SortKeys:
         self._batches: list[list[Column]] = []
         self._cutoff: Column | None = None
         self._cutoff_size = 0
-        self.size = 0
+        self.size = self.text_bytes = 0
 
     def add(self, documents: Column, env: Env) -> Ints:
         """Add the rows of a batch that can be within the limit, and return their numbers."""
@@ -51,6 +56,7 @@ class SortKeys:
         if len(rows):
             self._batches.append([_without_unused_strings(column.take(rows)) for column in columns])
             self.size += len(rows)
+            self.text_bytes += sum(_text_bytes(column) for column in self._batches[-1])
         return rows
 
     def _within_cutoff(self, first_keys: Column) -> Ints:
@@ -96,6 +102,11 @@ def key_values(part: SortPart, documents: Column, env: Env) -> Column:
         values = values.field(name)
     require(values.kinds.isdisjoint(IN_HEAP))
     return values.null_if_missing()
+
+
+def _text_bytes(column: Column) -> int:
+    strings = column.strings
+    return len(strings) and len(strings) * getsizeof(strings[len(strings) // 2])
 
 
 def _without_unused_strings(column: Column) -> Column:

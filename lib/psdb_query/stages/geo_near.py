@@ -17,7 +17,6 @@ from psdb_query.geo.match import nearest_in_document
 from psdb_query.geo.parse import parse_near
 from psdb_query.geo.regions import NearPoint
 from psdb_query.numeric import is_number, to_double
-from psdb_query.sizes import sizes_of
 from psdb_query.stages.meta import MetaBatch
 from psdb_query.stages.model import (
     EVERYTHING,
@@ -105,7 +104,7 @@ class GeoNearStage(Stage):
                 await run.ports.yield_point(len(batch))
                 near = batch if self.match is None else self.match.transform(batch, run.env)
                 records = [record for doc in near if (record := measure(doc)) is not None]
-                await found.add(records, sizes_of(near))
+                await found.add(records, run.size_of(near))
             async for records in found.sorted():
                 yield self._documents(records)
         finally:

@@ -20,7 +20,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_query.context import CompileContext, Env
-from psdb_query.sizes import check_results, sizes_of
+from psdb_query.sizes import check_results, memory_of, size_of, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.meta import MetaBatch, cut, per_document
 from psdb_query.stages.ports import Batch, PipelinePorts
@@ -49,6 +49,7 @@ class Run(Struct, frozen=True):
         allow_disk_use: Whether blocking stages may spill to disk. Otherwise, exceeding
             `memory_bytes` raises QueryExceededMemoryLimitNoDiskUseAllowed (292).
         memory_bytes: The memory limit of each blocking stage.
+        spill_bytes: A lower size at which to spill, if any. It never makes a stage fail.
         nearest_first: The field and query point, if the source already returns the documents of a
             leading `$geoNear` in order of distance.
         scripted: Whether expressions may call JavaScript and must run through `ports.apply`.
@@ -60,10 +61,26 @@ class Run(Struct, frozen=True):
     env: Env
     allow_disk_use: bool = True
     memory_bytes: int = SORT_MEMORY_BYTES_MAX
+    spill_bytes: int | None = None
     nearest_first: tuple[str, NearPoint] | None = None
     scripted: bool = False
     report: Report | None = None
     work: Work | None = None
+
+    @property
+    def buffer_bytes(self) -> int:
+        """The size beyond which a blocking stage spills, or fails if it may not."""
+        if self.allow_disk_use and self.spill_bytes is not None:
+            return min(self.memory_bytes, self.spill_bytes)
+        return self.memory_bytes
+
+    def size_of(self, documents: Batch) -> int:
+        """Estimate what decoded documents count toward `buffer_bytes`.
+
+        They take several times their encoded size. That memory decides when a stage spills, but
+        only the encoded size makes it fail, because MongoDB would accept the request.
+        """
+        return sizes_of(documents, memory_of if self.allow_disk_use else size_of)
 
     def streams(
         self, stage: Stage, start: Callable[[Any, Run], AsyncIterator[Any]], source: Any

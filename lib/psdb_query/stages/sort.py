@@ -12,7 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import EXPANDED_BYTES_MAX
 from psdb_query.context import Env
 from psdb_query.dependencies import META
-from psdb_query.sizes import check_results, sizes_of
+from psdb_query.sizes import check_results, memory_of
 from psdb_query.sorting import Sorter, TopK, compile_sort
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
@@ -91,23 +91,30 @@ class _SortBuffer:
     async def add(self, batch: Batch) -> None:
         if type(batch) is MetaBatch or type(self.docs) is MetaBatch:
             self._add_meta(batch)
-            self.size_bytes += sizes_of(batch)
+            self.size_bytes += self._size_of(batch)
         elif self.top is not None:
             kept = self.top.add(batch, self.run.env)
             if not kept:
                 return
-            self.largest = max(self.largest, sizes_of(kept) // len(kept))
-            if self.largest * len(self.top) <= self.run.memory_bytes:
+            self.largest = max(self.largest, self.run.size_of(kept) // len(kept))
+            if self.largest * len(self.top) <= self.run.buffer_bytes:
                 return
             self.docs, self.top = self.top.finish(self.run.env), None
-            self.size_bytes += sizes_of(self.docs)
+            self.size_bytes += self._size_of(self.docs)
         else:
             self.docs += batch
-            self.size_bytes += sizes_of(batch)
+            self.size_bytes += self._size_of(batch)
         await self._check_memory()
 
+    def _size_of(self, batch: Batch) -> int:
+        """Estimate the size of documents. Their sort keys count only toward a spill."""
+        size = self.run.size_of(batch)
+        if batch and self.run.allow_disk_use and not self.sorter.needs_meta:
+            size += len(batch) * memory_of(self.sorter.key(batch[0], self.run.env))
+        return size
+
     async def _check_memory(self) -> None:
-        if self.size_bytes > self.run.memory_bytes:
+        if self.size_bytes > self.run.buffer_bytes:
             if self.size_bytes > EXPANDED_BYTES_MAX:  # one batch is huge
                 check_results(self.docs)
             await self._spill()

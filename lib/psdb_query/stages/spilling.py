@@ -1,7 +1,7 @@
 """Spilling to disk for blocking stages: sorted runs, external merge sort and a document buffer.
 
-A run is a sequence of (key, document) records in key order, written in chunks of about 1 MiB. A
-merge holds one chunk of each run in memory.
+A run is a sequence of (key, document) records in key order, written in chunks. A merge holds one
+chunk of each run in memory, so a chunk is a small fraction of the stage's memory.
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ from psdb_query.stages.ports import SpillFile
 
 Record: TypeAlias = tuple[bytes, Document]
 
-_CHUNK_BYTES: Final = 1 << 20
+_CHUNK_BYTES: Final = 32 * 1024
+"""The least size of a chunk."""
+_CHUNK_DIVISOR: Final = 512
 _OUT_RECORDS: Final = 256
 _KEY: Final = itemgetter(0)
 
@@ -51,12 +53,12 @@ class SortedRuns(Struct):
             self.file = self.run.ports.spill()
         chunks: list[tuple[int, int]] = []
         lines: list[bytes] = []
-        size = 0
+        size, chunk_bytes = 0, max(_CHUNK_BYTES, self.run.buffer_bytes // _CHUNK_DIVISOR)
         for key, doc in records:
             line = bson_codec.encode({"k": key, "d": doc})
             lines.append(line)
             size += len(line)
-            if size >= _CHUNK_BYTES:
+            if size >= chunk_bytes:
                 chunks.append(await self._append(lines))
                 lines, size = [], 0
         if lines:
@@ -112,15 +114,18 @@ class SortedRuns(Struct):
     async def _read(self, chunks: list[tuple[int, int]]) -> AsyncIterator[list[Record]]:
         assert self.file is not None
         for offset, size in chunks:
-            data = await self.file.read(offset, size)
-            lines = map(bson_codec.decode, bson_codec.split(data))
-            yield [(bytes(line["k"]), line["d"]) for line in lines]
+            yield _decoded(await self.file.read(offset, size))
 
     async def close(self) -> None:
         """Delete the temporary file."""
         if self.file is not None:
             file, self.file = self.file, None
             await file.close()
+
+
+def _decoded(chunk: bytes) -> list[Record]:
+    lines = map(bson_codec.decode, bson_codec.split(chunk))
+    return [(bytes(line["k"]), line["d"]) for line in lines]
 
 
 class ExternalSort:
@@ -137,7 +142,7 @@ class ExternalSort:
         """Add records whose estimated total size is `size_bytes`."""
         self._records += records
         self._size_bytes += size_bytes
-        if self._size_bytes > self._run.memory_bytes:
+        if self._size_bytes > self._run.buffer_bytes:
             if not self._run.allow_disk_use:
                 raise memory_limit_error(self._operation, self._run.memory_bytes)
             await self._runs.write(self._take())
@@ -178,7 +183,7 @@ class DocumentBuffer:
         """Append documents whose estimated total size is `size_bytes`."""
         self._buffered += documents
         self._size_bytes += size_bytes
-        if self._size_bytes > self._run.memory_bytes:
+        if self._size_bytes > self._run.buffer_bytes:
             if not self._run.allow_disk_use:
                 raise self._memory_error.copy()
             await self._runs.write((b"", doc) for doc in self._buffered)

@@ -92,7 +92,7 @@ class RouterPorts:
         self.indexes = IndexCache(routing)
         self.views: dict[tuple[str, str], Pipeline | None] = {}
         self.scripts: Scripts | None = None
-        self._disk = world.disk
+        self._disk, self._spill_bytes = world.disk, world.spill_bytes
         self._output = PipelineOutput(passthrough, routing, writer, self.indexes, world.random)
 
     @property
@@ -106,7 +106,14 @@ class RouterPorts:
         if isinstance(engine, Scripts) and engine.used and pipeline.dependencies.calls_scripts:
             self.scripts = self.scripts or engine
         may_spill = bool(self.passthrough.body.get("allowDiskUse", True))
-        return Run(self, env, may_spill, self.memory_bytes, scripted=self.scripts is not None)
+        return Run(
+            self,
+            env,
+            may_spill,
+            self.memory_bytes,
+            self._spill_bytes,
+            scripted=self.scripts is not None,
+        )
 
     async def yield_point(self, documents: int | None = None) -> None:
         await self.op.yield_point(documents)

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_query.dependencies import META
-from psdb_query.stages.model import Run
 from psdb_query.stages.spilling import ExternalSort
 from psdb_server.dispatch.operations import Operation
 from psdb_shardsvr.pipelines.ports import Ports
@@ -23,7 +22,7 @@ from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
 from psdb_store.records.record import NOT_PLAIN, Record
 
-_ROW_BYTES: Final = 64
+_ROW_BYTES: Final = 384
 """The estimated memory per row, excluding its key and its document."""
 
 
@@ -75,8 +74,7 @@ class SpilledSort:
         """Sort within the first operation, `op`. Later ones only merge the sorted runs."""
         query = self._query
         assert query.sort is not None
-        run = Run(self._ports, query.env, memory_bytes=query.sort_memory_bytes)
-        self._sort = ExternalSort("Sort", run)
+        self._sort = ExternalSort("Sort", self._ports.start(query.env))
         # The query's filter already hides the orphans of the time at which the read began.
         read, source = replace(self._plan.read, filter=query.filter), Source(op, query.state)
         execution = source.plan(read, min=query.min, max=query.max, meta=query.needs_meta).open()
@@ -88,7 +86,7 @@ class SpilledSort:
                 env = query.env
                 if query.sort.needs_meta:
                     env = {**env, META: execution.meta(record)}
-                key = query.sort.key(record.document(), env)
+                key = query.sort.key(record.peek(), env)
                 rows.append((key, {"r": Int64(record.rid), "b": record.raw, "p": record.is_plain}))
                 size += len(key) + len(record.raw) + _ROW_BYTES
             await self._sort.add(rows, size)

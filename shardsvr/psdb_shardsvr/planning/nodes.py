@@ -362,6 +362,7 @@ class Sort(Node, Struct, frozen=True):
             query.env,
             self.limit,
             self.memory_bytes,
+            query.spill_bytes,
             bounded=query.bounds_memory,
         )
 

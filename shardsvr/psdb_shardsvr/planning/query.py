@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any
 
 from msgspec import Struct
@@ -53,7 +54,9 @@ class Query(Struct):
         allowed: The index names that an index filter or query settings allow, or None for all.
         sort_memory_bytes: The memory limit of a blocking sort. Exceeding it raises
             `SortOverflowError` before any row is returned.
-        bounds_memory: Whether that limit is enforced. `explain` turns it off.
+        spill_bytes: If the caller can sort externally, the memory of rows and keys at which that
+            error is raised too.
+        bounds_memory: Whether those limits are enforced. `explain` turns it off.
         settings: The query settings for the query's shape, if any.
         any_order: Whether the answer is the same for any order in which the matches are found.
         later_paths: With `any_order`, the paths that the caller is known to read.
@@ -79,6 +82,7 @@ class Query(Struct):
     original_tree: tree.Node | None = None
     allowed: frozenset[str] | None = None
     sort_memory_bytes: int = SORT_MEMORY_BYTES_MAX
+    spill_bytes: float = inf
     bounds_memory: bool = True
     settings: Document | None = None
     any_order: bool = False

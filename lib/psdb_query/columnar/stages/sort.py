@@ -63,7 +63,7 @@ class Sort(ColumnStage[SortStage]):
             if len(rows):
                 kept.append(batch.take(rows))
                 size_bytes += len(rows) * self._memory_per_row(kept[-1], run)
-                if size_bytes > run.memory_bytes:
+                if size_bytes + run.allow_disk_use * keys.text_bytes > run.buffer_bytes:
                     return None
                 if not self._keeps_few:
                     attempt(self._prefetch, kept[-1])

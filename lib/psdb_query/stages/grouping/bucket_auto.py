@@ -16,7 +16,6 @@ from psdb_query.describe import text_of, type_name
 from psdb_query.expressions.core import Expr, compile_expression
 from psdb_query.expressions.variables import compile_constant
 from psdb_query.numeric import as_int32, is_number
-from psdb_query.sizes import sizes_of
 from psdb_query.stages.grouping.bucket import check_group_by
 from psdb_query.stages.grouping.granularity import Rounder, find_rounder
 from psdb_query.stages.meta import MetaBatch, envs
@@ -62,7 +61,7 @@ class BucketAutoStage(Stage):
         try:
             async for batch in source:
                 await run.ports.yield_point(len(batch))
-                await entries.add(self._records(batch, run.env), sizes_of(batch))
+                await entries.add(self._records(batch, run.env), run.size_of(batch))
                 total += len(batch)
             builder = _BucketBuilder(self, run, total)
             async for records in entries.sorted():

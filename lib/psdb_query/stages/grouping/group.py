@@ -377,7 +377,7 @@ class GroupTable:
         used = self.ids_bytes + count * _SLOT_BYTES
         for column in self.columns:
             used += count * column.bytes_per_slot + column.bytes_kept()
-        return used > self.run.memory_bytes
+        return used > self.run.buffer_bytes
 
     async def spill(self) -> None:
         """Write all groups to disk as one run, sorted by `_id`."""

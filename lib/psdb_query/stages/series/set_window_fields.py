@@ -17,7 +17,6 @@ from psdb_query.dependencies import META
 from psdb_query.describe import type_name
 from psdb_query.expressions.core import Expr, compile_expression, split_path
 from psdb_query.projections.placeholders import may_be_missing
-from psdb_query.sizes import sizes_of
 from psdb_query.sorting import Sorter, SortPart, compile_sort
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
@@ -188,7 +187,7 @@ class _PartitionBuffer:
             self.metas = [*(self.metas or []), *batch.meta]
         else:
             self._evaluate(batch, self.run.env)
-        await self.buffer.add(list(batch), sizes_of(batch))
+        await self.buffer.add(list(batch), self.run.size_of(batch))
 
     def _evaluate(self, batch: Batch, env: Env) -> None:
         stage, partition = self.stage, self.partition

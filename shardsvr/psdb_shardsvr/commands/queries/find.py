@@ -206,6 +206,8 @@ def plan_find(request: Request[Member], collection: Collection, *, is_bounded: b
     source, read = source_of(request, collection), compile_find(request, collection)
     memory_bytes = request.node.parameters[SORT_MEMORY]
     read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=is_bounded)
+    if read.sort is not None and _may_spill(request, read):
+        read.options["spill_bytes"] = request.node.world.spill_bytes or memory_bytes
     if request.args.get("returnKey"):
         read.options["projection"] = None
     else:
@@ -235,13 +237,10 @@ def open_find(request: Request[Member], collection: Collection) -> FindSource:
     elif projection is not None:
         project, step = _projecting(plan.query, Projector(projection, env))
     spilled = None
-    chosen = plan.query.filter
     if (
         plan.query.sort is not None
         and not plan.sorted_by_index
-        and not chosen.is_scripted
-        and not returns_key
-        and _may_spill(request)
+        and _may_spill(request, opened.read)
     ):
         spilled = SpilledSort(ports_for(request), opened)
     is_scripted = scripts is not None and scripts.used
@@ -259,7 +258,10 @@ def _projecting(query: Query, projector: Projector) -> tuple[Project, int]:
     return partial(projector.project, query.state), max(1, step)
 
 
-def _may_spill(request: Request[Member]) -> bool:
+def _may_spill(request: Request[Member], read: Read) -> bool:
+    assert read.filter is not None
+    if read.filter.is_scripted or request.args.get("returnKey"):
+        return False
     default = request.node.parameters["allowDiskUseByDefault"]
     return bool(request.args.get("allowDiskUse", default))
 

@@ -98,6 +98,7 @@ class ColumnSort(Sort):
             else:
                 held_bytes = min(keys.size, self._limit or keys.size) * record_bytes
             fits = rows is not None and held_bytes <= self._memory_bytes
+            fits = fits and held_bytes + keys.text_bytes <= self._spill_bytes
             yield True
         records, order = (
             np.concatenate(parts),
@@ -140,14 +141,12 @@ class _Replay(Stage):
 
     def __init__(self, records: list[Record], source: Stage) -> None:
         super().__init__()
-        self._records = records
+        self._remaining = records[::-1]
         self._source = source
-        self._position = 0
 
     def pull(self, want: int) -> list[Any]:
-        rows = self._records[self._position : self._position + want]
-        self._position += len(rows)
+        rows = [self._remaining.pop() for _ in range(min(want, len(self._remaining)))]
         if not rows and not self._source.done:
             rows = self._source.pull(want)
-        self.done = self._position == len(self._records) and self._source.done
+        self.done = not self._remaining and self._source.done
         return rows

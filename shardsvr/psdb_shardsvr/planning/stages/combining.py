@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from heapq import heappop, heappush, heapreplace
+from math import inf
 from operator import attrgetter
 from typing import Any, Final
 
@@ -32,6 +33,8 @@ from psdb_store.records.states import State
 _EAGER_KEYS_THRESHOLD: Final = 20_000
 """Above this many records, a sort computes keys as rows arrive instead of decoding all at once."""
 _MERGED_AHEAD_MAX: Final = 1024
+_ROW_BYTES: Final = 256
+"""The memory of a sorted row, excluding its key and its document."""
 _TRIM_FACTOR: Final = 4
 _TRIM_SLACK: Final = 4096
 
@@ -244,9 +247,11 @@ class Sort(Stage):
         "_limit",
         "_memory_bytes",
         "_position",
+        "_row_bytes",
         "_rows",
         "_sorted",
         "_sorter",
+        "_spill_bytes",
         "total_bytes",
     )
 
@@ -258,6 +263,7 @@ class Sort(Stage):
         env: Env,
         limit: int | None,
         memory_bytes: int,
+        spill_bytes: float,
         *,
         bounded: bool,
     ) -> None:
@@ -265,6 +271,8 @@ class Sort(Stage):
         self._child = child
         self._collection = collection
         self._memory_bytes = memory_bytes
+        self._spill_bytes = spill_bytes
+        self._row_bytes = 0.0  # the mean memory of a row beyond its document
         self._bounded = bounded
         self._held_bytes = 0
         self._sorter = sorter
@@ -299,12 +307,20 @@ class Sort(Stage):
         size = sum([len(row.raw) for row in rows])
         self.total_bytes += size
         self._held_bytes += size
+        if rows and self._spill_bytes < inf and not self._child.done:
+            sample = _ROW_BYTES + len(self._key(rows[0]))
+            self._row_bytes += (sample - self._row_bytes) * len(rows) / self.works
         self._buffer(rows)
-        if self._bounded and self._held_bytes > self._memory_bytes:
+        if self._bounded and self._is_full():
             if self._limit is not None:
                 self._trim(self._limit)
-            if self._held_bytes > self._memory_bytes:
+            if self._is_full():
+                self._rows, self._keyed = [], None  # the external sort needs their memory
                 raise SortOverflowError(self._memory_bytes)
+
+    def _is_full(self) -> bool:
+        used = self._held_bytes + len(self._keyed or self._rows) * self._row_bytes
+        return self._held_bytes > self._memory_bytes or used > self._spill_bytes
 
     @pausable
     def _trim(self, limit: int) -> None:
