@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
+import platform
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -32,6 +33,7 @@ from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.addresses import is_loopback
 from psdb_base.scheduling.pausing import LargeDocuments, Pause
 from psdb_server.diagnostics.stall_log import logging_stalls
 from psdb_server.node import Node
@@ -72,9 +74,15 @@ class _Servers(NamedTuple):
     start: Callable[[], Awaitable[None]]
     stop: Callable[[], Awaitable[None]]
 
-    def set_port(self, port: int) -> None:
+    def set_address(self, options: argparse.Namespace, port: int) -> None:
+        is_local = all(is_loopback(f"{address}:{port}") for address in _addresses(options))
         for node in self.nodes:
-            node.host = f"localhost:{port}"
+            node.host = f"{'localhost' if is_local else platform.node().lower()}:{port}"
+
+
+def _addresses(options: argparse.Namespace) -> list[str]:
+    text = "0.0.0.0" if options.bind_ip_all else options.bind_ip  # noqa: S104
+    return [address.strip() for address in text.split(",")]
 
 
 def serve(
@@ -223,7 +231,7 @@ async def _serve(
         sys.stderr.write(f"Error: {getattr(error, 'message', error)}\n")
         return EXIT_BAD_OPTIONS
     front = servers.nodes[0]
-    servers.set_port(options.port)
+    servers.set_address(options, options.port)
     stopped = _handle_signals(front, output, supervised=options.supervised)
     dbpath = getattr(options, "dbpath", None)
     log.info(23285, "PSDB starting", pid=os.getpid(), role=options.command, dbPath=dbpath)
@@ -260,7 +268,7 @@ async def _serve(
         print_error(str(error))
         await servers.stop()
         return EXIT_CANNOT_LISTEN
-    servers.set_port(port)
+    servers.set_address(options, port)
     with _keeping_roster(options, world.disk):
         for one in of_temporary_space(front, front.host):
             log.warning(7100073, "The server needs attention", cause=one.cause, remedy=one.remedy)
@@ -467,17 +475,17 @@ def store_options(options: argparse.Namespace) -> StoreOptions:
 
 async def _listen(server: Server, options: argparse.Namespace, front: Node) -> int:
     """Listen on all configured addresses and return the port."""
-    addresses = ["0.0.0.0"] if options.bind_ip_all else options.bind_ip.split(",")  # noqa: S104
+    addresses = _addresses(options)
     port = options.port
     for address in addresses:
         with _listening("--port", port):
-            port = await server.listen(address.strip(), port)
+            port = await server.listen(address, port)
         if options.command == "router" and options.sharedPort:
             with _listening("--sharedPort", options.sharedPort):
-                await server.listen(address.strip(), options.sharedPort, shared=True)
+                await server.listen(address, options.sharedPort, shared=True)
     if options.metricsPort is not None:
         with _listening("--metricsPort", options.metricsPort):
-            await metrics.listen(front, [name.strip() for name in addresses], options.metricsPort)
+            await metrics.listen(front, addresses, options.metricsPort)
     return int(port)
 
 

@@ -735,10 +735,3 @@ class Member(Node):
         """Return whether this replica set decides its own default write concern, and has none."""
         concern = default_concern(self.settings, "defaultWriteConcern")
         return not concern and not self.identity.is_shard
-
-    def default_host(self) -> str:
-        """Return this member's address for `replSetInitiate` without a configuration."""
-        port = self.host.rpartition(":")[2]
-        address = str(self.options.get("net", {}).get("bindIp", "")).split(",")[0].strip()
-        everywhere = ("", "*", "0.0.0.0", "::")  # noqa: S104 -- compared, not bound
-        return f"{address}:{port}" if address not in everywhere else self.host

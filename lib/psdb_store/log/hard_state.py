@@ -18,6 +18,7 @@ Optional fields record the member's standing in its replica set:
 | `witness` | true in the directory of an arbiter, which skips the effects of all entries |
 | `oplogBytes` | the size that `replSetResizeOplog` has set |
 | `delaySecs` | the `secondaryDelaySecs` of a member that has finished its initial sync |
+| `defaultHosts` | its addresses that were derived from the machine's name, and so follow it |
 """
 
 from __future__ import annotations
@@ -41,7 +42,8 @@ LEFT_AT: Final = "leftAt"
 WITNESS: Final = "witness"
 OPLOG_BYTES: Final = "oplogBytes"
 DELAY: Final = "delaySecs"
-_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES, DELAY)
+DEFAULT_HOSTS: Final = "defaultHosts"
+_MARKS: Final = (INCARNATION, SUPERSEDED_BY, LEFT_AT, WITNESS, OPLOG_BYTES, DELAY, DEFAULT_HOSTS)
 _FIELDS: Final = ("id", "term", "vote", LOG_END, LOCAL_LOG_END, *_MARKS)
 
 
@@ -103,7 +105,7 @@ class HardState:
         self.id, self.vote = id_, None
         await self._save()
 
-    async def mark(self, field: str, value: int) -> None:
+    async def mark(self, field: str, value: int | list[str]) -> None:
         """Durably store one of the `marks`. It is visible only afterward."""
         await self._disk.submit(THREAD, partial(self._store, {field: value}))
         self.marks[field] = value

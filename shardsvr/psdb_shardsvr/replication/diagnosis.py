@@ -12,6 +12,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Final
 
+from psdb_base.identifiers.addresses import is_loopback
 from psdb_server.commands import relay
 from psdb_server.diagnostics.findings import (
     ERROR,
@@ -24,7 +25,14 @@ from psdb_server.diagnostics.findings import (
 )
 from psdb_server.diagnostics.survey import Report, Row
 from psdb_shardsvr.core.storage_findings import of_storage
-from psdb_shardsvr.replication import placement, seed_data, states, witness, write_concern
+from psdb_shardsvr.replication import (
+    default_name,
+    placement,
+    seed_data,
+    states,
+    witness,
+    write_concern,
+)
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.consensus.raft_config import TICK_SECONDS
 from psdb_shardsvr.replication.member_config import MemberConfig
@@ -39,6 +47,12 @@ _OPLOG_MEGABYTES_MIN: Final = 990
 _ACKNOWLEDGING: Final = (states.PRIMARY, states.SECONDARY, states.ARBITER)
 
 
+def _listens_at(replica_set: ReplicaSetState) -> str:
+    """Return an address that the configuration, which cannot mix loopback with others, accepts."""
+    is_local = replica_set.config is not None and is_loopback(replica_set.config.members[0].host)
+    return default_name.address(replica_set, prefers_loopback=is_local)
+
+
 def report(replica_set: ReplicaSetState) -> Report:
     engine, config = replica_set.storage.engine, replica_set.config
     fork = None if config is None else config.fork
@@ -47,7 +61,7 @@ def report(replica_set: ReplicaSetState) -> Report:
         set_id=replica_set.set_id,
         member_id=engine.member.id,
         life=replica_set.life,
-        listens_at=replica_set.server.default_host(),
+        listens_at=_listens_at(replica_set),
         lineage=replica_set.lineage,
         log_position=replica_set.log_position,
         fork=None if fork is None else (fork.parent, fork.term, fork.index),
@@ -120,7 +134,7 @@ def own_findings(replica_set: ReplicaSetState) -> list[Finding]:
         remedy = "Start the other members. If it should be one, add it on their primary" + REFERRAL
         found.append(Finding(Kind.REMOVED, host, cause, remedy, ERROR))
     if problem := replica_set.address_problems.get(host):
-        cause = f"it listens at {replica_set.server.default_host()}, but at this address {problem}"
+        cause = f"it listens at {_listens_at(replica_set)}, but at this address {problem}"
         remedy = "Restart it at its configured address, or configure the new one" + REFERRAL
         found.append(Finding(Kind.WRONG_ADDRESS, host, cause, remedy, ERROR))
     if driver is not None and driver.core.stalled >= driver.core.settings.disk_ticks:

@@ -15,7 +15,8 @@ import msgspec
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_shardsvr.replication import identity, log_format
+from psdb_base.identifiers.addresses import is_loopback
+from psdb_shardsvr.replication import default_name, identity, log_format
 from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.member_config import MemberConfig, host_name
 from psdb_shardsvr.replication.peer_view import PeerView
@@ -43,9 +44,12 @@ async def initiate(replica_set: ReplicaSet, document: Document | None) -> None:
         raise MongoError(Code.ALREADY_INITIALIZED, "already initialized")
     replica_set.change_in_progress = True
     try:
-        config = _first_config(replica_set, document or {})
+        config = _first_config(replica_set, document or await _default_config(replica_set))
         config = await _with_member_ids(replica_set, config)
         log_format.check_member_kinds(config, log_format.formats_of(replica_set, config))
+        host = config.members[0].host
+        follows = not document and host == replica_set.server.host and not is_loopback(host)
+        await default_name.remember(replica_set, *[host] * follows)
         if replica_set.driver is not None:
             raise MongoError(Code.ALREADY_INITIALIZED, "already initialized")
         await replica_set.initiate(config)
@@ -53,13 +57,15 @@ async def initiate(replica_set: ReplicaSet, document: Document | None) -> None:
         replica_set.change_in_progress = False
 
 
+async def _default_config(replica_set: ReplicaSet) -> Document:
+    host = default_name.address(replica_set)
+    view = await replica_set.heartbeats.send(host)
+    if view.member_id != replica_set.storage.engine.member.id:  # a laptop's name may not resolve
+        host = default_name.address(replica_set, prefers_loopback=True)
+    return {"_id": replica_set.name, "version": 1, "members": [{"_id": 0, "host": host}]}
+
+
 def _first_config(replica_set: ReplicaSet, document: Document) -> ReplSetConfig:
-    if not document:
-        document = {
-            "_id": replica_set.name,
-            "version": 1,
-            "members": [{"_id": 0, "host": replica_set.server.default_host()}],
-        }
     config = ReplSetConfig.parse(document)
     if config.name != replica_set.name:
         raise _invalid(

@@ -19,7 +19,14 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import shutting_down
 from psdb_server.failpoints.registry import FailPoints
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.replication import diagnosis, log_format, placement, seed_data, states
+from psdb_shardsvr.replication import (
+    default_name,
+    diagnosis,
+    log_format,
+    placement,
+    seed_data,
+    states,
+)
 from psdb_shardsvr.replication.config import ReplSetConfig, group_name, split_group
 from psdb_shardsvr.replication.consensus.driver import Driver
 from psdb_shardsvr.replication.consensus.raft_config import raft_config, settings_of
@@ -93,7 +100,9 @@ class ReplicaSet(ReplicaSetState):
                     f"Local replica set configuration document set name of {config.name} does not "
                     f"match command line --replSet name of {self.name}",
                 )
-            await check_identity(config)
+            if (renamed := default_name.followed(self, config)) != config:
+                await default_name.remember(self, config.members[0].host, renamed.members[0].host)
+            await check_identity(renamed)
             self._join(config)
         self.heartbeats.start()
 
@@ -243,7 +252,7 @@ class ReplicaSet(ReplicaSetState):
             self._use_config(now)
 
     def _take_config(self, logged: ReplSetConfig) -> None:
-        self.logged_config = logged
+        self.logged_config = logged = default_name.followed(self, logged)
         self._use_config(placement.placed(logged, self.peer_views))
 
     def _use_config(self, config: ReplSetConfig) -> None:
@@ -325,6 +334,8 @@ class ReplicaSet(ReplicaSetState):
             "transition to primary complete; database writes are now permitted",
             term=driver.core.term,
         )
+        # Testcontainers for Rust waits for this message of MongoDB 5.0.
+        self.log.info(7200120, "Rebuilding PrimaryOnlyService due to stepUp")
         self.heartbeats.send_now()
         self.waiters.wake()
 

@@ -6,6 +6,7 @@ from typing import Protocol
 
 from bson.timestamp import Timestamp
 
+from psdb_base.documents.values import Document
 from psdb_server.diagnostics.findings import Finding
 from psdb_server.parameters import Parameters
 from psdb_shardsvr.core.role import ReplicationRole
@@ -25,6 +26,7 @@ class LocalServer(Protocol):
     """The server that replication runs in: its address, and the events that it must handle."""
 
     host: str
+    options: Document
     started: float
     is_config_server: bool
     parameters: Parameters
@@ -34,8 +36,6 @@ class LocalServer(Protocol):
     def findings(self) -> list[Finding]: ...
 
     def lock_findings(self, host: str) -> list[Finding]: ...
-
-    def default_host(self) -> str: ...
 
     def topology_has_changed(self) -> None: ...
 

@@ -143,7 +143,10 @@ async def heartbeat(request: Request[Member]) -> Reply:
 async def initiate(request: Request[Member]) -> Reply:
     document = request.target if type(request.target) is dict else None
     await restored.initiate(replica_set_of(request), document)
-    return {}
+    if document:
+        return {}
+    note = "no configuration specified. Using a default configuration for the set"
+    return {"info2": note, "me": replica_set_of(request).own_host}
 
 
 async def get_config(request: Request[Member]) -> Reply:
