@@ -22,6 +22,8 @@ FIELD: Final = "serverIdentity"
 """The field of `internalClient` that requests the identity, and that of the reply which has it."""
 CONFIG_SERVERS: Final = "config"
 """The `shard` of a config server."""
+NO_SHARD: Final = "nor any other"
+"""The end of the error for a server that belongs to no shard."""
 
 
 class Identity(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
@@ -92,7 +94,7 @@ class Expected(msgspec.Struct):
             # Arbiters and new members do not know their shard. A shard that was just removed has
             # forgotten it, but must still report to a router that its routing table is stale.
             if not origin or origin != self.confirmed:
-                raise WrongServerError.of(found, f"it is not shard {self.shard}, nor any other")
+                raise WrongServerError.of(found, f"it is not shard {self.shard}, {NO_SHARD}")
 
     def check(self, found: Identity) -> None:
         if difference := self._difference(found):

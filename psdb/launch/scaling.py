@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from psdb.cli.messages import print_line
 from psdb.launch import data_directory, roster
-from psdb.launch.cluster_setup import BootstrapTimeoutError
+from psdb.launch.setup_steps import BootstrapError
 from psdb_base.errors import MongoError
 from psdb_store.files.durable import replace_file
 from psdb_world.files import ownership
@@ -96,7 +96,7 @@ async def answer_requests(dbpath: Path, grow: Callable[[int], Awaitable[list[str
             for request, text in _accept(dbpath):
                 try:
                     reply = _Reply(await grow(int(text)))
-                except (BootstrapTimeoutError, MongoError, OSError, ValueError) as error:
+                except (BootstrapError, MongoError, OSError, ValueError) as error:
                     reply = _Reply(error=str(error))
                 _answer(request, reply)
 

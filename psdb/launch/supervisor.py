@@ -27,11 +27,12 @@ from psdb.dashboard import child as dashboard
 from psdb.launch import access_warning, data_directory, first_user, orphans, roster, scaling
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import AS_CLIENT, BootstrapTimeoutError, ClusterBootstrap
+from psdb.launch.cluster_setup import AS_CLIENT, ClusterBootstrap
 from psdb.launch.fork_server import Child, ForkServer, Main
 from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.launch.layout import HOST, Layout, Process, next_port
 from psdb.launch.ports import Ports
+from psdb.launch.setup_steps import BootstrapError
 from psdb.launch.shape import Shape
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake
@@ -230,7 +231,7 @@ class _Supervisor:
         """Print the connection string after the bootstrap, and wait for a stop request."""
         try:
             await formed
-        except BootstrapTimeoutError as error:
+        except BootstrapError as error:
             print_error(f"{error}; see the logs in {self._layout.dbpath}")
             self._code = EXIT_FAILED
             return
@@ -243,7 +244,7 @@ class _Supervisor:
         suffix = ("&" if "?" in uri else "?") + "tls=true" if secure else ""
         if not self._options.auth:
             # Each server also logs this warning, but those logs do not reach the terminal.
-            with suppress(MongoError, BootstrapTimeoutError):
+            with suppress(MongoError, BootstrapError):
                 if await first_user.users_exist(bootstrap.run_user_command):
                     access_warning.print_warning()
         print_line(f"PSDB is ready: {uri}{suffix}")

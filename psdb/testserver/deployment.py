@@ -16,11 +16,12 @@ from msgspec.structs import replace
 from psdb.cli.options import parse
 from psdb.launch.activity import INTERVAL_SECONDS, Patience
 from psdb.launch.child_arguments import command_line
-from psdb.launch.cluster_setup import BootstrapTimeoutError, ClusterBootstrap, member_rows
+from psdb.launch.cluster_setup import ClusterBootstrap
 from psdb.launch.fork_server import Child, Launcher
 from psdb.launch.key_file import read_keys
 from psdb.launch.layout import Layout, Process
 from psdb.launch.ports import Ports
+from psdb.launch.setup_steps import BootstrapError, member_rows
 from psdb.launch.shape import MEMBERS_MAX, Shape
 from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents.values import Document
@@ -189,7 +190,7 @@ class Deployment:
         ]
         try:
             await forming
-        except BootstrapTimeoutError as error:
+        except BootstrapError as error:
             raise DeploymentError(str(error)) from None
         except asyncio.CancelledError:
             if report := self._exit_report():

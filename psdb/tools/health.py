@@ -18,6 +18,7 @@ from pymongo import MongoClient
 from pymongo.errors import NetworkTimeout, OperationFailure, PyMongoError
 
 from psdb.cli.messages import error_summary
+from psdb.tools import relaying, topology
 from psdb.tools.connecting import direct_client
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
@@ -47,11 +48,18 @@ async def in_thread(function: Callable[..., T], *arguments: Any) -> T:
 
 
 class Servers:
-    """The direct clients of one report. `errors` has the failed greetings, by address."""
+    """The clients of one report.
+
+    Attributes:
+        errors: The failed greetings, by address.
+        obstacles: For each member of a cluster that the router has not asked, the reason.
+    """
 
     def __init__(self) -> None:
         self._clients: dict[tuple[str, bool], MongoClient[Document]] = {}
         self.errors: dict[str, PyMongoError] = {}
+        self.obstacles: dict[str, str] = {}
+        self._relays: dict[str, MongoClient[Document]] = {}
 
     def client(self, address: str, *, logs_in: bool = True) -> MongoClient[Document]:
         if (address, logs_in) not in self._clients:
@@ -61,7 +69,27 @@ class Servers:
         return self._clients[address, logs_in]
 
     async def run(self, address: str, command: Document, *, logs_in: bool = True) -> Document:
+        if address in self._relays:
+            return await in_thread(relaying.run, self._relays[address], address, command)
         return await in_thread(self.client(address, logs_in=logs_in).admin.command, command)
+
+    async def has_unenforced_users(self, address: str) -> bool:
+        if address in self._relays:
+            return await in_thread(relaying.has_unenforced_users, self._relays[address], address)
+        return await in_thread(topology.has_unenforced_users, self.client(address))
+
+    async def greet_through(self, router: str, address: str) -> Answer:
+        """Return the role of a cluster's member. Later requests take the same route."""
+        try:
+            hello = await in_thread(relaying.greet, self.client(router), address)
+        except relaying.NoRelayError as obstacle:
+            self.obstacles[address] = str(obstacle)
+            return await self.greet(address)
+        except PyMongoError as error:
+            self.errors[address] = error
+            return Answer(address, failure=of_error(address, error))
+        self._relays[address] = self.client(router)
+        return Answer.of(address, hello, {})
 
     async def greet(self, address: str) -> Answer:
         """Return a server's role, even if it refuses the login."""

@@ -18,7 +18,7 @@ from psdb.cli.columns import columns
 from psdb.cli.failures import describe
 from psdb.cli.messages import format_duration, print_error, print_line
 from psdb.launch import access_warning
-from psdb.tools.status_report import StatusReport, has_primary
+from psdb.tools.status_report import UNKNOWN, StatusReport, has_role
 from psdb_base.documents.values import Document
 from psdb_server.diagnostics import findings
 
@@ -54,9 +54,9 @@ def _has_primaries(status: Document) -> bool:
     is_split = any(row["kind"] == findings.Kind.CONFLICTING_SETS for row in status["findings"])
     if is_split or status["kind"] == "server":  # no server has stated its role
         return False
-    if "catalogError" in status:
+    if "catalogError" in status or any(has_role(one, UNKNOWN) for one in status["sets"]):
         return bool(status["writable"])
-    return all(map(has_primary, status["sets"]))
+    return all(has_role(one, "PRIMARY") for one in status["sets"])
 
 
 def try_collect(addresses: list[str], *, check: bool = False) -> Document | None:

@@ -11,11 +11,12 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Final
 
+from pymongo import MongoClient
 from pymongo.database import Database
 from pymongo.errors import PyMongoError
 
 from psdb.cli.messages import error_summary
-from psdb.tools import balancing, topology
+from psdb.tools import balancing, relaying, topology
 from psdb.tools.health import Servers, in_thread
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
@@ -25,13 +26,15 @@ from psdb_server.diagnostics.findings import SILENT
 from psdb_server.diagnostics.survey import Answer
 from psdb_world.real import RealClock
 
+UNKNOWN: Final = "unknown"
+"""The role of a server that neither this program nor a router could ask."""
 _DEADLINE_SECONDS: Final = 3.5
 _CATCH_UP_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.05
 
 
-def has_primary(group: Document) -> bool:
-    return any(member["role"] == "PRIMARY" for member in group["members"])
+def has_role(group: Document, *roles: str) -> bool:
+    return any(member["role"] in roles for member in group["members"])
 
 
 class StatusReport:
@@ -42,7 +45,7 @@ class StatusReport:
         self._check = check
         self._servers = Servers()
         self._details: list[asyncio.Task[None]] = []
-        self._has_router = False
+        self._router = ""
         self._status: Document = {
             "version": PSDB_VERSION,
             "sets": [],
@@ -85,13 +88,16 @@ class StatusReport:
         for task in self._details:
             task.cancel()
         status = self._status
-        if self._has_router and not status["sets"]:
+        if self._router and not status["sets"]:
             status.setdefault("catalogError", "the config servers have not answered in time")
-        elif self._has_router:
+        elif self._router:
             status.setdefault("balancer", _unknown_balancer(["it has not answered in time"]))
 
     async def _greet(self, address: str) -> Answer:
-        answer = await self._servers.greet(address)
+        if self._router and address not in self._seeds:
+            answer = await self._servers.greet_through(self._router, address)
+        else:
+            answer = await self._servers.greet(address)
         if answer.failure is None:
             self._details.append(asyncio.create_task(self._add_warnings(address)))
         return answer
@@ -100,8 +106,8 @@ class StatusReport:
         answer = await self._greet(address)
         if answer.failure is not None:
             return answer
-        if topology.is_router(answer.hello) and address in self._seeds and not self._has_router:
-            self._has_router = True
+        if topology.is_router(answer.hello) and address in self._seeds and not self._router:
+            self._router = address
             self._details.append(asyncio.create_task(self._add_cluster(address)))
         return await self._servers.examine(answer, check=self._check)
 
@@ -110,7 +116,7 @@ class StatusReport:
         with suppress(PyMongoError):  # the user lacks a privilege
             tasks = balancing.failed_tasks(await self._servers.run(address, {"serverStatus": 1}))
             self._status["failedTasks"] += [f"{address}: {text}" for text in tasks]
-            if await in_thread(topology.has_unenforced_users, self._servers.client(address)):
+            if await self._servers.has_unenforced_users(address):
                 self._status["unprotected"] = sorted([*self._status["unprotected"], address])
 
     async def _add_cluster(self, router: str) -> None:
@@ -118,7 +124,7 @@ class StatusReport:
         try:
             shards = await in_thread(topology.shards, client)
             config = await in_thread(topology.config_servers, client)
-            status |= await in_thread(_routers_and_chunks, topology.config_database(client))
+            status |= await in_thread(_routers_and_chunks, client)
         except PyMongoError as error:  # the findings name the config servers' problem
             if getattr(error, "code", None) == Code.UNAUTHORIZED:
                 raise
@@ -129,7 +135,9 @@ class StatusReport:
         status["sets"] += await asyncio.gather(*groups)
         # The balancer's commands would wait for the missing primary.
         problems = [
-            f"{one['name']} has no primary" for one in status["sets"] if not has_primary(one)
+            f"{one['name']} has no primary"
+            for one in status["sets"]
+            if not has_role(one, "PRIMARY", UNKNOWN)
         ]
         try:
             if not problems:
@@ -152,8 +160,8 @@ class StatusReport:
             answers = await survey.ask_all(group.addresses, self._greet, name)
             members = verdict.ranked([one for one in answers if not one.is_outside(name)])
             return await self._replica_set(name, role, answers, members)
-        state = "PRIMARY" if in_process or (await self._greet(address)).hello else "unreachable"
-        rows = [{"address": address, "role": state}]
+        is_up = in_process or (await self._greet(address)).hello
+        rows = [self._row(address, "PRIMARY" if is_up else "unreachable")]
         return {"name": group.name, "role": role, "term": None, "members": rows}
 
     async def _replica_set(
@@ -171,10 +179,15 @@ class StatusReport:
         for one in answers:
             state = topology.role_of(one.hello) if one in members else "unreachable"
             state = "REMOVED" if one.reports(findings.Kind.REMOVED) else state
-            error = self._servers.errors.get(one.address)
-            reason = {} if error is None else {"reason": error_summary(error)}
-            rows.append({"address": one.address, "role": state} | reason)
+            rows.append(self._row(one.address, state))
         return {"name": name, "role": role, "term": None, "members": rows}
+
+    def _row(self, address: str, role: str) -> Document:
+        if role == "unreachable" and (obstacle := self._servers.obstacles.get(address)):
+            return {"address": address, "role": UNKNOWN, "reason": relaying.unseen(obstacle)}
+        error = self._servers.errors.get(address)
+        reason = {} if error is None else {"reason": error_summary(error)}
+        return {"address": address, "role": role} | reason
 
 
 def _kind(hello: Document) -> str:
@@ -189,10 +202,10 @@ def _unknown_balancer(problems: list[str]) -> Document:
     return {"enabled": None, "pending": [], "problems": problems}
 
 
-def _routers_and_chunks(catalog: Database[Document]) -> Document:
-    rows = catalog["mongos"].find().sort("_id")
+def _routers_and_chunks(client: MongoClient[Document]) -> Document:
+    rows = topology.routers(client)
     routers = [{"address": row["_id"], "up": int(row.get("up", 0))} for row in rows]
-    return {"routers": routers, "chunks": _chunks(catalog)}
+    return {"routers": routers, "chunks": _chunks(topology.config_database(client))}
 
 
 def _chunks(catalog: Database[Document]) -> Document:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Final, NamedTuple
 
 from pymongo import MongoClient, ReadPreference
@@ -12,6 +13,8 @@ from psdb_base.documents.values import Document
 
 IN_PROCESS: Final = "in-process:"
 """The address prefix of a server that runs inside the router's process."""
+_ROUTERS_MAX: Final = 200
+_ROUTER_SILENCE: Final = timedelta(seconds=60)
 
 
 class ServerGroup(NamedTuple):
@@ -70,6 +73,13 @@ def config_servers(client: MongoClient[Document]) -> ServerGroup | None:
 def _group(name: str, host: str) -> ServerGroup:
     set_name, _, addresses = host.rpartition("/")
     return ServerGroup(name, set_name, addresses.split(","))
+
+
+def routers(client: MongoClient[Document]) -> list[Document]:
+    """Return the routers that still report to the config servers, which remember all others too."""
+    rows = list(config_database(client)["mongos"].find().sort("ping", -1).limit(_ROUTERS_MAX))
+    recent = [row for row in rows if rows[0]["ping"] - row["ping"] < _ROUTER_SILENCE]
+    return sorted(recent, key=lambda row: str(row["_id"]))
 
 
 def has_unenforced_users(client: MongoClient[Document]) -> bool:

@@ -9,7 +9,10 @@ from psdb_server.auth.rules import Check
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Request
 
-RELAYED: Final = {
+MONITORING: Final = ("getLog", "hello", "psdbHealth", "replSetGetStatus", "serverStatus")
+"""The commands with which `psdb status` and the dashboard observe a member."""
+RELAYED: Final[dict[str, tuple[str, ...]]] = {
+    **dict.fromkeys(MONITORING, ()),
     "fsyncUnlock": (),
     "replSetFreeze": (),
     "replSetGetConfig": (),
@@ -34,4 +37,6 @@ def require_relay(request: Request, check: Check) -> None:
     # The localhost exception of a server without users must not extend to servers that have some.
     if request.connection.account is None:
         check.deny()
-    DECLARATIONS[relayed_name(request)].rule.requires(request, check)
+    name = relayed_name(request)
+    # Anyone who reaches a member may greet it, but the relay must not show it to every user.
+    DECLARATIONS["serverStatus" if name == "hello" else name].rule.requires(request, check)

@@ -1,4 +1,4 @@
-"""`psdbRelay`: run the command of a remedy on a server to which the operator cannot log in.
+"""`psdbRelay`: observe or repair a server that the operator cannot reach or log in to.
 
 An arbiter has no users, and a shard does not have those of its cluster. A data member or a router
 checks the privilege that the command requires, and sends it over its own authenticated connection.
@@ -15,11 +15,14 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
-from psdb_server.auth.relay_rules import RELAYED, relayed_name
+from psdb_server.auth.relay_rules import MONITORING, RELAYED, relayed_name
 from psdb_server.diagnostics.findings import Finding, literal
+from psdb_server.diagnostics.survey import HELLO_SECONDS
 from psdb_server.dispatch.command import Command, Reply, Request, bind
+from psdb_wire import identity
 
-SECONDS: Final = 120.0
+_SECONDS: Final = 120.0
+_MONITORING_SECONDS: Final = 8.0
 _HELPERS: Final = {
     r"db\.fsyncUnlock\(\)": "db.adminCommand({fsyncUnlock: 1})",
     r"rs\.freeze\(0\)": "db.adminCommand({replSetFreeze: 0})",
@@ -46,6 +49,17 @@ def through(host: str, finding: Finding) -> Finding:
     return replace(finding, command=text, run_on=host)
 
 
+def only_observes(command: Document) -> bool:
+    return next(iter(command)) in MONITORING
+
+
+def seconds_for(command: Document) -> float:
+    """Return the time limit of a relayed command."""
+    if "hello" in command:
+        return HELLO_SECONDS
+    return _MONITORING_SECONDS if only_observes(command) else _SECONDS
+
+
 def not_a_member(host: str) -> MongoError:
     return MongoError(Code.NODE_NOT_FOUND, f"{host} is not a member of this deployment")
 
@@ -56,7 +70,7 @@ def command(send: Callable[[Any, str, Document], Awaitable[Document]]) -> Comman
     async def run(request: Request) -> Reply:
         relayed_name(request)
         reply = await request.op.wait(send(request.node, request.target, request.args["command"]))
-        own = "ok", "operationTime", "$clusterTime"
+        own = "ok", "operationTime", "$clusterTime", identity.FIELD
         return {name: value for name, value in reply.items() if name not in own}
 
     return bind("psdbRelay", run)

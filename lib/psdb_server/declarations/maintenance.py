@@ -144,7 +144,7 @@ COMMANDS: Final = (
     control("logRotate", "Rotate the log file.", rule=on_cluster("logRotate"), admin_only=True),
     control(
         "psdbRelay",
-        "Run a maintenance command on a member that does not have the client's user.",
+        "Run a monitoring or maintenance command on another member of the deployment.",
         (Field("command", "object", required=True),),
         rule=derived("relay_rules", "require_relay"),
         admin_only=True,

@@ -18,7 +18,7 @@ import msgspec
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.addresses import split_address
-from psdb_wire.identity import WrongServerError
+from psdb_wire.identity import NO_SHARD, WrongServerError
 from psdb_world.ports import Network
 
 ERROR: Final = "error"
@@ -28,6 +28,10 @@ CHECK_SECONDS: Final = 15.0
 """How long `psdbHealth` waits for its test write, which a slow disk must be able to finish."""
 REFERRAL: Final = ". For a command, run psdb status with the addresses of all members"
 """The end of a remedy that depends on what the other servers know."""
+LOST_SET_REMEDY: Final = (
+    "Start its members on their original data directories. If those are lost, restore the whole "
+    "cluster from a backup with psdb restore"
+)
 
 
 class Kind(StrEnum):
@@ -184,6 +188,8 @@ def of_connection(network: Network, address: str, error: MongoError) -> Finding:
         return Finding(Kind.UNRESOLVED_NAME, address, problem, remedy)
     if isinstance(error, WrongServerError):
         remedy = "Correct the DNS record, or stop that server and start the right one there"
+        if error.message.endswith(NO_SHARD):
+            remedy += f". If this is the right one, the shard has lost its data. {LOST_SET_REMEDY}"
         return Finding(Kind.WRONG_SERVER, address, error.message, remedy)
     if error.code in (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED):
         remedy = "Restart it with the same --keyFile and --clusterAuthMode as the other servers"

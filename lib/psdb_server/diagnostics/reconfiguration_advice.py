@@ -15,7 +15,15 @@ from msgspec.structs import replace
 
 from psdb_base.identifiers.addresses import is_loopback
 from psdb_base.limits import VOTERS_MAX
-from psdb_server.diagnostics.findings import ERROR, REFERRAL, SILENT, Finding, Kind, literal
+from psdb_server.diagnostics.findings import (
+    ERROR,
+    LOST_SET_REMEDY,
+    REFERRAL,
+    SILENT,
+    Finding,
+    Kind,
+    literal,
+)
 from psdb_server.diagnostics.survey import Answer, Report
 
 _NO_MAJORITY: Final = (Kind.NO_MAJORITY, Kind.LOST_VOTERS)
@@ -55,10 +63,32 @@ def complete(
     if members[0].is_primary:
         return [_on_primary(one, members) for one in found]
     if all(one.report and not one.named for one in answers):
-        return found if is_shard else _initiation(found, members)
+        return _lost(found, members) if is_shard else _initiation(found, members)
     if any(one.is_primary or "primary" in one.hello for one in members):
         return found
+    if _is_outside(members, answers):
+        remedy = (
+            "This machine does not reach the members at their configured addresses, so the others "
+            "may be running. Run psdb status in the members' network"
+        )
+        return [replace(f, remedy=remedy) if f.kind in _NO_MAJORITY else f for f in found]
     return _with_force(found, members)
+
+
+def _is_outside(members: list[Answer], answers: list[Answer]) -> bool:
+    """Return whether a member is missing from a survey that misses running members too."""
+    silent = {one.address for one in answers if not one.hello}
+    unseen = {m.host for m in members if m.host in silent and not m.reports(Kind.WRONG_ADDRESS)}
+    return bool(unseen and silent.intersection(members[0].named) - {one.host for one in members})
+
+
+def _lost(found: list[Finding], members: list[Answer]) -> list[Finding]:
+    """Explain a set of a cluster in which no member has a configuration."""
+    if any(_report(one).has_data for one in members):
+        return found
+    cause = "it belongs to the cluster, but all its members are empty"
+    lost = Finding(Kind.NOT_INITIATED, members[0].set_name, cause, LOST_SET_REMEDY, ERROR)
+    return [lost, *(one for one in found if one.kind != Kind.NOT_INITIATED)]
 
 
 def _report(answer: Answer) -> Report:

@@ -17,7 +17,6 @@ from psdb_base.documents.values import Document
 COLLECTIONS_MAX: Final = 50
 CHUNKS_MAX: Final = 2000
 """The limit per collection. The page cannot draw more chunks distinguishably."""
-_ROUTER_SECONDS: Final = 60
 _MOVES_MAX: Final = 50
 _MOVES: Final = {"moveChunk.commit": "moved", "moveChunk.error": "failed to move"}
 _RELAXED: Final = json_util.RELAXED_JSON_OPTIONS
@@ -72,12 +71,7 @@ class Catalog:
             }
             for shard in topology.shards(client)
         ]
-        latest = list(config["mongos"].find({}, {"ping": 1}).sort("ping", DESCENDING).limit(50))
-        self.routers = sorted(
-            row["_id"]
-            for row in latest
-            if (latest[0]["ping"] - row["ping"]).total_seconds() < _ROUTER_SECONDS
-        )
+        self.routers = [row["_id"] for row in topology.routers(client)]
         config_servers = topology.config_servers(client)
         self.config = [] if config_servers is None else config_servers.addresses
         rows = config["collections"].find({"uuid": {"$exists": True}}).sort("_id")

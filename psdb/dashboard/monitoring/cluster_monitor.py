@@ -8,6 +8,7 @@ from collections import deque
 from itertools import islice
 from typing import Any, Final
 
+from msgspec.structs import replace
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
@@ -24,7 +25,7 @@ from psdb.dashboard.monitoring.server_monitor import (
 )
 from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import EVENTS_KEPT
-from psdb.tools import topology
+from psdb.tools import relaying, topology
 from psdb_base.documents.values import Document
 from psdb_server.diagnostics import findings, verdict
 from psdb_server.diagnostics.survey import Answer
@@ -86,7 +87,14 @@ class ClusterMonitor:
         )
 
     def _start_monitor(self, address: str) -> ServerMonitor:
+        if address in self._catalog.addresses():
+            return ServerMonitor(address, self._login, self._own_reads, self._relay)
         return ServerMonitor(address, self._login, self._own_reads)
+
+    def _relay(self) -> MongoClient[Document] | None:
+        """Return the client of a router that answers."""
+        seeds = (self._servers[seed] for seed in self._seeds)
+        return next((one.client for one in seeds if self._row(one)["role"] == "ROUTER"), None)
 
     @property
     def requires_login(self) -> bool:
@@ -170,7 +178,9 @@ class ClusterMonitor:
             if address not in self._servers and address not in seed_names:
                 self._servers = {**self._servers, address: self._start_monitor(address)}
         for address in [host for host in self._servers if host not in self._seeds]:
-            if address not in wanted and address not in self._catalog.routers:
+            is_router = address in self._catalog.routers
+            is_seed = is_router and any(self._servers[s].name == address for s in self._seeds)
+            if is_seed or (address not in wanted and not is_router):
                 self._servers[address].stop()
                 self._servers = {k: v for k, v in self._servers.items() if k != address}
 
@@ -206,7 +216,9 @@ class ClusterMonitor:
 
     def _findings(self) -> list[findings.Finding]:
         if self._has_router():
-            return findings.parse(self._health)
+            reached = {server.name: server.address for server in self._client_facing()}
+            found = findings.parse(self._health)
+            return [replace(one, run_on=reached.get(one.run_on, one.run_on)) for one in found]
         servers = with_current_health(list(self._servers.values()))
         return verdict.reach([Answer.of(s.address, s.hello, s.health) for s in servers]).findings
 
@@ -245,6 +257,9 @@ class ClusterMonitor:
     def _row(self, server: ServerMonitor) -> Document:
         """Return a server's row. The last known role of an unresponsive server is not shown."""
         silent = time.monotonic() - server.last_response
+        is_missing = silent > SILENT_SECONDS or server.state["role"] == "DOWN"
+        if is_missing and (row := self._unseen(server)):
+            return row
         if silent > SILENT_SECONDS and server.state["role"] != "DOWN":
             return {
                 "address": server.address,
@@ -252,6 +267,20 @@ class ClusterMonitor:
                 "reason": f"no response for {int(silent)} s",
             }
         return server.state
+
+    def _unseen(self, server: ServerMonitor) -> Document | None:
+        """Return the row of a server that does not answer, unless it is known to be down."""
+        address = server.address
+        is_missed = any(one.health and address in one.misses for one in self._servers.values())
+        if server.is_observable or is_missed or address in self._seeds:
+            return None
+        if address in self._catalog.routers and not self._catalog.error:
+            role, note = "ROUTER", "it has reported to the config servers within a minute"
+        elif self._has_router():
+            role, note = "UNKNOWN", server.obstacle or ""
+        else:
+            role, note = "UNKNOWN", "no other member misses it"
+        return {"address": address, "role": role, "reason": relaying.unseen(note)}
 
     def _sets(self) -> list[Document]:
         """Return the replica sets and single servers with the rows of their members."""

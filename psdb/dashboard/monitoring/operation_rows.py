@@ -32,6 +32,7 @@ MONITORING_COMMANDS: Final = frozenset(
         "listDatabases",
         "ping",
         "psdbHealth",
+        "psdbRelay",
         "replSetGetStatus",
         "replSetHeartbeat",
         "replSetUpdatePosition",

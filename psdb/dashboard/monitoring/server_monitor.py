@@ -10,6 +10,8 @@ import json
 import threading
 import time
 from collections import Counter, deque
+from collections.abc import Callable
+from functools import partial
 from itertools import takewhile
 from typing import Final
 
@@ -34,7 +36,7 @@ from psdb.dashboard.monitoring.operation_rows import (
 from psdb.dashboard.monitoring.schedule import Step
 from psdb.dashboard.monitoring.slow_shapes import Entry
 from psdb.dashboard.monitoring.timeline import ServerHistory
-from psdb.tools import balancing, topology
+from psdb.tools import balancing, relaying, topology
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 from psdb_server.declarations.table import declared
@@ -84,6 +86,9 @@ class OwnReadCounter(CommandListener):
 class ServerMonitor:
     """The latest known state of one server.
 
+    Args:
+        router: For a member of a cluster, returns the client of a router that answers, if any.
+
     Attributes:
         address: The address that is polled.
         state: The row on the page: role, uptime, memory and connections, or the failure reason.
@@ -97,11 +102,19 @@ class ServerMonitor:
         unprotected: Whether the server has users but does not require authentication.
         health: Its findings, in the form of a reply to `psdbHealth`; empty while it is down.
         misses: The members that it cannot reach, with the monotonic time of its first such report.
+        obstacle: Why no router has relayed the last poll; None if one has.
+        is_in_reach: Whether it has ever answered a direct connection.
         polled: Set when the first poll has succeeded or failed.
         last_response: The monotonic time of the last response.
     """
 
-    def __init__(self, address: str, login: Document, own_reads: OwnReadCounter) -> None:
+    def __init__(
+        self,
+        address: str,
+        login: Document,
+        own_reads: OwnReadCounter,
+        router: Callable[[], MongoClient[Document] | None] = lambda: None,
+    ) -> None:
         self.address = address
         self.state: Document = {"address": address, "role": "CONNECTING"}
         self.hello: Document = {}
@@ -116,7 +129,10 @@ class ServerMonitor:
         self.misses: dict[str, float] = {}
         self.polled = threading.Event()
         self.last_response = time.monotonic()
-        self._login = login
+        self.obstacle: str | None = relaying.NO_ROUTER
+        self.is_in_reach = False
+        self.client = _connect(address, login)
+        self._router = router
         self._own_reads = own_reads
         self._previous: tuple[float, dict[str, float]] | None = None
         self._uptime = 0
@@ -126,27 +142,19 @@ class ServerMonitor:
         self._stopping = threading.Event()
         threading.Thread(target=self._run, name=f"watch {address}", daemon=True).start()
 
+    @property
+    def is_observable(self) -> bool:
+        """Whether a failed poll shows an outage, and not merely that the dashboard has no route."""
+        return self.obstacle is None or self.is_in_reach
+
     def stop(self) -> None:
         self._stopping.set()
 
     def _run(self) -> None:
-        client: MongoClient[Document] = MongoClient(
-            f"mongodb://{self.address}/",
-            directConnection=True,
-            appname=APP_NAME,
-            serverSelectionTimeoutMS=_CONNECT_MS,
-            connectTimeoutMS=_CONNECT_MS,
-            socketTimeoutMS=_STATUS_MS,
-            heartbeatFrequencyMS=_STATUS_MS,
-            maxPoolSize=2,
-            datetime_conversion="DATETIME_AUTO",  # a running command may contain any date
-            serverMonitoringMode="poll",
-            **self._login,
-        )
-        with client:
+        with self.client:
             while not self._stopping.is_set():
                 try:
-                    self._poll(client)
+                    self._poll()
                 except PyMongoError as error:
                     self._failed(error)
                 except (BSONError, LookupError, TypeError, ValueError) as error:
@@ -162,15 +170,35 @@ class ServerMonitor:
             self.last_response = time.monotonic()
             self.state = {**self.state, "role": topology.role_of(self.hello)}
             return
-        self.history.failed(self.last_response)
+        if self.is_observable:
+            self.history.failed(self.last_response)
         reason = error_summary(error)
         self.state = {"address": self.address, "role": "DOWN", "reason": reason}
         self.rates, self._previous, self.operations = {}, None, self.operations and []
 
-    def _poll(self, client: MongoClient[Document]) -> None:
-        hello = client.admin.command("hello")
-        self.hello = hello
-        status = client.admin.command("serverStatus")
+    def _greet(self) -> MongoClient[Document] | None:
+        """Refresh `hello`, and return the router that relays this poll, if one does."""
+        obstacle = relaying.NO_ROUTER
+        if (router := self._router()) is not None:
+            try:
+                self.hello, self.obstacle = relaying.greet(router, self.address), None
+            except relaying.NoRelayError as error:
+                obstacle = str(error)
+            except PyMongoError:
+                self.obstacle = None
+                raise
+            else:
+                return router
+        self.obstacle = obstacle
+        self.hello, self.is_in_reach = self.client.admin.command("hello"), True
+        return None
+
+    def _poll(self) -> None:
+        router, client = self._greet(), self.client
+        run: Callable[[Document], Document] = client.admin.command
+        if router is not None:
+            run = partial(relaying.run, router, self.address)
+        hello, status = self.hello, run({"serverStatus": 1})
         now = time.monotonic()
         self.requires_login = False
         self.name = status["host"]
@@ -180,7 +208,7 @@ class ServerMonitor:
         self.health = health | {"writable": hello["isWritablePrimary"] and not health.get("errors")}
         self.history.responded(hello, status, now)
         if self.history.is_newly_elected(hello):
-            self.history.elected(hello, client.admin.command("replSetGetStatus"))
+            self.history.elected(hello, run({"replSetGetStatus": 1}))
         self.state = {
             "address": self.address,
             "role": topology.role_of(hello),
@@ -202,10 +230,14 @@ class ServerMonitor:
             busy = any(before[name] != counts[name] for name in _LATENCIES)
         self._previous, self._uptime = (now, counts), uptime
         if self._polls % _ACCESS_CHECK_EVERY == 0:
-            self.unprotected = topology.has_unenforced_users(client)
+            self.unprotected = (
+                topology.has_unenforced_users(client)
+                if router is None
+                else relaying.has_unenforced_users(router, self.address)
+            )
         self._polls += 1
         if busy or self._polls % _LOG_EVERY == 0:
-            self._read_log(client)
+            self._read_log(run)
         if self.operations is not None:
             rows = client.admin.command("currentOp")["inprog"]
             self.operations = [
@@ -213,9 +245,9 @@ class ServerMonitor:
             ]
         self.last_response = now
 
-    def _read_log(self, client: MongoClient[Document]) -> None:
+    def _read_log(self, run: Callable[[Document], Document]) -> None:
         try:
-            lines = client.admin.command("getLog", self._log_name)["log"]
+            lines = run({"getLog": self._log_name})["log"]
         except OperationFailure as error:
             if error.code in _NOT_ALLOWED or self._log_name == "global":
                 raise
@@ -235,6 +267,22 @@ class ServerMonitor:
 
 _NOT_ALLOWED: Final = (Code.UNAUTHORIZED, Code.AUTHENTICATION_FAILED)
 _LATENCIES: Final = ("readMicros", "writeMicros")
+
+
+def _connect(address: str, login: Document) -> MongoClient[Document]:
+    return MongoClient(
+        f"mongodb://{address}/",
+        directConnection=True,
+        connect=False,
+        appname=APP_NAME,
+        serverSelectionTimeoutMS=_CONNECT_MS,
+        connectTimeoutMS=_CONNECT_MS,
+        socketTimeoutMS=_STATUS_MS,
+        heartbeatFrequencyMS=_STATUS_MS,
+        datetime_conversion="DATETIME_AUTO",  # a running command may contain any date
+        serverMonitoringMode="poll",
+        **login,
+    )
 
 
 def with_current_health(servers: list[ServerMonitor]) -> list[ServerMonitor]:

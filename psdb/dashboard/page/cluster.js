@@ -154,7 +154,7 @@ function card({name, role, members, draining, zones = []}, size) {
     h("h2", {}, name, h("small", {}, draining ? `${role}, draining` : role === name ? "" : role)),
     (size !== undefined || zones.length > 0) && h("p", {class: "facts"}, size !== undefined && `${bytes(size)} of data`,
       zones.map((zone) => h("span", {class: "badge", title: "Zone"}, zone))),
-    h("ul", {}, members.map((item) => h("li", {class: GOOD.has(item.role) ? item.role.toLowerCase() : "bad"},
+    h("ul", {}, members.map((item) => h("li", {class: GOOD.has(item.role) || item.role === "UNKNOWN" ? item.role.toLowerCase() : "bad"},
       h("i", {class: "dot"}), h("span", {class: "address"}, item.address), h("b", {}, item.role.toLowerCase()),
       h("small", {title: item.reason}, details(item)),
       item.failedTasks?.map((text) => h("small", {class: "error", title: text}, text))))));

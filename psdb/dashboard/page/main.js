@@ -101,12 +101,14 @@ function setHealth(kind, text) {
 function updateHealth(state) {
   const members = [...state.routers, ...state.sets.flatMap((set) => set.members)].filter((item) => !item.inside);
   const bad = members.filter((item) => ["DOWN", "SILENT"].includes(item.role));
-  const withoutPrimary = state.sets.filter((set) => set.role !== "" && !set.members.some((item) => item.role === "PRIMARY"));
+  const withoutPrimary = state.sets.filter((set) => set.role !== "" && !set.members.some((item) => ["PRIMARY", "UNKNOWN"].includes(item.role)));
+  const unknown = members.filter((item) => item.role === "UNKNOWN");
   const [worst] = state.findings || [];
   if (withoutPrimary.length) setHealth("bad", `${withoutPrimary.map((set) => set.name).join(", ")}: no primary`);
   else if (worst?.severity === "error") setHealth("bad", `${worst.member}: writes are blocked`);
   else if (bad.length) setHealth("warn", `${bad.length} of ${members.length} servers down`);
   else if (worst) setHealth("warn", `${worst.member} needs attention`);
+  else if (unknown.length) setHealth("warn", `${unknown.length} of ${members.length} servers not visible from here`);
   else setHealth("good", members.length === 1 ? "1 server, healthy" : `${members.length} servers, all healthy`);
 }
 

@@ -1,7 +1,7 @@
 """`psdbHealth` on a router: the findings of every set, as the router reaches them.
 
-The router asks the members, because a cluster's users cannot log in to its shards. For the same
-reason, it relays the commands of their remedies.
+The router asks the members, because a cluster's users cannot log in to its shards, and may not
+reach them. For the same reasons, it relays the commands of monitoring tools and of remedies.
 """
 
 from __future__ import annotations
@@ -73,12 +73,21 @@ async def _of_set(router: Router, channel: Shard, *, check: bool) -> tuple[bool,
         ]
     answers = await _survey(router, channel, check=check)
     is_writable, found, _ = verdict.reach(answers, router.world.clock.now_ms(), is_shard=True)
+    if channel is router.routing.config and router.routing.cluster_id is None:
+        remedy = f"If the cluster is new, run psdb initiate. Otherwise: {findings.LOST_SET_REMEDY}"
+        found = [
+            replace(f, remedy=remedy) if f.remedy == findings.LOST_SET_REMEDY else f for f in found
+        ]
     is_silent = all(one.failure for one in answers)
     if not is_writable and (is_silent or all(one.severity != ERROR for one in found)):
         found.insert(0, reachability.no_primary(router.routing, channel))
-    if router.enforces_auth:
-        found = [relay.through(router.host, one) for one in found]
-    return is_writable, found
+    return is_writable, [_through(router, one) for one in found]
+
+
+def _through(router: Router, finding: Finding) -> Finding:
+    """Relay a finding's command. One that cannot be relayed stays if the member needs no login."""
+    relayed = relay.through(router.host, finding)
+    return relayed if relayed.command or router.enforces_auth else finding
 
 
 async def _survey(router: Router, channel: Shard, *, check: bool = False) -> list[Answer]:
@@ -116,12 +125,17 @@ async def _run(
 
 
 async def _relay(router: Router, address: str, command: Document) -> Document:
+    seconds = relay.seconds_for(command)
+    # Tools poll every second, and need an answer most when a survey would wait for dead servers.
+    for channel in router.routing.channels() if relay.only_observes(command) else ():
+        if any(pool.address == address for pool in channel.pools()):
+            return await _run(router, channel, address, command, seconds)
     await _refresh(router)
     channels = router.routing.channels()
     surveys = await asyncio.gather(*(_survey(router, channel) for channel in channels))
     for channel, answers in zip(channels, surveys, strict=True):
         if any(one.address == address for one in answers):
-            return await _run(router, channel, address, command, relay.SECONDS)
+            return await _run(router, channel, address, command, seconds)
     raise relay.not_a_member(address)
 
 

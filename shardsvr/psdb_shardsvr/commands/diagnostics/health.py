@@ -38,7 +38,14 @@ async def health(request: Request[Member]) -> Reply:
         "host": host,
         "wallMillis": member.world.clock.now_ms(),
         "member": msgspec.to_builtins(report),
+        "hasUnenforcedUsers": await _has_unenforced_users(member),
     }
+
+
+async def _has_unenforced_users(member: Member) -> bool:
+    with suppress(MongoError):  # a damaged member must still report its findings
+        return not member.enforces_auth and not await member.accounts.is_empty()
+    return False
 
 
 async def _commit_noop(member: Member) -> str:
@@ -75,7 +82,7 @@ async def _relay(member: Member, address: str, command: Document) -> Document:
     replica_set = member.replica_set
     if replica_set is None or not (replica_set.config and replica_set.config.by_host(address)):
         raise relay.not_a_member(address)
-    return await replica_set.transport.peers.request(address, command, relay.SECONDS)
+    return await replica_set.transport.peers.request(address, command, relay.seconds_for(command))
 
 
 COMMANDS = (bind("psdbHealth", health), relay.command(_relay))
