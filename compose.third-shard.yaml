@@ -7,6 +7,8 @@ x-shard-c: &shard-c
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
+  logging: &logging {driver: json-file, options: {max-size: 10m, max-file: "3"}}
+  tmpfs: [/data/configdb]
   command: ["psdb", "shardsvr", "--replSet", "c", "--bind_ip_all", "--dbpath", "/data/db",
             "--cacheSizeMB", "256"]
   healthcheck:
@@ -24,6 +26,8 @@ services:
     image: psdb:latest
     pull_policy: never
     restart: "no"
+    logging: *logging
+    tmpfs: [/data/configdb, /data/db]
     healthcheck: {disable: true}
     command: ["psdb", "initiate",
               "--shard", "c/c1:27018,c2:27018,c3:27018",

@@ -6,6 +6,7 @@
 # The `init` service initiates the replica sets and adds the shards. It is idempotent. router2 depends
 # on its successful completion, so that `--wait` does not treat its exit as a failure.
 # compose.third-shard.yaml adds a third shard to a running cluster.
+# PSDB_ROUTER1_PORT and PSDB_ROUTER2_PORT change the published ports.
 #
 # Each member has an explicit cache size, because the default is half of the machine's memory.
 
@@ -14,6 +15,9 @@ x-psdb: &psdb
   pull_policy: never  # the image is not published
   restart: unless-stopped
   stop_grace_period: 30s
+  logging: {driver: json-file, options: {max-size: 10m, max-file: "3"}}
+  # Each path that the image declares and no service mounts would get an anonymous volume.
+  tmpfs: [/data/configdb]
 
 x-health: &health
   interval: 5s
@@ -46,6 +50,7 @@ x-shard-b: &shard-b
 
 x-router: &router
   <<: *psdb
+  tmpfs: [/data/configdb, /data/db]
   command: ["psdb", "router", "--bind_ip_all",
             "--configdb", "config/config1:27019,config2:27019,config3:27019"]
   healthcheck:
@@ -67,16 +72,17 @@ services:
   b2: {<<: *shard-b, hostname: b2, volumes: ["b2:/data/db"]}
   b3: {<<: *shard-b, hostname: b3, volumes: ["b3:/data/db"]}
 
-  router1: {<<: *router, hostname: router1, ports: ["127.0.0.1:27017:27017"]}
+  router1: {<<: *router, hostname: router1, ports: ["127.0.0.1:${PSDB_ROUTER1_PORT:-27017}:27017"]}
   router2:
     <<: *router
     hostname: router2
-    ports: ["127.0.0.1:27027:27017"]
+    ports: ["127.0.0.1:${PSDB_ROUTER2_PORT:-27027}:27017"]
     depends_on: {init: {condition: service_completed_successfully}}
 
   init:
     <<: *psdb
     restart: "no"
+    tmpfs: [/data/configdb, /data/db]
     healthcheck: {disable: true}
     command: ["psdb", "initiate",
               "--configdb", "config/config1:27019,config2:27019,config3:27019",

@@ -19,6 +19,7 @@ from typing import Final, cast
 
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.errors import MongoError
+from psdb_base.identifiers.addresses import PROBE_ADDRESS
 from psdb_base.limits import CONNECTIONS_MAX, PRE_LOGIN_MESSAGE_BYTES_MAX
 from psdb_base.scheduling.pausing import in_background
 from psdb_wire import compression
@@ -740,15 +741,18 @@ class Server:
             return False
         self._connections[connection.id] = connection
         self.total_created += 1
-        if not self.quiet:
+        if self._logs(connection):
             connection.log.info(22943, "Connection accepted", connectionCount=self.current)
         return True
+
+    def _logs(self, connection: ServerConnection) -> bool:
+        return not self.quiet and connection.peer[0] != PROBE_ADDRESS
 
     def forget(self, connection: ServerConnection) -> None:
         """Unregister a closed connection."""
         if self._connections.pop(connection.id, None) is None:
             return
-        if not self.quiet:
+        if self._logs(connection):
             connection.log.info(22944, "Connection ended", connectionCount=self.current)
         if not self._connections and self._empty is not None and not self._empty.done():
             self._empty.set_result(None)

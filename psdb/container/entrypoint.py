@@ -10,26 +10,32 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from psdb import cli
 from psdb.cli.config_file import flag_value
 from psdb.cli.config_reader import ConfigError
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
 from psdb.cli.messages import print_error
-from psdb.cli.options import parse
+from psdb.cli.options import build_parser, parse
 from psdb.cli.passwords import hide_passwords
 from psdb.cli.server_options import DEFAULT_PORTS
-from psdb.container import health_settings, user
+from psdb.container import health_settings, reaper, user
 from psdb.container.command_lines import DATA, as_psdb, with_program
-from psdb.container.initdb import initialize
+from psdb.container.initdb import check_complete, initialize
+from psdb.container.scripts import SUFFIXES
 from psdb.launch import data_directory, first_user
 from psdb.launch.environment import version_flags
 from psdb.mongod.link import PROGRAMS
 from psdb.mongod.program import main as launcher
 from psdb_base.errors import MongoError
+from psdb_world.platforms import system
 
 SCRIPTS: Final = Path("/docker-entrypoint-initdb.d")
+_OUTPUTS: Final = {"backup": "directory", "export": "out", "restore": "dbpath", "sync": "state"}
+"""For each tool that writes files for its user, the option that names them."""
 
 
 def main(
@@ -46,35 +52,95 @@ def main(
         arguments = as_psdb(arguments)
         if arguments[0] == "psdb" and len(arguments) > 1 and arguments[1] in DEFAULT_PORTS:
             arguments = [*arguments[:2], *version_flags(), *arguments[2:]]
-            root = first_user.from_environment(os.environ)
+            root = _root_user()
             # `psdb up` reads the variables itself.
             if root is not None and arguments[1] != "up" and "--auth" not in arguments:
                 arguments = [*arguments, "--auth"]
             if code := _prepare_server(arguments, root, directory):
                 return code
-        elif arguments[0] == "psdb":
-            user.become_for_tool(arguments[1:], Path(flag_value(arguments, "--dbpath") or DATA))
+        elif arguments[0] == "psdb" and (output := _prepare_tool(arguments[1:])):
+            return _run_as_root(arguments[1:], output)
     except (ConfigError, ValueError) as error:
         print_error(str(error))
         return EXIT_BAD_OPTIONS
     except (data_directory.DirectoryError, MongoError, OSError) as error:
         print_error(str(error))
         return EXIT_CANNOT_OPEN
+    if arguments[0] == "psdb":
+        reaper.leave_process_one()
     start(arguments[0], arguments)
     return 0
 
 
+def _root_user() -> tuple[str, str] | None:
+    # Testcontainers for .NET asks for no user in this way, which MongoDB's image accepts.
+    if all(os.environ.get(name) == "" for name in first_user.VARIABLES):
+        print_error(f"WARNING: {' and '.join(first_user.VARIABLES)} are empty, and are ignored")
+        for name in first_user.VARIABLES:
+            del os.environ[name]
+    return first_user.from_environment(os.environ)
+
+
+def _prepare_tool(arguments: list[str]) -> Path | None:
+    """Drop root privileges. Return the tool's output if root must write it for another user."""
+    output = None
+    if arguments and (option := _OUTPUTS.get(arguments[0])):
+        name = getattr(build_parser().parse_known_args(arguments)[0], option, None)
+        output = Path(name).absolute() if name else None
+    dbpath = flag_value(arguments, "--dbpath")
+    user.become_for_tool(arguments, Path(dbpath) if dbpath else None, output)
+    return output if output and os.geteuid() == 0 and user.User.owner_of(output).uid else None
+
+
+def _run_as_root(arguments: list[str], output: Path) -> int:
+    owner = user.User.owner_of(output)
+    top = next((one for one in reversed(output.parents) if not one.exists()), output)
+    is_new = not top.is_dir() or not any(top.iterdir())
+    try:
+        return cli.main(arguments)
+    finally:
+        if is_new:
+            user.hand_over(top, owner)
+
+
 def _prepare_server(arguments: list[str], root: tuple[str, str] | None, directory: Path) -> int:
     options = parse(arguments[1:], notify=False)  # the server prints the notices
-    user.become_for_server(options)
+    _check_topology(options)
+    user.become_for_server(arguments, options, directory)
     if options.repair or options.shutdown:
         return 0
+    if options.command != "router":
+        check_complete(Path(options.dbpath))
+    if not os.access(system.temporary_directory(), os.W_OK):  # a read-only root file system
+        os.environ.setdefault("TMPDIR", str(getattr(options, "dbpath", DATA)))
     health_settings.record(None)
     scripts = sorted(directory.iterdir()) if directory.is_dir() else []
     code = _initialize(arguments, options, root, scripts)
     if not code:
         health_settings.record(options)
     return code
+
+
+def _check_topology(options: argparse.Namespace) -> None:
+    """Raise ValueError, with the steps of a conversion, if `--replSet` meets a default volume."""
+    if not getattr(options, "replSet", ""):
+        return
+    path = Path(options.dbpath)
+    with suppress(PermissionError):  # a root without capabilities; the server checks again
+        if data_directory.contains(path, "one process") and not data_directory.contains(
+            path, "server"
+        ):
+            raise ValueError(
+                f"{path} contains the single-process cluster of `psdb up --dbpath {path}`, which "
+                "cannot become a replica set in place. Nothing was changed. It has transactions "
+                "and change streams without --replSet. To move the data to a replica set:\n"
+                "  1. Start the container without --replSet, and run:\n"
+                "     docker exec CONTAINER mongodump --archive > dump\n"
+                "  2. Start it with --replSet on a new volume, and run:\n"
+                "     docker exec CONTAINER mongosh --eval 'rs.initiate()'\n"
+                "     docker exec -i CONTAINER mongorestore --archive < dump\n"
+                "Add -u and -p if there is a root user. The slim image lacks these two tools"
+            )
 
 
 def _initialize(
@@ -84,7 +150,7 @@ def _initialize(
     scripts: list[Path],
 ) -> int:
     """Run the initialization or explain why it does not apply. Return an exit code."""
-    if root is None and not scripts:
+    if root is None and all(script.suffix not in SUFFIXES for script in scripts):
         return 0
     if options.command == "router":
         print_error(
@@ -95,6 +161,5 @@ def _initialize(
     data_directory.check_readable(Path(options.dbpath))
     if data_directory.has_data(Path(options.dbpath)):
         print_error(f"{options.dbpath} already contains data; skipping initialization")
-    elif scripts or options.command != "up":
-        return initialize(arguments, options, root, scripts)
-    return 0
+        return 0
+    return initialize(arguments, options, root, scripts)

@@ -17,6 +17,7 @@ VARIABLE = "PSDB_HEALTHCHECK_FILE"
 _COMMAND = b"\x1e\0\0\0\x10ping\0\1\0\0\0\2$db\0\6\0\0\0admin\0\0"
 _HEADER = (21 + len(_COMMAND), 1, 0, 2013, 0)  # length, request id, response to, OP_MSG, flags
 _OK = b"\1ok\0\0\0\0\0\0\0\xf0\x3f"
+_PROBE_ADDRESS = b"127.0.27.17"  # as in psdb_base.identifiers.addresses
 _TIMEOUT_SECONDS = 5
 
 
@@ -35,6 +36,11 @@ def check(arguments: list[str]) -> int:
 
 def _recorded() -> list[str]:
     try:
+        # A root without CAP_DAC_OVERRIDE cannot read the server's private files.
+        if os.geteuid() == 0 and not os.access(os.environ[VARIABLE], os.R_OK):
+            status = os.stat(os.environ[VARIABLE])  # noqa: PTH116
+            os.setgid(status.st_gid)
+            os.setuid(status.st_uid)
         with open(os.environ[VARIABLE], encoding="utf-8") as file:  # noqa: PTH123
             return file.read().split("\0")
     except (KeyError, FileNotFoundError):  # the entry point was bypassed
@@ -45,7 +51,8 @@ def _ping(address: str, credentials: list[str]) -> bytes:
     host, _, port = address.rpartition(":")
     # A host given as bytes does not load the IDNA codec.
     target = (host.strip("[]").encode(), int(port))
-    server = socket.create_connection(target, _TIMEOUT_SECONDS)  # type: ignore[arg-type]
+    source = (_PROBE_ADDRESS, 0) if host == "127.0.0.1" and sys.platform == "linux" else None
+    server = socket.create_connection(target, _TIMEOUT_SECONDS, source)  # type: ignore[arg-type]
     with _with_tls(server, *credentials) if credentials else server as connection:
         header = b"".join(field.to_bytes(4, "little") for field in _HEADER)
         connection.sendall(header + b"\0" + _COMMAND)

@@ -1,7 +1,8 @@
 """Initialization of a container's new data directory: the root user, then the init scripts.
 
 Both run against a temporary server that listens on loopback only and, as in MongoDB's image,
-requires neither authentication nor TLS.
+requires neither authentication nor TLS. A file in the directory marks the work as incomplete until
+that server has stopped, so that a restart policy cannot serve a part of the initial data.
 """
 
 from __future__ import annotations
@@ -17,7 +18,6 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Event, Thread
 from typing import Final
-from urllib.parse import quote, urlsplit
 
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
@@ -25,19 +25,37 @@ from pymongo.errors import PyMongoError
 from psdb.cli import tls_options
 from psdb.cli.config_file import flag_value
 from psdb.cli.exit_codes import EXIT_FAILED
-from psdb.cli.messages import error_summary, print_error, print_line
+from psdb.cli.messages import error_summary, print_error
 from psdb.cli.options import shape_of
 from psdb.cli.server_options import DEFAULT_PORTS, STORAGE_FLAGS
-from psdb.launch import activity, first_user
+from psdb.container.scripts import run_all
+from psdb.launch import activity, data_directory, first_user
 from psdb.launch.activity import Patience
 from psdb.launch.child_arguments import tuning_flags, value_flags
+from psdb.launch.key_file import KeyFileError, read_keys
 from psdb.mongod.command_line import MONGOD_PORT
 from psdb_store.files import seed_marker
+from psdb_store.files.durable import replace_file
+from psdb_world.real import RealDisk
 
 SECONDS_MAX: Final = 120.0
 """How long the temporary server may start or stop without showing progress."""
+INCOMPLETE: Final = "initialization.incomplete"
 _READY: Final = "PSDB is ready: "
 _WAITING_FOR_CONNECTIONS: Final = 23016
+
+
+def check_complete(dbpath: Path) -> None:
+    """Raise DirectoryError if an initialization has failed or was interrupted."""
+    if not (marker := dbpath / INCOMPLETE).exists():
+        return
+    if data_directory.has_data(dbpath):
+        raise data_directory.DirectoryError(
+            f"the initialization of {dbpath} did not finish, so its data is incomplete. Correct "
+            f"the script, and remove the volume or delete the contents of {dbpath}. To serve the "
+            f"data as it is, delete only {marker}"
+        )
+    marker.unlink()
 
 
 def initialize(
@@ -52,6 +70,9 @@ def initialize(
     replica_set = None if root else flag_value(arguments, "--replSet")
     command = [sys.executable, "-P", "-m", "psdb", *_temporary_server(options, replica_set)]
     environment = first_user.without_variables(os.environ)
+    marker = Path(options.dbpath).absolute() / INCOMPLETE
+    marker.parent.mkdir(parents=True, exist_ok=True)
+    replace_file(RealDisk(), str(marker), b"")
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as server:  # noqa: S603
         # A supervisor has its own time limits, and its servers do not log to its output.
         is_supervisor = options.command == "up" and not shape_of(options).is_one_process
@@ -73,6 +94,8 @@ def initialize(
         return max(server.returncode, EXIT_FAILED)
     if getattr(options, "replSet", "") and replica_set is None:
         (Path(options.dbpath) / seed_marker.NAME).write_bytes(seed_marker.CONTENT)
+    marker.unlink()
+    RealDisk().fsync_dir(str(marker.parent))
     return 0
 
 
@@ -82,7 +105,10 @@ def _temporary_server(options: argparse.Namespace, replica_set: str | None) -> l
     stores_port = replica_set is not None or options.command == "up"
     use_mongod_port = options.port in DEFAULT_PORTS.values() and not stores_port
     arguments = [options.command, "--port", str(MONGOD_PORT if use_mongod_port else options.port)]
-    arguments += value_flags(options, "dbpath", "keyFile", *STORAGE_FLAGS) + tuning_flags(options)
+    arguments += value_flags(options, "dbpath", *STORAGE_FLAGS) + tuning_flags(options)
+    with suppress(KeyFileError):  # a script may be about to create the file
+        if options.keyFile and read_keys(options.keyFile):
+            arguments += value_flags(options, "keyFile")
     if options.tls is not None:
         arguments += tls_options.arguments_of(options)
         arguments += ["--tlsMode=allowTLS", "--clusterAuthMode=keyFile"]
@@ -117,10 +143,11 @@ class _Watcher:
 
     def _forward(self, output: Iterable[str]) -> None:
         for line in output:
+            if line.startswith(_READY):  # not copied, because it would announce the wrong server
+                self._set_ready(line.removeprefix(_READY).strip())
+                continue
             sys.stdout.write(line)
             sys.stdout.flush()
-            if line.startswith(_READY):
-                self._set_ready(line.removeprefix(_READY).strip())
             with suppress(LookupError, TypeError, ValueError):
                 entry = json.loads(line)
                 if entry["id"] == activity.LINE_ID:
@@ -140,20 +167,10 @@ def _populate(
     uri: str, root: tuple[str, str] | None, scripts: list[Path], environment: dict[str, str]
 ) -> None:
     environment = dict(environment)
-    db = environment["MONGO_INITDB_DATABASE"] = environment.get("MONGO_INITDB_DATABASE") or "test"
+    environment["MONGO_INITDB_DATABASE"] = environment.get("MONGO_INITDB_DATABASE") or "test"
     if root is not None:
         environment |= dict(zip(first_user.VARIABLES, root, strict=True))
         with MongoClient[dict[str, object]](uri) as client:
             client.admin.command(first_user.create_command(root))
-    for script in scripts:
-        print_line(f"{'running' if script.suffix in ('.js', '.sh') else 'ignoring'} {script}")
-        if script.suffix == ".js":
-            address = urlsplit(uri)._replace(path=f"/{quote(db, safe='')}").geturl()
-            command = ["mongosh", "--quiet", "--norc", address, "--file", str(script)]
-        elif script.suffix == ".sh":
-            command = [str(script)] if os.access(script, os.X_OK) else ["bash", str(script)]
-        else:
-            continue
-        sys.stdout.flush()
-        subprocess.run(command, check=True, env=environment)  # noqa: S603 -- the operator's script
-    sys.stdout.flush()
+    if scripts:
+        run_all(scripts, uri, environment)

@@ -1,59 +1,149 @@
-"""Privilege dropping: servers do not run as root, even if root owns the mounted volume."""
+"""Privilege dropping: servers do not run as root, even if root owns the mounted volume.
+
+The image has two users: `mongodb`, as in MongoDB's image, and `psdb`, as in earlier releases. Key
+files and volumes have been prepared for either, so a program runs as the one who can use its files.
+Files outside the volume decide first, because only the volume can be given to the other user.
+"""
 
 from __future__ import annotations
 
 import argparse
 import os
 import pwd
+import stat
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
+from psdb.cli.messages import print_error
 from psdb.cli.options import shape_of
 from psdb.launch import data_directory
 
-NAME: Final = "psdb"
+NAMES: Final = ("mongodb", "psdb")
+_SECRETS: Final = Path("/run/secrets")
 _READERS: Final = frozenset({"backup", "journal", "--dry-run"})
 """The arguments that identify a tool which promises to change nothing in a data directory."""
 
 
-def become_for_server(options: argparse.Namespace) -> None:
-    """Make the image's user the owner of a server's directory, and switch to that user.
+class User(NamedTuple):
+    uid: int
+    gid: int
+
+    @classmethod
+    def owner_of(cls, path: Path) -> User:
+        """Return the owner of a path, or of the directory in which it will be created."""
+        status = _existing(path).stat()
+        return cls(status.st_uid, status.st_gid)
+
+    def denials(self, paths: Iterable[Path], access: int) -> int:
+        """Count the paths that this user cannot use, according to their modes."""
+        return sum(
+            not (self._may(path, access) and all(self._may(one, os.X_OK) for one in path.parents))
+            for path in paths
+        )
+
+    def _may(self, path: Path, access: int) -> bool:
+        try:
+            status = path.stat()
+        except OSError:
+            return True
+        shift = 6 if status.st_uid == self.uid else 3 if status.st_gid == self.gid else 0
+        return status.st_mode >> shift & access == access
+
+
+def become_for_server(arguments: list[str], options: argparse.Namespace, scripts: Path) -> None:
+    """Make one of the image's users the owner of a server's directory, and switch to that user.
 
     Raises like `data_directory.require_whole`, before any change, if the server would refuse it.
     """
-    if (user := _image_user()) is None:
+    if not _image_users():
         return
+    volume: list[Path] = []
     if options.command != "router":
-        directory = Path(options.dbpath)
-        directory.mkdir(parents=True, exist_ok=True)
-        if foreign := _foreign_paths(directory, user):
-            if options.repair or options.shutdown:
-                data_directory.check_readable(directory)
-            else:
-                data_directory.require_whole(directory, _kind(options))
-            _take(foreign, user)
-    _switch_to(user)
+        Path(options.dbpath).mkdir(parents=True, exist_ok=True)
+        volume = _tree(Path(options.dbpath))
+    read = [*_named_files([*arguments, *vars(options).values()]), *_tree(scripts), *_tree(_SECRETS)]
+    written = [_existing(Path(name)) for name in (options.logpath, options.pidfilepath) if name]
+    user = _choose(read, written, volume)
+    if _foreign(volume, user):
+        if options.repair or options.shutdown:
+            data_directory.check_readable(volume[0])
+        else:
+            data_directory.require_whole(volume[0], _kind(options))
+    _switch_to(_take(volume, user))
 
 
-def become_for_tool(arguments: list[str], directory: Path) -> None:
-    """Do the same for a tool, but leave a directory that the tool refuses or only reads."""
-    if (user := _image_user()) is None:
+def become_for_tool(arguments: list[str], directory: Path | None, output: Path | None) -> None:
+    """Do the same for a tool, but leave a directory that the tool refuses or only reads.
+
+    A tool with an output runs as the owner of that place. The process stays root if the user could
+    not read the input.
+    """
+    if not _image_users():
         return
-    if _READERS.isdisjoint(arguments):
-        with suppress(data_directory.DirectoryError):  # the tool reports it, if it uses the path
+    volume = _tree(directory) if directory else []
+    read = list(_named_files(arguments))
+    user = User.owner_of(output) if output else _choose(read, [], volume)
+    if directory and not output and _READERS.isdisjoint(arguments):
+        with suppress(data_directory.DirectoryError):  # the tool reports it
             data_directory.check_readable(directory)
             directory.mkdir(parents=True, exist_ok=True)
-            _take(_foreign_paths(directory, user), user)
-    if not _foreign_paths(directory, user):  # otherwise only root may be able to read it
+            user = _take(_tree(directory), user)
+    if user.uid and not _foreign(volume, user) and not user.denials(read, os.R_OK):
         _switch_to(user)
 
 
-def _image_user() -> pwd.struct_passwd | None:
-    """Return the user to switch to, or None unless this process is root in the image."""
-    if os.geteuid() != 0:
-        return None
-    return next((entry for entry in pwd.getpwall() if entry.pw_name == NAME), None)
+def hand_over(output: Path, owner: User) -> None:
+    """Give the files that a tool has written as root to their intended owner, if possible."""
+
+    def give(name: str | Path, parent: int | None = None) -> None:
+        status = os.lstat(name, dir_fd=parent)
+        # The owner of the directory could have linked any of root's files into it.
+        if not status.st_uid and (stat.S_ISDIR(status.st_mode) or status.st_nlink == 1):
+            os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
+
+    with suppress(OSError):
+        for _, directories, files, parent in os.fwalk(output, topdown=False):
+            for name in directories + files:
+                give(name, parent)
+        give(output)
+
+
+def _image_users() -> list[User]:
+    """Return the users to choose from. There are none unless this process is root in the image."""
+    known = {entry.pw_name: User(entry.pw_uid, entry.pw_gid) for entry in pwd.getpwall()}
+    is_root_of_image = os.geteuid() == 0 and known.keys() >= set(NAMES)
+    return [known[name] for name in NAMES] if is_root_of_image else []
+
+
+def _choose(read: list[Path], written: list[Path], volume: list[Path]) -> User:
+    def obstacles(user: User) -> tuple[int, int]:
+        outside = user.denials(set(read) - set(volume), os.R_OK)
+        outside += user.denials(set(written) - set(volume), os.W_OK)
+        return outside, user.denials(volume, os.W_OK)
+
+    return min(_image_users(), key=obstacles)
+
+
+def _named_files(values: Iterable[object]) -> Iterator[Path]:
+    """Yield what arguments and `*_FILE` variables name, with the entries of directories."""
+    variables = [value for name, value in os.environ.items() if name.endswith("_FILE")]
+    for value in (*values, *variables):
+        if isinstance(value, str) and value:
+            with suppress(OSError):  # most values are no paths
+                path = Path(value.partition("=")[2] or value).resolve(strict=True)
+                yield path
+                yield from path.iterdir()
+
+
+def _existing(path: Path) -> Path:
+    return next(filter(os.path.exists, (path, *path.absolute().parents)))
+
+
+def _tree(directory: Path) -> list[Path]:
+    directory = directory.resolve()
+    return [directory, *directory.rglob("*")] if directory.is_dir() else []
 
 
 def _kind(options: argparse.Namespace) -> data_directory.Kind:
@@ -62,18 +152,36 @@ def _kind(options: argparse.Namespace) -> data_directory.Kind:
     return "one process" if shape_of(options).is_one_process else "processes"
 
 
-def _foreign_paths(directory: Path, user: pwd.struct_passwd) -> list[Path]:
-    paths = (directory, *directory.rglob("*")) if directory.is_dir() else ()
-    return [path for path in paths if path.lstat().st_uid != user.pw_uid]
+def _foreign(paths: list[Path], user: User) -> list[Path]:
+    return [path for path in paths if path.lstat().st_uid != user.uid]
 
 
-def _take(paths: list[Path], user: pwd.struct_passwd) -> None:
-    for path in paths:
-        os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
+def _take(volume: list[Path], user: User) -> User:
+    """Give a volume to a user, and return who can write to it. It may forbid `chown`."""
+    # A root without CAP_DAC_OVERRIDE cannot enter a directory that it has given away.
+    for path in reversed(_foreign(volume, user)):
+        with suppress(OSError):
+            os.chown(path, *user, follow_symlinks=False)
+    if not volume or (owner := User.owner_of(volume[0])).uid == user.uid:
+        return user
+    own = [path for path in volume if path.name != "lost+found"]
+    if not user.denials(_foreign(own, user), os.W_OK):
+        return user
+    print_error(f"cannot change the owner of {volume[0]}; running as its owner, UID {owner.uid}")
+    return owner
 
 
-def _switch_to(user: pwd.struct_passwd) -> None:
-    os.initgroups(user.pw_name, user.pw_gid)
-    os.setgid(user.pw_gid)
-    os.setuid(user.pw_uid)
-    os.environ["HOME"] = user.pw_dir
+def _switch_to(user: User) -> None:
+    for descriptor in (1, 2):  # scripts open them again, as /dev/stdout and /dev/stderr
+        with suppress(OSError):
+            if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
+                os.fchown(descriptor, user.uid, -1)
+    try:
+        entry = pwd.getpwuid(user.uid)
+    except KeyError:
+        os.setgroups([])
+    else:
+        os.initgroups(entry.pw_name, user.gid)
+        os.environ["HOME"] = entry.pw_dir
+    os.setgid(user.gid)
+    os.setuid(user.uid)

@@ -13,6 +13,7 @@ from psdb.tools.connecting import context
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.identifiers.addresses import PROBE_ADDRESS
 from psdb_wire.frames import FrameReader, build_op_msg, parse
 
 
@@ -62,9 +63,10 @@ def _command(
     body = bson_codec.encode(command)
     reader = FrameReader()
     host = host.strip("[]")
+    source = (PROBE_ADDRESS, 0) if host == "127.0.0.1" and sys.platform == "linux" else None
     with contextlib.ExitStack() as open_sockets:
         connection = open_sockets.enter_context(
-            socket.create_connection((host, int(port)), timeout_seconds)
+            socket.create_connection((host, int(port)), timeout_seconds, source)
         )
         if tls is not None:
             connection = open_sockets.enter_context(

@@ -4,10 +4,36 @@ from __future__ import annotations
 
 import os
 import shlex
+import signal
 import subprocess
 from contextlib import ExitStack
 
+import psutil
+
 from e2e.cluster.namespaces import ETC_NETNS, Network, Service, read_compose
+from support.waiting import wait_until
+
+SCRIPTS = "/docker-entrypoint-initdb.d"
+ROOT_USER = {"MONGO_INITDB_ROOT_USERNAME": "root", "MONGO_INITDB_ROOT_PASSWORD": "top"}
+LOGIN = ("--username", "root", "--password", "top")
+
+
+def attempt(command, **options):
+    return subprocess.run(command, capture_output=True, text=True, timeout=300, **options)
+
+
+def output(command, **options):
+    done = attempt(command, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout.strip()
+
+
+def evaluate(project, name, script, *flags):
+    return output(project.inside(name, "mongosh", "--quiet", *flags, "--eval", script))
+
+
+def wait_for_log(project, text, count=1):
+    wait_until(lambda: project.log("db").count(text) >= count, text, seconds=180, interval=0.2)
 
 
 def has_docker():
@@ -25,8 +51,17 @@ class DockerProject(ExitStack):
         """Start the services that are not running, and wait until all are healthy."""
         subprocess.run([*self._compose, "up", "--detach", "--wait"], check=True)
 
+    def start(self):
+        subprocess.run([*self._compose, "up", "--detach"], check=True)
+
     def stop(self):
+        """Stop the services, and return their exit codes."""
         subprocess.run([*self._compose, "stop"], check=True)
+        codes = output([*self._compose, "ps", "--all", "--format", "{{.ExitCode}}"])
+        return set(map(int, codes.split()))
+
+    def log(self, name):
+        return output([*self._compose, "logs", name])
 
     def kill(self, name):
         subprocess.run([*self._compose, "kill", name], check=True)
@@ -41,72 +76,138 @@ class DockerProject(ExitStack):
 
 
 class _Container(Service):
-    """A service whose root directory is the image's, mounted read-only."""
+    """A service with its own process ids and host name, on an overlay of the image."""
+
+    @property
+    def _image(self):
+        return self.network.images[self.spec["image"]][1]
+
+    def _mounts(self, lower):
+        mounts = {path: self.data / path.lstrip("/") for path in self._image["Volumes"]}
+        for path, volume in mounts.items():
+            if not volume.exists():  # a new volume copies the owner and the mode
+                volume.parent.mkdir(exist_ok=True)
+                subprocess.run(["cp", "--archive", f"{lower}{path}", volume], check=True)
+        pairs = (volume.split(":")[:2] for volume in self.spec.get("volumes", ()))
+        return mounts | {target: source for source, target in pairs if source.startswith("/")}
+
+    def launcher(self):
+        """Return the command line that creates the container."""
+        lower = self.network.images[self.spec["image"]][0]
+        root, upper, work = (self.data / name for name in ("root", "upper", "work"))
+        layers = f"lowerdir={lower},upperdir={upper},workdir={work}"
+        steps = [["hostname", self.hostname], ["mkdir", "-p", root, upper, work]]
+        steps.append(["mount", "-t", "overlay", "-o", layers, "overlay", root])
+        steps.append(["cp", ETC_NETNS / self.namespace / "hosts", root / "etc/hosts"])
+        steps += [["mount", "--rbind", path, f"{root}{path}"] for path in ("/dev", "/sys")]
+        steps.append(["mount", "-t", "proc", "proc", root / "proc"])
+        for target, source in self._mounts(lower).items():
+            steps.append(["mount", "--mkdir", "--bind", source, f"{root}{target}"])
+        for target in ("/dev/shm", *self.spec.get("tmpfs", ())):
+            steps.append(["mount", "-t", "tmpfs", "tmpfs", f"{root}{target}"])
+        if self.spec.get("read_only"):
+            steps.append(["mount", "-o", "remount,bind,ro", root])
+        steps.append(["exec", "chroot", root, *self._confined(self.command)])
+        script = " && ".join(shlex.join(map(str, step)) for step in steps)
+        isolated = ["unshare", "--mount", "--uts", "--pid", "--kill-child"]
+        return ["ip", "netns", "exec", self.namespace, *isolated, "sh", "-c", script]
+
+    def _confined(self, command):
+        """Apply `user`, `environment`, and `cap_add` after a `cap_drop` of all."""
+        user, _, group = self.spec.get("user", "root").partition(":")
+        flags = [f"--reuid={user}", f"--regid={group or user}", "--clear-groups"]
+        if "cap_drop" in self.spec:
+            added = "".join(f",+{name.lower()}" for name in self.spec["cap_add"])
+            flags += [f"--bounding-set=-all{added}", "--inh-caps=-all"]
+        variables = [*self._image["Env"], "HOME=/root"]
+        variables += [f"{key}={value}" for key, value in self.spec.get("environment", {}).items()]
+        return ["/usr/bin/setpriv", *flags, "/usr/bin/env", "-i", *variables, *command]
+
+    def start(self):
+        """Start the container. As under an engine, its output is a pipe that belongs to root."""
+        self.process = subprocess.Popen(
+            self.launcher(),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+        )
+        with self.log.open("ab") as log, self.process.stdout as pipe:
+            copier = subprocess.Popen(["cat"], stdin=pipe, stdout=log)
+        self.network.copiers.append(copier)
+
+    def _first_process(self):
+        def find():
+            assert self.process.poll() is None, f"{self.name} ended: {self.text()[-2000:]}"
+            children = psutil.Process(self.process.pid).children()
+            return next(
+                (c for c in children if os.path.exists(f"/proc/{c.pid}/root{SCRIPTS}")), None
+            )
+
+        return wait_until(find, "the container's first process")
 
     def inside(self, command):
-        root = self.network.root
-        mounts = {"/dev/shm": self.data / "shm", "/tmp": self.data / "tmp"}
-        mounts |= {path: self.data / path.lstrip("/") for path in self.network.image["Volumes"]}
-        for volume in self.spec.get("volumes", ()):
-            source, target = volume.split(":")[:2]
-            if source.startswith("/"):
-                mounts[target] = source
-        steps = [["mount", "--bind", root, root], ["mount", "-o", "remount,bind,ro", root]]
-        steps += [["mount", "--rbind", path, f"{root}{path}"] for path in ("/dev", "/proc", "/sys")]
-        steps.append(["mount", "--bind", ETC_NETNS / self.namespace / "hosts", root / "etc/hosts"])
-        for target, source in mounts.items():
-            if not os.path.exists(source):
-                os.makedirs(source)
-                os.chmod(source, 0o755 if target.startswith("/data") else 0o1777)
-            steps.append(["mount", "--bind", source, f"{root}{target}"])
-        steps.append(["exec", "chroot", root, *command])
-        script = " && ".join(shlex.join(map(str, step)) for step in steps)
-        variables = [*self.network.image["Env"], "HOME=/root"]
-        variables += [f"{key}={value}" for key, value in self.spec.get("environment", {}).items()]
-        isolated = ["ip", "netns", "exec", self.namespace, "unshare", "--mount"]
-        return [*isolated, "env", "-i", *variables, "sh", "-c", script]
+        spaces = ["--mount", "--uts", "--net", "--pid", "--root", "--wd"]
+        return [
+            "nsenter",
+            f"--target={self._first_process().pid}",
+            *spaces,
+            *self._confined(command),
+        ]
+
+    def stop(self, seconds=30):
+        self._first_process().send_signal(signal.SIGTERM)
+        self.process.wait(seconds)
+        return super().stop()
 
     @property
     def command(self):
-        return [
-            *self.network.image["Entrypoint"],
-            *self.spec.get("command", self.network.image["Cmd"]),
-        ]
+        entrypoint = self.spec.get("entrypoint", self._image["Entrypoint"])
+        return [*entrypoint, *self.spec.get("command", self._image["Cmd"])]
 
     @property
     def health_check(self):
-        return self.spec.get("healthcheck", {}).get(
-            "test", self.network.image["Healthcheck"]["Test"]
-        )[1:]
+        return self.spec.get("healthcheck", {}).get("test", self._image["Healthcheck"]["Test"])[1:]
 
 
 class _ImageNetwork(Network):
     service_class = _Container
 
-    def __init__(self, directory, services, root, image):
-        self.root, self.image = root, image
+    def __init__(self, directory, services, images):
+        self.images, self.copiers = images, []
         super().__init__(directory, services)
+
+    def __exit__(self, *failure):
+        super().__exit__(*failure)
+        for copier in self.copiers:
+            copier.wait()
+        for service in self.services.values():  # pytest shows this if the test has failed
+            print(service.name, service.text()[-1500:])
 
 
 class NamespaceProject(ExitStack):
     """Has the methods of `DockerProject`. It ignores `ports` and `depends_on`."""
 
-    def __init__(self, file, directory, root, image):
+    def __init__(self, file, directory, images):
         super().__init__()
-        (root / "etc/hosts").touch()
-        self.network = self.enter_context(_ImageNetwork(directory, read_compose(file), root, image))
+        self.network = self.enter_context(_ImageNetwork(directory, read_compose(file), images))
 
     def up(self):
-        for service in self.network.daemons():
-            if service.process is None:
-                service.start()
+        self.start()
         for service in self.network.one_offs():
             service.run()
         for service in self.network.daemons():
             service.wait_healthy(180)
 
+    def start(self):
+        for service in self.network.daemons():
+            if service.process is None:
+                service.start()
+
     def stop(self):
-        assert {service.stop() for service in self.network.daemons()} == {0}
+        return {service.stop() for service in self.network.daemons()}
+
+    def log(self, name):
+        return self.network[name].text()
 
     def kill(self, name):
         self.network[name].kill()
@@ -115,4 +216,4 @@ class NamespaceProject(ExitStack):
         return self.network[name].inside(command)
 
     def one_off(self, name):
-        return self.inside(name, *self.network[name].command)
+        return self.network[name].launcher()

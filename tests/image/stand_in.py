@@ -24,18 +24,22 @@ def _buildah(*arguments):
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-def build():
-    """Build the image, and return its root directory and its configuration."""
+def build(target):
+    """Build a target of the image, and return its root directory and its configuration."""
     text = (ROOT / "Dockerfile").read_text()
     present = _buildah("images", "--format", "{{.Name}}:{{.Tag}}").split()
-    for name in sorted(set(re.findall(r"^FROM (\S+)", text, re.MULTILINE))):
+    for name in re.findall(r"^ARG \w+_IMAGE=(\S+)", text, re.MULTILINE):
         if f"docker.io/library/{name}" not in present:
             _make_base(name)
-    flags = ("--isolation=chroot", "--format=docker", "--pull-never", "--layers")
-    _buildah("bud", *flags, "--tag=psdb", ROOT)
-    _buildah("rm", "--all")
-    root = _buildah("mount", _buildah("from", "--pull-never", "psdb"))
-    return Path(root), json.loads(_buildah("inspect", "--type=image", "psdb"))["Docker"]["config"]
+    flags, tag = (
+        ("--isolation=chroot", "--format=docker", "--pull-never", "--layers"),
+        f"psdb:{target}",
+    )
+    _buildah("bud", *flags, f"--target={target}", f"--tag={tag}", ROOT)
+    if target in _buildah("containers", "--format", "{{.ContainerName}}").split():
+        _buildah("rm", target)
+    root = _buildah("mount", _buildah("from", "--pull-never", f"--name={target}", tag))
+    return Path(root), json.loads(_buildah("inspect", "--type=image", tag))["Docker"]["config"]
 
 
 def _make_base(name):
@@ -53,7 +57,7 @@ def _make_base(name):
     program, version = re.match(r"(\w+):([\d.]+)", name).groups()
     (_add_python if program == "python" else _add_node)(root / "usr/local", version)
     variables = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
-    variables |= dict.fromkeys(("PIP_CERT", "NODE_EXTRA_CA_CERTS"), _CERTIFICATES)
+    variables |= dict.fromkeys(("PIP_CERT", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), _CERTIFICATES)
     _buildah("config", *(f"--env={key}={value}" for key, value in variables.items()), container)
     _buildah("commit", "--rm", "--quiet", container, f"docker.io/library/{name}")
 

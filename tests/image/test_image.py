@@ -6,8 +6,8 @@ import re
 import subprocess
 
 import pytest
-import yaml
 
+from image.projects import evaluate, output
 from support.sources import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
@@ -26,28 +26,6 @@ db.c.insertOne({_id: 3, text: ObjectId("507f1f77bcf86cd799439011").toString()});
 """
 
 
-def output(command, **options):
-    done = subprocess.run(command, capture_output=True, text=True, timeout=300, **options)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout.strip()
-
-
-def evaluate(project, name, script, *flags):
-    return output(project.inside(name, "mongosh", "--quiet", *flags, "--eval", script))
-
-
-@pytest.fixture
-def single(project_of, tmp_path):
-    """A function that returns a project with the one service `db`."""
-
-    def make(**service):
-        file = tmp_path / "compose.yaml"
-        file.write_text(yaml.safe_dump({"services": {"db": {"image": "psdb:latest", **service}}}))
-        return project_of(file)
-
-    return make
-
-
 def test_the_cluster_of_compose_yaml_survives_a_crash_and_a_restart(project_of):
     with project_of(ROOT / "compose.yaml") as project:
         project.up()
@@ -56,24 +34,28 @@ def test_the_cluster_of_compose_yaml_survives_a_crash_and_a_restart(project_of):
         project.kill(evaluate(project, "a1", "db.hello().primary", "--port=27018").split(":")[0])
         evaluate(project, "router2", insert)
         project.up()
-        project.stop()
+        assert project.stop() == {0}
         project.up()
         assert evaluate(project, "router2", "db.c.countDocuments()") == "200"
+        status = output(project.inside("router1", "psdb", "status", "--check"))
+        assert re.findall(r"  (router\d):27017 +up", status) == ["router1", "router2"]
 
 
-def test_initialization_scripts_and_the_default_topology(single, tmp_path):
+def test_initialization_scripts_and_the_default_topology(single, tmp_path, image):
     scripts = tmp_path / "scripts"
     scripts.mkdir(mode=0o755)
     (scripts / "1.sh").write_text(USER_SCRIPT)
     (scripts / "2.js").write_text(ASYNCHRONOUS_SCRIPT)
     root = {"MONGO_INITDB_ROOT_USERNAME": "root", "MONGO_INITDB_ROOT_PASSWORD": "top"}
     with single(
+        image=image,
+        read_only=True,
         command=["mongod", "--logpath", "/dev/null", "--oplogSize", "128", "--quiet"],
         environment={**root, "MONGO_INITDB_DATABASE": "app"},
         volumes=[f"{scripts}:/docker-entrypoint-initdb.d:ro"],
     ) as project:
         project.up()
-        project.stop()
+        assert project.stop() == {0}
         project.up()
         login = ("mongodb://app:secret@localhost/app?authSource=admin",)
         script = """
@@ -82,7 +64,7 @@ def test_initialization_scripts_and_the_default_topology(single, tmp_path):
             print(db.c.countDocuments(), db.c.findOne({_id: 3}).text)"""
         assert evaluate(project, "db", script, *login) == "3 507f1f77bcf86cd799439011"
         owners = output(project.inside("db", "find", "/data/db", "-printf", "%u\\n"))
-        assert set(owners.split()) == {"psdb"}
+        assert set(owners.split()) == {"mongodb"}
 
 
 def test_a_replica_set_with_a_health_check_in_the_shell(single):
@@ -102,7 +84,7 @@ def test_a_script_that_wraps_the_entry_point_of_mongodbs_image(single):
         script = "rs.initiate({_id: 'rs0', members: [{_id: 0, host: 'db'}]}).ok"
         assert output(project.inside("db", "/usr/bin/mongosh", "--quiet", "--eval", script)) == "1"
         assert output(project.inside("db", "/usr/bin/mongos", "--version")).startswith("mongos")
-        assert output(project.inside("db", "stat", "-c", "%U", "/data/db/journal")) == "psdb"
+        assert output(project.inside("db", "stat", "-c", "%U", "/data/db/journal")) == "mongodb"
 
 
 def test_the_contents_of_the_image(single):
@@ -114,6 +96,19 @@ def test_the_contents_of_the_image(single):
         assert output(project.inside("db", "mongod", "--version")).startswith("db version v8")
         assert output(project.inside("db", "mongos", "--version")).startswith("mongos version")
         assert evaluate(project, "db", "config.get('enableTelemetry')") == "false"
+        assert "100.13.0" in output(project.inside("db", "mongorestore", "--version"))
+        terms = output(
+            project.inside("db", "cat", "/usr/share/doc/mongodb-database-tools/LICENSE.md")
+        )
+        assert "Apache License" in terms
+
+
+def test_the_slim_image_has_neither_node_nor_the_tools(single):
+    with single(image="psdb:slim") as project:
+        project.up()
+        found = output(project.inside("db", "sh", "-c", "which node mongodump mongo || true"))
+        assert found == "/usr/local/bin/mongo"
+        assert evaluate(project, "db", "db.getName()", "admin") == "admin"
 
 
 def test_a_volume_of_mongodb_is_refused_untouched(single, tmp_path):

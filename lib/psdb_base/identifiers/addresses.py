@@ -8,6 +8,8 @@ from psdb_base.codes import Code
 from psdb_base.errors import MongoError
 
 DEFAULT_PORT: Final = 27017
+PROBE_ADDRESS: Final = "127.0.27.17"
+"""The source address of local health checks, whose connections a server does not log."""
 
 
 def split_address(address: str) -> tuple[str, int]:

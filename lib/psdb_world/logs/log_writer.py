@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import select
 import shutil
+import stat
 import threading
 import time
 from collections.abc import Callable
@@ -28,6 +29,7 @@ WAITING_BYTES_MAX: Final = 4 * 2**20
 _FLUSH_SECONDS: Final = 1.0
 _PAUSE_SECONDS: Final = 0.005
 """Lines are batched over this interval: waking the thread costs the loop more than formatting."""
+_STREAMS: Final = {"/dev/stdout": 1, "/dev/stderr": 2, "/proc/self/fd/1": 1, "/proc/self/fd/2": 2}
 _FILE_MODE: Final = 0o600
 
 
@@ -62,7 +64,11 @@ class Output:
     @classmethod
     def to_file(cls, path: str) -> Output:
         """Open a file for appending, creating it with mode 0600. Raises OSError on failure."""
-        return cls(_open(path), path)
+        if path in _STREAMS:  # opening it again fails for a socket, or for another user's pipe
+            return cls(os.dup(_STREAMS[path]))
+        descriptor = _open(path)
+        # A rotation must not rename a device, such as /dev/null.
+        return cls(descriptor, path if stat.S_ISREG(os.fstat(descriptor).st_mode) else "")
 
     def write(self, line: str) -> None:
         """Queue a line, or drop it if the buffer is full."""

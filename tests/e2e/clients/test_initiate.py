@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
 from pymongo import MongoClient
 
 from psdb.cli import main
+from support.backup_kit import good, psdb
+from support.manual_cluster import ByHand, fill, good_documents
 from support.servers import Server
+from support.waiting import wait_until
 
 
 def member(role: str, name: str, directory: Path) -> Server:
@@ -43,3 +47,66 @@ def test_a_timeout_reports_the_last_error(
     error = capsys.readouterr().err
     assert "timed out waiting for b to be initiated" in error
     assert "but command line reports a" in error
+
+
+def shards_of(client):
+    return [row["_id"] for row in client.admin.command("listShards")["shards"]]
+
+
+@pytest.mark.workload
+def test_only_add_shard_brings_a_removed_shard_back(tmp_path):
+    cluster = ByHand(tmp_path / "data")
+    with cluster.running() as client:
+        cluster.initiate()
+        wait_until(lambda: client.admin.command("removeShard", "b")["state"] == "completed")
+        cluster.initiate()
+        cluster.servers["b"].kill()
+        cluster.initiate()
+        assert shards_of(client) == ["a"]
+        good("backup", str(tmp_path / "backup"), "--uri", cluster.router.uri)
+    good("restore", str(tmp_path / "backup"), "--dbpath", str(tmp_path / "restored"))
+    cluster = ByHand(tmp_path / "restored", ports=cluster.ports)
+    with cluster.running() as client:
+        cluster.initiate()
+        assert shards_of(client) == ["a"]
+        good("initiate", "--shard", cluster.host("b"))
+        client.admin.command("addShard", cluster.host("b"))
+        cluster.initiate()
+        assert shards_of(client) == ["a", "b"]
+
+
+@pytest.mark.workload
+def test_an_existing_set_needs_only_a_majority(tmp_path):
+    cluster = ByHand(tmp_path, members=3)
+    with cluster.running() as client:
+        cluster.initiate()
+        fill(client)
+        for server in cluster.servers.values():
+            wait_until(lambda s=server: main(["ping", "--ready", f"127.0.0.1:{s.port}"]) == 0)
+    for name in ("config", "a", "b2"):
+        del cluster.servers[name]
+    with cluster.running() as client:
+        cluster.initiate()
+        assert good_documents(client) == 100
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("lost", ["a", "config"])
+def test_a_lost_set_is_not_replaced_by_an_empty_one(tmp_path, lost):
+    cluster = ByHand(tmp_path)
+    with cluster.running() as client:
+        cluster.initiate()
+        fill(client)
+    shutil.rmtree(tmp_path / lost)
+    with cluster.running():
+        sets = ["--configdb", cluster.host("config"), "--shard", cluster.host("a")]
+        router = f"127.0.0.1:{cluster.router.port}"
+        for flags in ([], ["--router", router]):
+            code, said = psdb("initiate", *sets, *flags)
+            assert code == 1
+            assert f"{lost} was not initiated" in said
+            assert "psdb restore" in said
+        with MongoClient(cluster.servers[lost].uri, directConnection=True) as direct:
+            assert "setName" not in direct.admin.command("hello")
+        code, said = psdb("status", router)
+        assert (code, "psdb restore" in said, "DNS" in said) == (1, True, False), said

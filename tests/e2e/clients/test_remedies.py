@@ -14,6 +14,7 @@ from pymongo import MongoClient
 
 from e2e.cluster.up import Cluster
 from psdb.tools import status
+from psdb_server.auth.relay_rules import MONITORING
 from support.certificates import Authority
 from support.errors import code_of
 from support.forking import run_psdb
@@ -189,7 +190,19 @@ def test_a_router_relays_a_remedy_for_a_user_with_the_privilege(tmp_path, operat
         monitor = cluster.client(username="monitor", password="secret").admin
         operator.hosts, operator.options = ["{}:{}".format(*admin.client.address)], ROOT
         operator.write()
+        admin.command("createUser", "app", pwd="secret", roles=["readWriteAnyDatabase"])
+        app = cluster.client(username="app", password="secret").admin
+        for command in [{name: "global" if name == "getLog" else 1} for name in MONITORING]:
+            relay = {"psdbRelay": shard, "command": command}
+            assert "serverIdentity" not in monitor.command(relay)
+            assert (
+                code_of(app.command, relay) == code_of(cluster.client().admin.command, relay) == 13
+            )
+            assert code_of(admin.command, relay | {"psdbRelay": operator.hosts[0]}) == 74
         for user, host, command, code in (
+            (admin, shard, {"hello": 1, "saslSupportedMechs": "admin.root"}, 2),
+            (admin, shard, {"psdbHealth": 1, "check": True}, 2),
+            (admin, shard, {"usersInfo": 1}, 2),
             (monitor, shard, {"fsyncUnlock": 1}, 13),
             (admin, shard, {"dropDatabase": 1}, 2),
             (admin, shard, {}, 2),

@@ -9,13 +9,11 @@ services by address. Requires root and `ip`.
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Self
 
@@ -95,7 +93,7 @@ class Service:
 
     def inside(self, command: list[str]) -> list[str]:
         """Return the command line that runs a command as in the service's container."""
-        script = 'mount --bind "$0" /data/db && exec "$@"'
+        script = 'mount --bind "$0" /data/db && hostname "$1" && shift && exec "$@"'
         return [
             "ip",
             "netns",
@@ -103,12 +101,18 @@ class Service:
             self.namespace,
             "unshare",
             "--mount",
+            "--uts",
             "sh",
             "-c",
             script,
             str(self.data),
+            self.hostname,
             *command,
         ]
+
+    @property
+    def hostname(self) -> str:
+        return self.spec.get("hostname", self.name)
 
     @property
     def command(self) -> list[str]:
@@ -250,7 +254,10 @@ class Network:
     def write_hosts(self) -> None:
         """Give every namespace a hosts file with all services' names."""
         lines = ["127.0.0.1 localhost"]
-        lines += [f"{service.address} {service.name}" for service in self.services.values()]
+        lines += [
+            f"{service.address} {service.name} {service.hostname}"
+            for service in self.services.values()
+        ]
         for service in self.services.values():
             directory = ETC_NETNS / service.namespace
             directory.mkdir(parents=True, exist_ok=True)
@@ -281,11 +288,3 @@ class Network:
             for service in self.services.values()
             if str(service.spec.get("restart")) != "no"
         ]
-
-    def published(self) -> Iterator[tuple[str, int, Service, int]]:
-        """Yield (address, port, service, port inside) of the ports a file publishes."""
-        for service in self.services.values():
-            for port in service.spec.get("ports", []):
-                match = re.fullmatch(r"(?:([\d.]+):)?(\d+):(\d+)", str(port))
-                assert match, port
-                yield match[1] or "0.0.0.0", int(match[2]), service, int(match[3])

@@ -12,6 +12,7 @@ from pymongo.errors import PyMongoError
 
 from e2e.cluster.namespaces import ROOT, Network, Service, read_compose, why_not
 from psdb.cli import options
+from psdb.container import user
 from support.sources import PACKAGES
 from support.waiting import wait_until
 
@@ -64,8 +65,24 @@ def test_the_image_has_every_package_and_can_drop_root() -> None:
     directories = {path.relative_to(ROOT).parts[0] for path in PACKAGES.values()}
     copied = re.findall(r"^COPY (\w+) \1$", text, re.MULTILINE)
     assert sorted(copied) == sorted(directories)
-    assert "--user-group" in text  # the user that the entry point switches to
+    assert tuple(re.findall(r"useradd .* (\w+) \\", text)) == user.NAMES
     assert 'ENTRYPOINT ["python", "-P", "-m", "psdb.container"]' in text
+
+
+def test_the_build_needs_no_buildkit_and_slim_needs_no_node() -> None:
+    text = (ROOT / "Dockerfile").read_text()
+    assert not re.search(
+        r"^RUN --|^COPY .*--(?!from=)|<<|--start-interval|TARGETARCH", text, re.MULTILINE
+    )
+    assert text.index(" AS slim") < text.index("FROM ${NODE_IMAGE}")
+
+
+def test_no_service_leaves_an_anonymous_volume_or_an_unbounded_log() -> None:
+    for service in read_compose(COMPOSE, THIRD).values():
+        named = [volume.split(":")[1] for volume in service.get("volumes", ())]
+        assert sorted(named + service["tmpfs"]) == ["/data/configdb", "/data/db"]
+        assert service["logging"]["options"]["max-size"]
+        assert all("${PSDB_" in port for port in service.get("ports", ()))
 
 
 @pytest.fixture(scope="module")

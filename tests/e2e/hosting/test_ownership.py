@@ -49,7 +49,7 @@ def owners(directory):
 def enter(monkeypatch):
     """A function that runs the entry point, and returns its exit code and whether it left root."""
     switched = []
-    monkeypatch.setattr(user, "NAME", OWNER)
+    monkeypatch.setattr(user, "NAMES", [OWNER])
     monkeypatch.setattr(user, "_switch_to", switched.append)
     return lambda *line: (
         entrypoint.main(list(map(str, line)), Path("/none"), lambda *_: None),
@@ -61,7 +61,7 @@ def enter(monkeypatch):
 def test_the_entry_point_takes_over_a_whole_volume(volume):
     script = (
         "import os, sys; from psdb.container import entrypoint, user;"
-        f"user.NAME = {OWNER!r};"
+        f"user.NAMES = [{OWNER!r}];"
         "entrypoint.main(sys.argv[1:], start=lambda *_: print(os.getuid(), os.getgid()))"
     )
     found = subprocess.check_output([sys.executable, "-c", script, "--dbpath", volume], text=True)

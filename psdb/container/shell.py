@@ -1,0 +1,30 @@
+"""The `mongosh` of the slim image: `psdb shell`, with the arguments read as mongosh reads them."""
+
+from __future__ import annotations
+
+import argparse
+import re
+import sys
+
+from psdb.cli import main
+from psdb.cli.shell_options import add_shell_flags
+
+
+def as_psdb(arguments: list[str]) -> list[str]:
+    if "--version" in arguments:
+        return ["--version"]
+    # mongosh removes the quotes that remain around code when no shell has run the command.
+    arguments = [
+        re.sub(r"""^(['"])((?:(?!\1).)*)\1$""", r"\2", word) if flag == "--eval" else word
+        for flag, word in zip(["", *arguments], arguments, strict=False)
+    ]
+    parser = argparse.ArgumentParser("mongosh", allow_abbrev=False)
+    add_shell_flags(parser)
+    options, rest = parser.parse_known_args(arguments)
+    first = options.addresses or next(iter(rest), "")
+    is_database = re.fullmatch(r"\w[\w-]*", first) and not options.host  # and not a host name
+    return ["shell", *arguments, *(["--host", "127.0.0.1"] if is_database else [])]
+
+
+if __name__ == "__main__":
+    sys.exit(main(as_psdb(sys.argv[1:])))

@@ -1,0 +1,50 @@
+"""The defaults under a memory limit. `bench/small_memory.py` measures their effect."""
+
+import pytest
+from pymongo import MongoClient
+
+from psdb.cli.options import parse
+from psdb.launch import cache_size
+from psdb.launch.serve import store_options
+from support.servers import Server
+
+MB = 2**20
+WITH_16_MB = """
+import sys
+from psdb.cli import main
+from psdb_server.diagnostics import control_groups
+control_groups.memory_limits = lambda: [16 << 20]
+sys.exit(main(sys.argv[1:]))
+"""
+
+
+@pytest.mark.parametrize(
+    ("memory", "cache", "spill"),
+    [(256, 64, 16 * MB), (512, 128, 32 * MB), (1024, 256, None), (4096, 1536, None)],
+)
+def test_the_defaults_follow_the_limit_but_snapshots_keep_theirs(monkeypatch, memory, cache, spill):
+    monkeypatch.setattr(cache_size, "memory_total_bytes", lambda: memory * MB)
+    settings = store_options(parse(["up"]))
+    assert (settings.cache_bytes, cache_size.spill_bytes()) == (cache * MB, spill)
+    assert settings.pinned_bytes == max(192, cache * 3 // 4) * MB
+
+
+@pytest.mark.workload
+def test_stages_spill_early_and_those_that_may_not_still_succeed(tmp_path):
+    server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
+    server.program = ("-c", WITH_16_MB)
+    texts = [f"{n * 7919 % 3000:04}" * 200 for n in range(3000)]
+    with server, MongoClient(server.uri) as client:
+        c, spill = client.test.c, tmp_path / "db" / "spill"
+        c.insert_many({"s": text} for text in texts)
+        group = {"$group": {"_id": "$s", "s": {"$first": "$s"}}}
+        for allowed in (False, True):
+            for start in (
+                lambda allowed: c.find(allow_disk_use=allowed).sort("s"),
+                lambda allowed: c.aggregate([{"$sort": {"s": 1}}], allowDiskUse=allowed),
+                lambda allowed: c.aggregate([group, {"$sort": {"s": 1}}], allowDiskUse=allowed),
+            ):
+                first = next(cursor := start(allowed))
+                assert any(spill.glob("*")) == allowed
+                assert [row["s"] for row in (first, *cursor)] == sorted(texts)
+        assert len(list(c.find(return_key=True).sort("s"))) == len(texts)
