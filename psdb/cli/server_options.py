@@ -297,7 +297,7 @@ def _add_storage(parser: argparse.ArgumentParser, dbpath: str) -> None:
         type=types.megabytes,
         metavar="MB",
         help="each server's memory for documents and indexes (default: half of RAM above 1 GB, at "
-        "least 256, which the servers of one psdb up share)",
+        "least 256, or a quarter of less than 1 GB, which the servers of one psdb up share)",
     )
     cache.add_argument(
         "--wiredTigerCacheSizeGB",

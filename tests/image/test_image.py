@@ -41,6 +41,21 @@ def test_the_cluster_of_compose_yaml_survives_a_crash_and_a_restart(project_of):
         assert re.findall(r"  (router\d):27017 +up", status) == ["router1", "router2"]
 
 
+def test_the_guide_shrinks_the_cluster_and_a_restart_leaves_it_so(project_of):
+    guide = (ROOT / "docs/guides/containers.md").read_text()
+    (shrink,) = re.findall(r"--eval '([^']*removeShard[^']*)'", guide)
+    fill = """
+        sh.enableSharding('test', 'b'); sh.shardCollection('test.c', {n: 'hashed'});
+        db.c.insertMany([1, 2, 3, 4].map(n => ({n}))); db.d.insertOne({});"""
+    show = """print(db.adminCommand('listShards').shards.length,
+        db.c.countDocuments(), db.d.countDocuments())"""
+    with project_of(ROOT / "compose.yaml") as project:
+        project.up()
+        evaluate(project, "router1", fill + shrink)
+        project.up()
+        assert evaluate(project, "router2", show) == "1 4 1"
+
+
 def test_initialization_scripts_and_the_default_topology(single, tmp_path, image):
     scripts = tmp_path / "scripts"
     scripts.mkdir(mode=0o755)

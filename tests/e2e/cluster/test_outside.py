@@ -23,6 +23,9 @@ READ_DASHBOARD = """
 import json, sys
 from e2e.dashboard.dashboards import Dashboard
 with Dashboard(sys.argv[1], cold=True) as dashboard:
+    if "@" in sys.argv[1]:
+        _, headers, _ = dashboard.send("POST", "/api/login", b'{"user": "root", "password": "top"}')
+        dashboard.headers["Cookie"] = headers["Set-Cookie"].split(";")[0]
     state = {"tick": 0}
     while state["tick"] < 8 or state["loading"]:
         state = dashboard.ask("news", after=state["tick"])

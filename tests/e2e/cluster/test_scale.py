@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import signal
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from msgspec.structs import replace
 
 from e2e.cluster.up import Cluster
 from psdb.launch import cache_size
+from psdb.launch.cluster_setup import ClusterBootstrap
+from psdb.launch.key_file import read_keys
 from psdb.launch.layout import Layout
 from psdb.launch.shape import Shape
+from psdb_wire.handshake import member_handshake
+from psdb_world.real import real_world
 from support.forking import run_psdb
 from support.servers import Server
 from support.waiting import wait_until
@@ -124,3 +131,21 @@ def test_a_removed_shard_does_not_count(tmp_path):
         for _ in range(2):
             assert "has 2 shards" in scale(cluster.dbpath, 2).stdout
             assert shard_names(client) == ["shard0", "shard2"]
+
+
+@pytest.mark.workload
+def test_the_bootstrap_of_an_existing_set_does_not_wait_for_a_hung_member(tmp_path):
+    with Cluster(tmp_path / "data", "--replset", "rs0", "--replicas", "3") as cluster:
+        layout = Layout.plan(tmp_path / "data", Shape("rs0", 3), 0, lambda: 0)
+        world = replace(real_world(), cluster_keys=read_keys(str(layout.key_file)))
+        bootstrap = ClusterBootstrap(
+            world.network, layout, 60, lambda: None, greeting=member_handshake(world)
+        )
+        hung, *others = cluster.addresses("rs0")
+        wait_until(lambda: cluster.all_serve(others))
+        cluster.signal(hung, signal.SIGSTOP)
+        try:
+            asyncio.run(bootstrap.form())
+            assert cluster.primary(others)
+        finally:
+            cluster.signal(hung, signal.SIGCONT)
