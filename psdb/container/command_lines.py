@@ -42,12 +42,15 @@ def server_arguments(line: CommandLine) -> list[str]:
     dbpath = Path(line.dbpath)
     is_default = line.role != "router" and flag_value(line.flags, "--dbpath") is None
     # PSDB 0.1 always used /data/db. Starting empty elsewhere would look like data loss.
-    if is_default and not data_directory.has_data(dbpath) and data_directory.has_data(DATA):
+    is_elsewhere = is_default and dbpath != DATA
+    if is_elsewhere and not data_directory.has_data(dbpath) and data_directory.has_data(DATA):
         print_error(f"using the existing data in {DATA}, because {dbpath} has none")
         dbpath = DATA
     # PSDB 0.1 ran `psdb up --replset` for a set name in the file.
-    is_old_set = not flag_value(line.flags, "--replSet") and data_directory.contains(
-        dbpath, "processes"
+    is_old_set = (
+        line.is_member
+        and not flag_value(line.flags, "--replSet")
+        and data_directory.contains(dbpath, "processes")
     )
     command = line.role or ("shardsvr" if line.is_member and not is_old_set else "up")
     return line.for_subcommand(command, str(dbpath))

@@ -13,6 +13,7 @@ import re
 import signal
 import subprocess
 import sys
+import tempfile
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -50,9 +51,8 @@ def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
     parts = urlsplit(uri)
     address = parts._replace(path=f"/{quote(environment['MONGO_INITDB_DATABASE'], safe='')}")
     port = int(parts.netloc.split(",")[0].rpartition(":")[2])
-    # The variables include passwords, and the root file system may be read-only.
-    with os.fdopen(os.memfd_create("variables")) as memory:
-        state = fcntl.fcntl(memory, fcntl.F_DUPFD_CLOEXEC, _STATE_DESCRIPTOR_MIN)
+    with tempfile.TemporaryFile() as file:  # it has no name, because variables include passwords
+        state = fcntl.fcntl(file, fcntl.F_DUPFD_CLOEXEC, _STATE_DESCRIPTOR_MIN)
     prologue = (
         f"_psdb_state=/dev/fd/{state}; mongo=(mongosh --host 127.0.0.1 --port {port} --quiet)"
     )

@@ -63,6 +63,11 @@ def become_for_server(arguments: list[str], options: argparse.Namespace, scripts
     if options.command != "router":
         Path(options.dbpath).mkdir(parents=True, exist_ok=True)
         volume = _tree(Path(options.dbpath))
+    closed = [User.owner_of(one) for one in volume if one.is_dir() and not os.access(one, os.X_OK)]
+    if owner := next((one for one in closed if one.uid), None):
+        # A root without CAP_DAC_OVERRIDE, or on NFS, can neither verify nor take over such data.
+        _switch_to(owner)
+        return
     read = [*_named_files([*arguments, *vars(options).values()]), *_tree(scripts), *_tree(_SECRETS)]
     written = [_existing(Path(name)) for name in (options.logpath, options.pidfilepath) if name]
     user = _choose(read, written, volume)

@@ -171,3 +171,19 @@ def test_servers_of_the_release_before_the_relay(tmp_path, role):
             }
             assert ("later than version 0.6.0" in str(report)) == (role == "router")
             assert "no primary" not in str(report)
+
+
+@pytest.mark.parametrize(("flag", "hostname", "expected"), [
+    ("--bind_ip_all", "db", "db"), ("--bind_ip_all", "unlisted", "localhost"),
+    ("--bind_ip=localhost", "db", "localhost"), ("--bind_ip=localhost,db", "unlisted", "db"),
+])  # fmt: skip
+def test_the_default_name_of_a_member(tmp_path, flag, hostname, expected):
+    if problem := why_not():
+        pytest.skip(problem)
+    spec = {"command": [*PSDB, "shardsvr", "--replSet=r", "--dbpath=/data/db", flag]}
+    with Network(tmp_path, {"db": spec}) as network:
+        spec["hostname"] = hostname  # after the hosts file was written
+        network["db"].start()
+        network["db"].wait_answers()
+        said = run(network["db"], *PSDB, "shell", "--port=27018", "--eval", "rs.initiate().me")
+        assert said == f"{expected}:27018\n"

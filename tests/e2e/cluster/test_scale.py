@@ -142,7 +142,7 @@ def test_the_bootstrap_of_an_existing_set_does_not_wait_for_a_hung_member(tmp_pa
             world.network, layout, 60, lambda: None, greeting=member_handshake(world)
         )
         hung, *others = cluster.addresses("rs0")
-        wait_until(lambda: cluster.all_serve(others))
+        wait_until(lambda: cluster.all_serve([hung, *others]))
         cluster.signal(hung, signal.SIGSTOP)
         try:
             asyncio.run(bootstrap.form())
