@@ -138,7 +138,8 @@ def _check_topology(options: argparse.Namespace) -> None:
                 "     docker exec CONTAINER mongodump --archive > dump\n"
                 "  2. Start it with --replSet on a new volume, and run:\n"
                 "     docker exec CONTAINER mongosh --eval 'rs.initiate()'\n"
-                "     docker exec -i CONTAINER mongorestore --archive < dump\n"
+                "     docker exec -i CONTAINER mongorestore --archive "
+                "--nsExclude 'config.*' < dump\n"
                 "Add -u and -p if there is a root user. The slim image lacks these two tools"
             )
 

@@ -1,5 +1,6 @@
 """The image's users, volumes, signals and names."""
 
+import re
 import subprocess
 from functools import partial
 
@@ -156,9 +157,11 @@ def test_the_printed_steps_turn_a_default_volume_into_a_replica_set(single, moun
         project.up()
         dump = subprocess.check_output(project.inside("db", "mongodump", "--archive"))
     with single(volumes=volumes, command=["--replSet", "r"]) as project:
-        assert "mongorestore --archive < dump" in attempt(project.one_off("db")).stderr
+        (restore,) = re.findall(
+            r"mongorestore .*(?= < dump)", attempt(project.one_off("db")).stderr
+        )
     with single(command=["--replSet", "r"]) as project:
         project.up()
         evaluate(project, "db", "rs.initiate()")
-        subprocess.run(project.inside("db", "mongorestore", "--archive"), input=dump, check=True)
+        subprocess.run(project.inside("db", "sh", "-c", restore), input=dump, check=True)
         assert evaluate(project, "db", "db.c.findOne()._id", "shop") == "7"
