@@ -19,13 +19,15 @@ def checkout_of(commit, tmp_path):
     If `make test-release` has installed the commit, the wrapper substitutes that installation's
     interpreter, so that the release also has its own dependencies.
     """
+    isolated = "PYTHONSAFEPATH=1"  # the working directory may have this checkout's `psdb`
     if (venv := ROOT / f".cache/release-{commit}/.venv").joinpath(".installed").exists():
         python = str(venv / "bin/python")
-        return "env", "-u", "PYTHONPATH", "sh", "-c", 'shift && exec "$0" "$@"', python
+        return "env", "-u", "PYTHONPATH", isolated, "sh", "-c", 'shift && exec "$0" "$@"', python
     try:
         archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
     except (OSError, subprocess.CalledProcessError):
         pytest.skip(f"commit {commit} is not in this checkout's history")
     (tree := tmp_path / "release").mkdir()
     subprocess.run(["tar", "-x", "-C", tree], input=archive, check=True)
-    return "env", "PYTHONPATH=" + os.pathsep.join(str(tree / root) for root in SOURCE_ROOTS)
+    path = os.pathsep.join(str(tree / root) for root in SOURCE_ROOTS)
+    return "env", isolated, f"PYTHONPATH={path}"

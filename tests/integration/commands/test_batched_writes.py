@@ -133,10 +133,11 @@ def test_an_error_late_in_a_write_unit_keeps_the_earlier_writes(db):
 
 def test_simple_statements_share_a_log_entry(db):
     db.c.insert_many({"_id": n} for n in range(3))
-    with db.c.watch() as stream:
-        db.c.bulk_write([UpdateOne({"_id": n}, {"$set": {"v": n}}, upsert=True) for n in range(6)])
-        db.c.bulk_write([DeleteOne({"_id": n}) for n in range(6)])
-        assert len({next(stream)["clusterTime"] for _ in range(12)}) == 2
+    before = db.command("serverStatus")["storageEngine"]["log"]["end"]
+    db.c.bulk_write([UpdateOne({"_id": n}, {"$set": {"v": n}}, upsert=True) for n in range(6)])
+    db.c.bulk_write([DeleteOne({"_id": n}) for n in range(6)])
+    entries = db.command("serverStatus")["storageEngine"]["log"]["end"] - before
+    assert entries in (2, 3)  # a periodic no-op may fall between them
 
 
 def test_a_retried_batch_returns_its_first_results(db):

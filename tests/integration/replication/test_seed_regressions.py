@@ -20,7 +20,7 @@ from support.logs import ListLog
 
 def test_seed_18_a_failed_snapshot_is_requested_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """The core requested a new snapshot while the failed transfer was still registered."""
-    monkeypatch.setattr(snapshots, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(snapshots, "_PAUSE_SECONDS_MAX", 0)
 
     async def main() -> None:
         ended: list[int | None] = []
@@ -43,6 +43,8 @@ def test_seed_18_a_failed_snapshot_is_requested_again(monkeypatch: pytest.Monkey
             log=ListLog().logger.bind(component="REPL"),
             world=real_world(),
             transport=SimpleNamespace(address=lambda _: "there:1"),
+            failed_syncs={},
+            peer_views={},
         )
         sender = snapshots.Snapshots(replica_set, replica_set.transport)
         monkeypatch.setattr(sender, "_transfer", refuse)
