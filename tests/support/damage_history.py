@@ -243,6 +243,8 @@ class History:
         except StorageDamagedError:
             pass
         await self.engine.close(save=self.rng.random() < 0.8)
+        if self.serial % 4:  # the blocks would make up for most faults of the data files
+            delete_derived(self.disk)
         salvage = Salvage(self.world, DBPATH)
         rebuild(self.world, salvage)
         self.engine = await open_engine(self.world, **self.options)
