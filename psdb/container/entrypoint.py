@@ -22,7 +22,7 @@ from psdb.cli.messages import print_error
 from psdb.cli.options import build_parser, parse
 from psdb.cli.passwords import hide_passwords
 from psdb.cli.server_options import DEFAULT_PORTS
-from psdb.container import health_settings, reaper, user
+from psdb.container import empty_credentials, health_settings, reaper, user
 from psdb.container.command_lines import DATA, as_psdb, with_program
 from psdb.container.initdb import check_complete, initialize
 from psdb.container.scripts import SUFFIXES
@@ -52,11 +52,12 @@ def main(
         arguments = as_psdb(arguments)
         if arguments[0] == "psdb" and len(arguments) > 1 and arguments[1] in DEFAULT_PORTS:
             arguments = [*arguments[:2], *version_flags(), *arguments[2:]]
-            root = _root_user()
+            are_empty = empty_credentials.remove()
+            root = first_user.from_environment(os.environ)
             # `psdb up` reads the variables itself.
             if root is not None and arguments[1] != "up" and "--auth" not in arguments:
                 arguments = [*arguments, "--auth"]
-            if code := _prepare_server(arguments, root, directory):
+            if code := _prepare_server(arguments, root, directory, has_empty_root=are_empty):
                 return code
         elif arguments[0] == "psdb" and (output := _prepare_tool(arguments[1:])):
             return _run_as_root(arguments[1:], output)
@@ -70,15 +71,6 @@ def main(
         reaper.leave_process_one()
     start(arguments[0], arguments)
     return 0
-
-
-def _root_user() -> tuple[str, str] | None:
-    # Testcontainers for .NET asks for no user in this way, which MongoDB's image accepts.
-    if all(os.environ.get(name) == "" for name in first_user.VARIABLES):
-        print_error(f"WARNING: {' and '.join(first_user.VARIABLES)} are empty, and are ignored")
-        for name in first_user.VARIABLES:
-            del os.environ[name]
-    return first_user.from_environment(os.environ)
 
 
 def _prepare_tool(arguments: list[str]) -> Path | None:
@@ -103,14 +95,18 @@ def _run_as_root(arguments: list[str], output: Path) -> int:
             user.hand_over(top, owner)
 
 
-def _prepare_server(arguments: list[str], root: tuple[str, str] | None, directory: Path) -> int:
+def _prepare_server(
+    arguments: list[str], root: tuple[str, str] | None, directory: Path, *, has_empty_root: bool
+) -> int:
     options = parse(arguments[1:], notify=False)  # the server prints the notices
     _check_topology(options)
     user.become_for_server(arguments, options, directory)
+    dbpath = None if options.command == "router" else Path(options.dbpath)
+    empty_credentials.check(dbpath, are_empty=has_empty_root, has_auth=bool(root or options.auth))
     if options.repair or options.shutdown:
         return 0
-    if options.command != "router":
-        check_complete(Path(options.dbpath))
+    if dbpath is not None:
+        check_complete(dbpath)
     if not os.access(system.temporary_directory(), os.W_OK):  # a read-only root file system
         os.environ.setdefault("TMPDIR", str(getattr(options, "dbpath", DATA)))
     health_settings.record(None)

@@ -24,20 +24,24 @@ from psdb.cli.messages import print_line
 SUFFIXES: Final = (".js", ".sh")
 _STATE_DESCRIPTOR_MIN: Final = 150
 """Above the descriptors that scripts usually redirect."""
-_SHELL_LINE: Final = re.compile(rb"#!\s*\S*/(?:env\s+(?:-S\s*)?)?(bash|sh)\b(.*)")
+_SHELL_LINE: Final = re.compile(
+    rb"#!\s*\S*/(?:env\s+(?:-S\s*)?)?(bash|sh)((?:\s+-(?=\w)[aefuvxCE]*(?:o\s+\w+)?)*)[\s-]*$"
+)
+"""The first line of a shell script whose flags `set` can apply. Any other script is executed."""
 _PROLOGUE: Final = r"""
 _psdb_save() (
-  { set +eux; trap - ERR; unset IFS; } 2>/dev/null
-  for _psdb_name in $(compgen -v); do
+  { set +eux +o posix; trap - ERR; } 2>/dev/null
+  shopt -p extglob  # functions may depend on it
+  compgen -v | while read -r _psdb_name; do
     case $_psdb_name in
       _ | _psdb_* | BASH* | COMP_* | DIRSTACK | EPOCH* | EUID | FUNCNAME | GROUPS | HISTCMD) ;;
       LINENO | OLDPWD | OPT??? | PIPESTATUS | PPID | PWD | RANDOM | SECONDS | SHELLOPTS) ;;
-      SHLVL | SRANDOM | UID) ;;
+      IFS | SHLVL | SRANDOM | UID) ;;
       *) declare -p "$_psdb_name" | /bin/sed -E '1s/^(declare -[a-zA-Z]*)r/\1g/' ;;  # not readonly
     esac
   done
   declare -f
-) > "$_psdb_state"
+) >| "$_psdb_state"
 _js_escape() { python -ISc 'import json, sys; print(json.dumps(sys.argv[1]))' "$1"; }
 rootAuthDatabase=admin
 . "$_psdb_state"

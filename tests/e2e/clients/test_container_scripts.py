@@ -8,6 +8,7 @@ import pytest
 
 from psdb.container.entrypoint import main
 from psdb.container.scripts import run_all
+from psdb.launch.first_user import VARIABLES
 from support.replication_kit import free_ports
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the image is for Linux")
@@ -27,6 +28,13 @@ def run(directory, *texts):
     ("trap : EXIT; A=1", "echo $A", "1"),
     ("set -eu; IFS=,; readonly A=1", "false; readonly A=2,3; echo $A$NONE", "2,3"),
     ("export A=1", f"#!{sys.executable}\nimport os; print(os.environ['A'])", "1"),
+    ("set -o errexit -o noclobber; A=1", "echo $A", "1"),
+    ("readonly IFS=,; A=1", "echo $A", "1"),
+    ("a-b() { echo 1; }; set -o posix", "a-b", "1"),
+    ("shopt -s extglob\nf() { case x in @(x|y)) echo 1; esac; }", "f", "1"),
+    ("A=1", "#!/bin/bash -\necho $A $#", "1 0"),
+    ("A=1", "#!/usr/bin/env -S bash -euo pipefail\nfalse | true || echo $A", "1"),
+    ("", "#!/bin/bash --norc\necho $#", "0"),
     ("exec true", 'basename "$0"', "1.sh"),
     ("", "#!/bin/sh\necho 'a\\tb'", "a\tb"),
     ("", 'echo "${mongo[@]}"', "mongosh --host 127.0.0.1 --port 5 --quiet"),
@@ -52,3 +60,18 @@ def test_partly_initialized_data_is_refused_until_the_marker_is_deleted(tmp_path
     assert [main(line, tmp_path, lambda *_: None) for _ in range(2)] == [1, 100]
     os.unlink(capsys.readouterr().err.split()[-1])
     assert main(line, tmp_path, lambda *_: None) == 0
+
+
+@pytest.mark.workload
+def test_empty_credentials_open_no_data_that_was_protected(tmp_path, monkeypatch):
+    (tmp_path / "1.sh").write_text("true")
+
+    def start(value, *flags):
+        for name in VARIABLES:
+            monkeypatch.setenv(name, value)
+        return main([*flags, "--port", str(free_ports(1)[0])], tmp_path, lambda *_: None)
+
+    closed, opened = (f"--dbpath={tmp_path / name}" for name in ("closed", "opened"))
+    assert [start(value, closed) for value in ("root", "")] == [0, 2]
+    assert [start(value, opened) for value in ("", "", "root", "")] == [0, 0, 0, 2]
+    assert start("", "mongos", f"--configdb=c/127.0.0.1:{free_ports(1)[0]}") == 2
