@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from sys import getsizeof
 
 from psdb_base.numpy_import import np
 from psdb_query.columnar.column import ARRAY, IN_HEAP, Column
@@ -32,7 +31,7 @@ class SortKeys:
     """The sort keys of the rows that a sort has read so far.
 
     Attributes:
-        text_bytes: The memory of their strings.
+        text_bytes: The estimated length of their strings.
     """
 
     def __init__(self, sorter: Sorter, limit: int | None) -> None:
@@ -106,7 +105,7 @@ def key_values(part: SortPart, documents: Column, env: Env) -> Column:
 
 def _text_bytes(column: Column) -> int:
     strings = column.strings
-    return len(strings) and len(strings) * getsizeof(strings[len(strings) // 2])
+    return len(strings) and min(len(strings), len(column)) * len(strings[len(strings) // 2])
 
 
 def _without_unused_strings(column: Column) -> Column:

@@ -77,10 +77,11 @@ class Run(Struct, frozen=True):
     def size_of(self, documents: Batch) -> int:
         """Estimate what decoded documents count toward `buffer_bytes`.
 
-        They take several times their encoded size. That memory decides when a stage spills, but
-        only the encoded size makes it fail, because MongoDB would accept the request.
+        They take several times their encoded size. That memory counts only where it is scarce,
+        because a spill is costly. It never makes a stage fail, which MongoDB would not.
         """
-        return sizes_of(documents, memory_of if self.allow_disk_use else size_of)
+        is_scarce = self.allow_disk_use and self.spill_bytes is not None
+        return sizes_of(documents, memory_of if is_scarce else size_of)
 
     def streams(
         self, stage: Stage, start: Callable[[Any, Run], AsyncIterator[Any]], source: Any

@@ -12,7 +12,7 @@ from psdb_base.errors import MongoError
 from psdb_base.limits import EXPANDED_BYTES_MAX
 from psdb_query.context import Env
 from psdb_query.dependencies import META
-from psdb_query.sizes import check_results, memory_of
+from psdb_query.sizes import check_results
 from psdb_query.sorting import Sorter, TopK, compile_sort
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import Run, Stage, StageContext, rechunk
@@ -110,7 +110,7 @@ class _SortBuffer:
         """Estimate the size of documents. Their sort keys count only toward a spill."""
         size = self.run.size_of(batch)
         if batch and self.run.allow_disk_use and not self.sorter.needs_meta:
-            size += len(batch) * memory_of(self.sorter.key(batch[0], self.run.env))
+            size += len(batch) * len(self.sorter.key(batch[0], self.run.env))
         return size
 
     async def _check_memory(self) -> None:

@@ -48,3 +48,22 @@ def test_stages_spill_early_and_those_that_may_not_still_succeed(tmp_path):
                 assert any(spill.glob("*")) == allowed
                 assert [row["s"] for row in (first, *cursor)] == sorted(texts)
         assert len(list(c.find(return_key=True).sort("s"))) == len(texts)
+
+
+def test_with_ample_memory_a_sort_spills_by_the_size_of_its_data(tmp_path):
+    server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
+    with server, MongoClient(server.uri) as client:
+        c, spill = client.test.c, tmp_path / "db" / "spill"
+        c.insert_many({"_id": n, "s": str(n), "t": [{"a": n}]} for n in range(12_000))  # 0.6 MB
+        window = {"sortBy": {"t.0.a": 1}, "output": {"n": {"$sum": 1}}}
+        for limit in (MB, MB // 4):
+            client.admin.command("setParameter", internalQueryMaxBlockingSortMemoryUsageBytes=limit)
+            for start in (
+                lambda: c.find().sort("s"),
+                lambda: c.find().sort("t.a"),
+                lambda: c.aggregate([{"$sort": {"t.a": 1}}]),
+                lambda: c.aggregate([{"$setWindowFields": window}]),
+            ):
+                with start() as cursor:
+                    next(cursor)
+                    assert any(spill.glob("*")) == (limit < MB)
