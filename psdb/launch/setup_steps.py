@@ -25,6 +25,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_server.diagnostics.findings import LOST_SET_REMEDY
+from psdb_wire import identity
 
 T = TypeVar("T")
 RunCommand: TypeAlias = Callable[[str, Document, str], Awaitable[Document]]
@@ -214,10 +215,16 @@ class SetupSteps:
             return bool(await self._first(plan.hosts, command, is_enabled))
         except MongoError as error:
             if error.code in _DENIED:
-                return False
+                return exists and await self._states_a_shard(plan)
             if not exists:
                 raise
         return bool((await self._run(await self.wait_for_primary(plan), command))["enabled"])
+
+    async def _states_a_shard(self, plan: SetPlan) -> bool:
+        """Ask in the way that needs no login: a cluster's users are lost with its catalog."""
+        command = HELLO | {"internalClient": {identity.FIELD: True}}
+        found = identity.Identity.of(await self._run(await self.wait_for_primary(plan), command))
+        return found is not None and bool(found.shard)
 
     async def _has_data(self, plan: SetPlan) -> bool:
         def has_data(health: Document) -> object:

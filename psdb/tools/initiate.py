@@ -15,7 +15,7 @@ from pymongo.errors import OperationFailure, PyMongoError
 from psdb.cli.argument_types import SetAddress
 from psdb.cli.exit_codes import EXIT_FAILED
 from psdb.cli.messages import error_summary, print_error, print_line
-from psdb.launch.setup_steps import HELLO, BootstrapError, SetPlan, SetupSteps
+from psdb.launch.setup_steps import BootstrapError, SetPlan, SetupSteps
 from psdb.tools import relaying
 from psdb.tools.connecting import direct_client
 from psdb.tools.health import in_thread
@@ -65,7 +65,7 @@ def _run(router: str | None, host: str, command: Document, db: str) -> Document:
     A new set is unknown to the router, so here the relay is the second choice.
     """
     try:
-        with direct_client(host, _SERVER_SELECTION_MS, logs_in=command != HELLO) as client:
+        with direct_client(host, _SERVER_SELECTION_MS, logs_in="hello" not in command) as client:
             return client[db].command(command)
     except PyMongoError as error:
         code = error.code if isinstance(error, OperationFailure) else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 from pymongo import MongoClient
 
 from psdb.cli import main
+from psdb.launch.key_file import write_key
 from support.backup_kit import good, psdb
 from support.manual_cluster import ByHand, fill, good_documents
 from support.servers import Server
@@ -110,3 +112,20 @@ def test_a_lost_set_is_not_replaced_by_an_empty_one(tmp_path, lost):
             assert "setName" not in direct.admin.command("hello")
         code, said = psdb("status", router)
         assert (code, "psdb restore" in said, "DNS" in said) == (1, True, False), said
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_shards_that_require_a_login_still_tell_of_lost_config_servers(tmp_path, is_lost):
+    write_key(tmp_path / "key", os.urandom)
+    cluster = ByHand(tmp_path)
+    if is_lost:
+        with cluster.running():
+            cluster.initiate()
+        shutil.rmtree(tmp_path / "config")
+    cluster = ByHand(tmp_path, ports=cluster.ports, flags=["--auth", f"--keyFile={tmp_path}/key"])
+    with cluster.running():
+        good("initiate", "--shard", cluster.host("a"))
+        sets = ["--configdb", cluster.host("config"), "--shard", cluster.host("a")]
+        code, said = psdb("initiate", *sets, "--timeout", "15" if is_lost else "120")
+        assert (code, "config was not initiated" in said) == (is_lost, is_lost), said
