@@ -328,10 +328,12 @@ class Journal:
             if format_ > segment.format or (is_used and is_full):
                 return self._prepare_segment(lines, first, format_, renewed=not is_used)
         start, data = segment.size, self._lay_out(segment, lines, first)
+        if self.is_being_copied:
+            cut, self._padded = self._padded and segment.size, 0
+            return partial(_append_synced, self._file, data, cut=cut)
         if (
             segment.size > self._padded
             and self._disk.durable
-            and not self.is_being_copied
             and self._writes - self._busy_since > options.pad_after_writes
             and (segment.size - start) * _WRITES_PER_PAD <= options.pad_bytes
         ):
@@ -463,8 +465,13 @@ class Journal:
             self._write_marker(unpad=True)
 
     async def settle(self) -> None:
-        """Wait until all entries are durable and a marker line records that; remove the padding."""
-        while self.failure is None:
+        """Wait until all entries are durable and a marker line records that; remove the padding.
+
+        A journal that `is_being_copied` may never be idle, so the write of a later entry, which
+        also removes the padding, ends the wait.
+        """
+        end = self.end.index
+        while self.failure is None and not (self.is_being_copied and self.durable.index > end):
             if self._writing is not None:
                 await self._write_done.wait()
             elif self._sealing.stopped is not None:

@@ -65,6 +65,24 @@ def test_a_locked_secondary_that_the_majority_needs_only_appends_to_its_journal(
     play(script, THREE[:members])
 
 
+def test_a_needed_secondary_is_locked_although_its_journal_is_never_idle():
+    async def script(_trial, _cluster, one, two):
+        await insert(one)
+        two.machine.disk.delay_seconds = 0.1
+        async with asyncio.TaskGroup() as tasks:
+            lock = tasks.create_task(admin(two, LOCK))
+            for _ in range(1500):
+                tasks.create_task(insert(one))
+                if (await asyncio.wait([lock], timeout=0.002))[0]:
+                    break
+            was_locked = lock.done()
+        await admin(two, UNLOCK)
+        two.machine.disk.delay_seconds = one.machine.disk.delay_seconds
+        assert was_locked
+
+    play(script, THREE[:2])
+
+
 def test_a_locked_member_does_not_take_over():
     async def script(trial, cluster, one, two, three):
         await insert(one)

@@ -53,6 +53,18 @@ def test_the_padding_outlasts_a_short_pause_but_not_a_long_one():
     run(scenario, QuickDisk(1))
 
 
+def test_the_first_write_during_a_copy_removes_the_padding():
+    async def scenario(world):
+        engine, c = await ready(world)
+        path = f"{DBPATH}/journal/{engine.journal.segments[-1].name}"
+        assert world.disk.read(path).endswith(b" ")
+        engine.journal.is_being_copied = True
+        assert write(engine, c, {"_id": 1})
+        assert world.disk.read(path).endswith(b"}\n")
+
+    run(scenario, QuickDisk(1))
+
+
 @pytest.mark.parametrize("seed", range(8))
 def test_a_read_that_overtakes_the_write_over_the_padding_reports_no_damage(seed):
     async def scenario(world):
