@@ -11,8 +11,8 @@ from integration.commands.write_matrix import CONDITIONS, columns, rows
 
 pytestmark = [pytest.mark.slow, pytest.mark.workload]
 
-NO_JAVASCRIPT = "10210"
-"""The recorded build cannot run JavaScript. Where it got that far, `$merge` has the outcome."""
+UNRECORDED = "10210"
+"""A malformed `system.js` ended `mapReduce` in the recording, so `$merge` has the outcome."""
 DIFFERENCES = {
     # PSDB refuses with CommandNotSupportedOnView (166), as MongoDB 7.0 does.
     **{("alone", way, "series"): "166" for way in ("$merge", "admin-$merge", "mapReduce")},
@@ -39,7 +39,7 @@ def recorded():
         for way, *values in lines:
             for name, value in zip(names, values, strict=True):
                 cells[condition, way, name] = (
-                    cells[condition, "$merge", name] if value == NO_JAVASCRIPT else value
+                    cells[condition, "$merge", name] if value == UNRECORDED else value
                 )
     return cells
 

@@ -12,7 +12,7 @@ from datetime import datetime
 from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
-OLD = {"_id": "old", "t": datetime(2020, 1, 1), "m": 1}
+OLD = {"_id": "old", "t": datetime(2020, 1, 1), "m": 1, "value": 0}  # `system.js` needs a value
 NEW = {"_id": "new", "t": datetime(2020, 1, 2), "m": 2}
 MATCH, CHANGE = {"m": 1}, {"$set": {"m": 3}}
 NAMESPACES = {
