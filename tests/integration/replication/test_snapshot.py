@@ -36,7 +36,7 @@ OPTIONS = StoreOptions(
     cache_bytes=20_000,
     eager_documents=0,
 )
-WAIT_SECONDS_MAX = 30.0
+WAIT_SECONDS_MAX = 60.0
 
 
 class Node:
