@@ -124,7 +124,7 @@ def test_documented_command_lines_parse() -> None:
     ]
     assert len(lines) > 20
     for line in lines:
-        build_parser().parse_args(shlex.split(line.removesuffix("&"), comments=True)[1:])
+        build_parser().parse_args(shlex.split(line.rstrip("&"), comments=True)[1:])
 
 
 def test_error_names_match_their_codes() -> None:
