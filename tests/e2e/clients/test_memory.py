@@ -82,6 +82,7 @@ def test_commands_leave_no_cyclic_garbage(kind: str, size: int, tmp_path: Path) 
 
 BOUNDED = {
     "Collection.dirty": "documents of config.changelog and config.migrationOutcomes",
+    "Counters.absent": "the statistics of top for 1,000 missing collections",
     "Journal._recent": "the newest 4 MiB of the log",
     "RecentLines.recent": "the last 1024 lines of getLog",
     "RecentLines.warnings": "the last 1024 warnings of getLog",
