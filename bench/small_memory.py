@@ -1,4 +1,4 @@
-"""The peak memory of `psdb up` with its defaults, when it is told of a container's limit.
+"""The peak memory of `psdb up` with its defaults, under a simulated container limit.
 
     python bench/small_memory.py MEGABYTES DOCUMENTS [--text 900] [--port PORT]
 

@@ -1,6 +1,6 @@
 """The rules by which `psdb up` and `psdb initiate` form a cluster.
 
-Both run at every start, with the same list of servers, so the list cannot tell what is new. The
+Both run at every start, with the same list of servers, so the list cannot show what is new. The
 cluster's own memory decides:
 
 - A set exists if any member has its configuration. It then needs a primary, but not every member.

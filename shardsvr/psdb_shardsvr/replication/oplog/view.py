@@ -1,6 +1,6 @@
 """A log entry as oplog documents, each of which is converted when a reader first needs it.
 
-An entry can hold a thousand effects, or a whole transaction. Its span tells the timestamps of its
+An entry can hold a thousand effects, or a whole transaction. Its span gives the timestamps of its
 documents, and which of them are `applyOps`, without parsing any effect. That suffices for the most
 frequent query, which asks for the `ts` of the last document.
 """
@@ -48,7 +48,7 @@ class EntryView:
             yield from sorted(self._converted(), reverse=backwards)
         elif span.first < span.last or len(self.line) <= FITTING_BYTES:
             yield from range(span.first, span.last + 1)[:: -1 if backwards else 1]
-        elif backwards:  # only its conversion tells whether a large transaction has several parts
+        elif backwards:  # only its conversion shows whether a large transaction has several parts
             yield span.last
             yield from sorted(self._converted(), reverse=True)[1:]
         else:
