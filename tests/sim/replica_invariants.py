@@ -174,14 +174,10 @@ class InvariantChecker:
         self._check_promises(name, driver)
         log = self.logs[name] = {}
         end = driver.engine.journal.end
-        files = self._disk_of(name).files()
-        for path in sorted(files):
-            if not path.startswith("/data/journal/"):
-                continue
-            for line in files[path].split(b"\n"):
-                index = entry_index(line) if has_valid_checksum(line) else 0
-                if 0 < index <= end.index:
-                    log[index] = (entry_term(line), line_hash(line))
+        for line in self._stored_lines(name):
+            index = entry_index(line) if has_valid_checksum(line) else 0
+            if 0 < index <= end.index:
+                log[index] = (entry_term(line), line_hash(line))
         for index, (term, hash_) in log.items():
             if self.histories.setdefault((index, term), hash_) != hash_:
                 raise self.violation(f"{name} restarts with another history at {index}")
@@ -190,6 +186,11 @@ class InvariantChecker:
         kept = end.index >= driver.engine.journal.first_index
         if kept and log.get(end.index) != (end.term, end.hash):
             raise self.violation(f"{name} restarts with a log that is not what its disk says")
+
+    def _stored_lines(self, name: str) -> list[bytes]:
+        files = self._disk_of(name).files()
+        segments = sorted(path for path in files if path.startswith("/data/journal/"))
+        return [line for path in segments for line in files[path].split(b"\n")]
 
     def _commits(self, state: StateMachine, index: int) -> None:
         log = self._log()

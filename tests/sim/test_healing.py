@@ -1,7 +1,9 @@
 """A replica set member heals damaged files from the others, and outlasts a full disk."""
 
 import asyncio
+import contextlib
 import errno
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -9,6 +11,7 @@ from msgspec.structs import replace
 from psdb_base.errors import Code, MongoError
 from psdb_shardsvr.replication import states, status
 from psdb_store.errors import StorageDamagedError
+from psdb_store.log import recovery
 from psdb_store.maintenance import verify_files
 from psdb_store.options import StoreOptions
 from sim.client import ConnectionLost, SimClient, statement_errors
@@ -259,7 +262,24 @@ def test_the_only_member_serves_reads_while_its_disk_is_full():
 
 
 class TolerantChecker(InvariantChecker):
-    """Accepts a member without a log, and damaged lines of entries that a checkpoint covers."""
+    """Accepts a member without a log, and damaged lines that its recovery had no use for.
+
+    Such a line is covered by a checkpoint, or was damaged after the recovery had verified it.
+    """
+
+    @contextlib.contextmanager
+    def watching(self):
+        self.verified, scan = {}, recovery._scan
+
+        async def noting_scan(disk, directory, contents, *args):
+            await scan(disk, directory, contents, *args)
+            self.verified[OWNER.get().name] = list(contents.lines)
+
+        with super().watching(), mock.patch.object(recovery, "_scan", noting_scan):
+            yield
+
+    def _stored_lines(self, name):
+        return [*self.verified.pop(name, ()), *super()._stored_lines(name)]
 
     def _started(self, driver, *_):
         if driver.engine.writer.failure is not None:
