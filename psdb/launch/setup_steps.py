@@ -169,7 +169,7 @@ class SetupSteps:
     async def _read_catalog(
         self, config: SetPlan | None, shards: Sequence[SetPlan], router: str | None
     ) -> tuple[set[str], set[str]]:
-        """Return the names of the registered shards and their sets, and of the removed shards."""
+        """Return the names of the registered shards and their sets, and those of removed ones."""
         host = router or (await self.wait_for_primary(config) if config else "")
 
         async def find(collection: str, **query: str) -> list[Document]:
@@ -190,7 +190,7 @@ class SetupSteps:
         registered = {name for row in rows for name in _names_of(row)}
         if all(shard.name in registered for shard in shards):
             return registered, set()
-        removed = {row["_id"] for row in await find("removedShards")}
+        removed = {name for row in await find("removedShards") for name in _names_of(row)}
         # Early releases have recorded a removal only in the changelog.
         removed |= {row["details"]["shard"] for row in await find("changelog", what="removeShard")}
         return registered, removed - registered
@@ -297,4 +297,4 @@ def member_rows(hosts: Sequence[str], fields: Sequence[Document]) -> list[Docume
 
 
 def _names_of(shard: Document) -> tuple[str, str]:
-    return shard["_id"], shard["host"].rpartition("/")[0]
+    return shard["_id"], shard.get("host", "").rpartition("/")[0]

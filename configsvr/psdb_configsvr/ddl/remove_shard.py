@@ -115,7 +115,7 @@ async def _unregister(cluster: ClusterContext, row: Document) -> bool:
     if not is_draining or any(_remaining(cluster.store, row["_id"]).values()):
         return False
     cluster.store.write(
-        [("removedShards", {"_id": row["_id"], "lastEvent": last})],
+        [("removedShards", {"_id": row["_id"], "host": row["host"], "lastEvent": last})],
         [("shards", row["_id"]), (LOGINS, row["host"])],
     )
     await cluster.store.settled()

@@ -129,3 +129,16 @@ def test_shards_that_require_a_login_still_tell_of_lost_config_servers(tmp_path,
         sets = ["--configdb", cluster.host("config"), "--shard", cluster.host("a")]
         code, said = psdb("initiate", *sets, "--timeout", "15" if is_lost else "120")
         assert (code, "config was not initiated" in said) == (is_lost, is_lost), said
+
+
+@pytest.mark.workload
+def test_a_removed_shard_is_recognized_by_the_name_of_its_set(tmp_path):
+    cluster = ByHand(tmp_path)
+    with cluster.running() as client:
+        shards = ("--shard", cluster.host("a"), "--shard", cluster.host("b"))
+        good("initiate", "--configdb", cluster.host("config"), *shards)
+        client.admin.command("addShard", cluster.host("a"))
+        client.admin.command("addShard", cluster.host("b"), name="east")
+        wait_until(lambda: client.admin.command("removeShard", "east")["state"] == "completed")
+        cluster.initiate()
+        assert shards_of(client) == ["a"]
