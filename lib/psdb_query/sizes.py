@@ -52,12 +52,12 @@ def size_of(value: Any) -> int:
     return size
 
 
-def memory_of(value: Any) -> int:
+def decoded_size_of(value: Any) -> int:
     """Estimate the memory of a decoded value, without field names, which documents often share."""
     size, kind = getsizeof(value), type(value)
     if kind is dict or kind is list:
         parts = value.values() if kind is dict else value
-        size += sum(map(memory_of, parts if len(value) <= CHUNK else paced(parts)))
+        size += sum(map(decoded_size_of, parts if len(value) <= CHUNK else paced(parts)))
     return size
 
 

@@ -20,7 +20,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
 from psdb_query.context import CompileContext, Env
-from psdb_query.sizes import check_results, memory_of, size_of, sizes_of
+from psdb_query.sizes import check_results, decoded_size_of, size_of, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
 from psdb_query.stages.meta import MetaBatch, cut, per_document
 from psdb_query.stages.ports import Batch, PipelinePorts
@@ -81,7 +81,7 @@ class Run(Struct, frozen=True):
         because a spill is costly. It never makes a stage fail, which MongoDB would not.
         """
         is_scarce = self.allow_disk_use and self.spill_bytes is not None
-        return sizes_of(documents, memory_of if is_scarce else size_of)
+        return sizes_of(documents, decoded_size_of if is_scarce else size_of)
 
     def streams(
         self, stage: Stage, start: Callable[[Any, Run], AsyncIterator[Any]], source: Any
