@@ -34,8 +34,9 @@ An effect has `op`, `ns` (`db.collection`), `ui` (the collection's UUID in hex) 
 
 `k` is the document key: the shard key fields, then `_id`. An effect has its own `by` if its origin
 differs from the entry's, as with `capped`. `before` is the pre-image, if the collection has
-`changeStreamPreAndPostImages`. In a transaction that may span shards, `operation` is the cluster
-time at which the effect was staged, as an integer; it orders the effects across shards.
+`changeStreamPreAndPostImages` or is a time series. In a transaction that may span shards,
+`operation` is the cluster time at which the effect was staged, as an integer; it orders the effects
+across shards.
 `series: true` marks the effects on a time series; version 0.1.0 did not log it.
 
 In format 1 an update has either `o`, or `k` and `diff`, whichever is smaller, and `k` is `{_id}`.

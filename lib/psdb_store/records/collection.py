@@ -179,7 +179,8 @@ class Collection:
         self.is_view = "viewOn" in options
         self.has_validator = bool(options.get("validator"))
         self.is_ordinary = _ORDINARY_OPTIONS.issuperset(options)
-        self.keeps_pre_images = "changeStreamPreAndPostImages" in options
+        # Only its content identifies a measurement to a reader of the log: `_id` is not unique.
+        self.keeps_pre_images = "changeStreamPreAndPostImages" in options or "timeseries" in options
         self.is_capped = bool(options.get("capped", False))
 
     def exceeds_cap(self, size_bytes: int, count: int) -> bool:

@@ -116,3 +116,29 @@ def test_every_kind_of_entry_is_replayed(source, target, tmp_path):
     assert sorted(restored) == sorted(expected)
     for name, value in expected.items():
         assert restored[name] == value, name
+
+
+def test_measurements_that_share_an_id_are_replayed_onto_any_later_state(source, target):
+    def content(series):
+        return sorted(repr(sorted(one.items())) for one in series.find())
+
+    series = source.shop.create_collection("series", timeseries=SERIES)
+    start, dumps = newest(source), [[]]
+    same = {"_id": "probe", "t": datetime(2026, 1, 1)}
+    for write in (
+        lambda: series.insert_many(same | {"m": {"at": n % 3}, "n": n // 3} for n in range(6)),
+        lambda: series.update_many({"m.at": 1}, {"$set": {"m.at": 4}}),
+        lambda: series.update_many({"m.at": 4}, {"$set": {"m.at": 5}}),
+        lambda: series.delete_many({"m.at": 2, "n": 1}),
+        lambda: series.update_many({"m.at": 0}, {"$set": {"m.at": 0.0}}),
+    ):
+        write()
+        dumps.append(list(series.find()))
+    entries = list(oplog(source).find({"ts": {"$gt": start}}))
+    for dump in dumps:
+        target.shop.series.drop()
+        copy = target.shop.create_collection("series", timeseries=SERIES)
+        for one in dump:
+            copy.insert_one(one)
+        target.admin.command("applyOps", entries)
+        assert content(copy) == content(series)

@@ -42,6 +42,8 @@ async def apply_write(request: Request[Member], entry: Entry) -> bool:
             f"Failed to apply {_KINDS[entry.op]} due to missing _id: {text_of(key)}",
         )
     query = {"_id": {"$eq": key["_id"]}}
+    if c is not None and c.is_timeseries:
+        query = _measurement_query(c, key, is_whole=entry.op != "i" or not entry.key)
     same = {"collectionUUID": c.uuid} if has_uuid and c is not None else {}
     if c is None or entry.op == "d":
         command: Document = {"delete": entry.name, "deletes": [{"q": query, "limit": 1}], **same}
@@ -75,21 +77,37 @@ def _bypasses(request: Request[Member], entry: Entry) -> bool:
     return is_allowed and (entry.is_logged or bool(request.args.get(BYPASS)))
 
 
+def _measurement_query(c: Collection, key: Document, *, is_whole: bool = True) -> Document:
+    """Return the filter for a measurement, which its content identifies: `_id` is not unique.
+
+    The entries of 0.6.0 and earlier have only `_id` as their key. Their inserts are not compared
+    whole, because the dump may have the measurement with later metadata.
+    """
+    time = c.options["timeseries"]["timeField"]
+    query: Document = {name: {"$eq": key[name]} for name in (time, "_id") if name in key}
+    if is_whole and time in key:
+        sides = ("$$ROOT", {"$literal": key})
+        query["$expr"] = {"$setEquals": [{"$objectToArray": side} for side in sides]}
+    return query
+
+
 async def _write_measurement(
     request: Request[Member], c: Collection, entry: Entry, query: Document, update: Update
 ) -> None:
     """Insert or replace a measurement, which no update command can address."""
-    if entry.op == "i":  # if a dump already had it, only its metadata can have changed
-        time = c.options["timeseries"]["timeField"]
-        if await _find_one(request, c, {time: {"$eq": entry.change.get(time)}, **query}) is None:
+    if entry.op == "i":
+        if await _find_one(request, c, query) is None:  # a dump may already have it
             await Step(c.db, {"insert": c.name, "documents": [entry.change]}).run(request)
     elif (old := await _find_one(request, c, query)) is not None:
         new = update.apply(old, request.node.contexts.of(request).env(DEFAULT_CONTEXT))
         new = {name: new[name] for name in old if name in new} | new  # `_id` need not be first
         if not order.identical(old, new):  # the insert comes first, so that a failure loses nothing
-            await Step(c.db, {"insert": c.name, "documents": [new]}).run(request)
-            same = {**query, "$expr": {"$eq": ["$$ROOT", {"$literal": old}]}}
-            await Step(c.db, {"delete": c.name, "deletes": [{"q": same, "limit": 1}]}).run(request)
+            # A filter cannot distinguish 1 from 1.0, so it may find the old version.
+            found = await _find_one(request, c, _measurement_query(c, new))
+            if found is None or order.identical(found, old):
+                await Step(c.db, {"insert": c.name, "documents": [new]}).run(request)
+            statement = {"q": _measurement_query(c, old), "limit": 1}
+            await Step(c.db, {"delete": c.name, "deletes": [statement]}).run(request)
 
 
 async def _find_one(request: Request[Member], c: Collection, query: Document) -> Document | None:

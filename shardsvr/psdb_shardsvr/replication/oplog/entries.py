@@ -212,11 +212,14 @@ def _operation(effect: Effect) -> Document:
         return note("shard login changed")
     if effect.op == "i":
         shown["o"] = document = from_json(effect.body["o"])
+        if effect.is_of_series:  # a measurement is its own key
+            return shown
         is_id = "k" not in effect.body and "_id" in document
         shown["o2"] = {"_id": document["_id"]} if is_id else effect.document_key
         return shown
+    key = (effect.before if effect.is_of_series else None) or effect.document_key
     if effect.op == "d":
-        return {**shown, "o": effect.document_key}
+        return {**shown, "o": key}
     delta = effect.diff
     o = effect.document if delta is None else {"$v": 2, "diff": diff.oplog_form(delta)}
-    return {**shown, "o": o, "o2": effect.document_key}
+    return {**shown, "o": o, "o2": key}
