@@ -102,9 +102,9 @@ def test_a_reader_creates_no_database(tmp_path):
 
 def test_an_application_does_not_get_a_single_server_through_a_reader(tmp_path):
     path = tmp_path / "data"
-    with Server(["shardsvr", "--dbpath", str(path)], tmp_path / "log") as server:
-        with MongoClient(server.uri) as client:
-            client.test.command(INSERT)
+    server = Server(["shardsvr", "--dbpath", str(path)], tmp_path / "log")
+    with server, MongoClient(server.uri) as client:
+        client.test.command(INSERT)
     before = fingerprint(path)
     with psdb.open(path, read_only=True) as reader:
         with pytest.raises(psdb.OpenError, match="single server"):
