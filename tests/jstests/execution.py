@@ -25,6 +25,9 @@ _TEST_DATA = {
     "enableMajorityReadConcern": True,
     "minPort": 20000,
     "maxPort": 20250,
+    "adapters": [
+        f"{ADAPTERS}/{name}.js" for name in ("commands", "config_chunks", "threads", "tuning")
+    ],
     "routers": [f"localhost:{port}" for port in ROUTER_PORTS],
     "configServers": f"config/localhost:{CONFIG_PORT}",
 }
@@ -68,7 +71,7 @@ class Runner:
         setup = (
             f"TestData = {json.dumps(data)}; "
             f"MongoRunner.dataDir = '{directory}'; MongoRunner.dataPath = '{directory}/'; "
-            f"load('{ADAPTERS}/commands.js'); {suite.setup}"
+            f"TestData.adapters.forEach(path => load(path)); {suite.setup}"
         )
         command = [self.shell, "--quiet", "--norc", "--readMode=commands", f"--port={PORT}"]
         command += ["--eval", setup, _WORKLOAD_RUNNER if suite.has_workloads else script.path]

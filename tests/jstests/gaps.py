@@ -8,6 +8,11 @@ from pathlib import Path
 
 REASONS = Path(__file__).with_name("reasons")
 KINDS = ("internal", "bug", "plan", "difference")
+_BASE_SUITES = {
+    "aggregation_sharded_collections_passthrough": "aggregation",
+    "concurrency_sharded_replication": "concurrency_replication",
+    "sharded_collections_jscore_passthrough": "core",
+}
 
 
 def read_reasons(path: Path) -> dict[str, str]:
@@ -20,6 +25,12 @@ def read_reasons(path: Path) -> dict[str, str]:
             raise ValueError(f"{path}: expected a test, one of {KINDS} and an explanation: {line}")
         kinds[f"jstests/{test}"] = kind
     return kinds
+
+
+def inherited_reasons(suite: str) -> dict[str, str]:
+    """Return the reasons of the suite whose tests `suite` repeats on a cluster."""
+    base = _BASE_SUITES.get(suite)
+    return read_reasons(REASONS / f"{base}.txt") if base else {}
 
 
 @dataclass(frozen=True)

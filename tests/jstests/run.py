@@ -13,7 +13,7 @@ import zlib
 from pathlib import Path
 
 from jstests.execution import Runner
-from jstests.gaps import REASONS, Comparison, read_reasons
+from jstests.gaps import REASONS, Comparison, inherited_reasons, read_reasons
 from jstests.suites import load_suite
 from support.mongodb import find_mongod
 from support.sources import ROOT
@@ -72,6 +72,9 @@ def compare(name: str, ours: Runner, theirs: Runner, args: argparse.Namespace) -
     passed = ours.run(suite, scripts, resume=args.resume)["passed"]
     failed = [script for script in scripts if script.path not in passed]
     reference = theirs.run(suite, failed, resume=args.resume)
+    # An inherited reason is not obsolete if its test passes here, since a test can skip a cluster.
+    inherited = {test: kind for test, kind in inherited_reasons(name).items() if test not in passed}
+    reasons = inherited | reasons
     return Comparison(len(scripts), passed, reference["passed"], reasons, reference["timeout"])
 
 

@@ -52,7 +52,8 @@ def load_suite(root: Path, name: str) -> Suite:
     options = executor.get("config", {}).get("shell_options", {})
     has_workloads = definition["test_kind"] == "fsm_workload_test"
     kind = _KINDS.get(executor["fixture"]["class"], "standalone")
-    topology = Topology(kind, members=2 if has_workloads else 1)
+    # The workloads' library requires a secondary in a replica set, but not in a shard.
+    topology = Topology(kind, members=2 if has_workloads and kind == "replica set" else 1)
     scripts = [Script(path, source, topology) for path, source in sources.items()]
     test_data = options.get("global_vars", {}).get("TestData", {})
     return Suite(name, root, scripts, options.get("eval", ""), test_data, has_workloads)

@@ -1,0 +1,14 @@
+// Tests set these internal parameters only to make MongoDB yield more often. Neither server gets them.
+(function () {
+  "use strict";
+  const DEFAULTS = {
+    internalDocumentSourceCursorBatchSizeBytes: 4194304,
+    internalQueryExecYieldIterations: 1000,
+    internalQueryExecYieldPeriodMS: 10,
+  };
+  const runCommand = Mongo.prototype.runCommand;
+  Mongo.prototype.runCommand = function (database, command, options) {
+    const name = command.setParameter && Object.keys(DEFAULTS).find((name) => name in command);
+    return name ? { was: DEFAULTS[name], ok: 1 } : runCommand.apply(this, arguments);
+  };
+})();
