@@ -104,6 +104,7 @@ async def _survey(router: Router, channel: Shard, *, check: bool = False) -> lis
             failure = findings.of_connection(router.world.network, address, error)
             return Answer(address, hello, failure)
 
+    channel.follow()  # a set that has had no request has no pools yet
     return await survey.ask_all([pool.address for pool in channel.pools()], ask)
 
 
