@@ -170,7 +170,6 @@ CASES = {
         routed=True,
     ),
     "preparedStatements": Case("Count by an index", lambda db: db.large.count_documents({"k": 7})),
-    "requestTemplates": Case("Small `distinct`", lambda db: db.large.distinct("g", {"k": 7})),
     "rereadRecords": Case(
         "Scan six fields of 2 KB documents in turn after a restart", _scan_fields, cold=True
     ),

@@ -60,7 +60,6 @@ class Connection:
         login: The authentication conversation in progress, if any.
         templates: The request templates cached for this connection, by command and collection.
         latest_templates: Those of the latest request's command and collection.
-        matched: The template of the request that the fast path has just declined, if any.
         template_misses: The number of requests that matched no template.
         shortcut: The fast path, which is offered each raw message before it is parsed. It may
             answer an OP_MSG without flags, either like a handler or by calling the `Send` function
@@ -87,7 +86,6 @@ class Connection:
     own_address = ""
     account: Any = None
     login: Any = None
-    matched: Any = None
     template_misses = 0
     shortcut: Callable[[Connection, bytes, Send], Result | Awaitable[Result]] | None = None
 

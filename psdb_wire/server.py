@@ -274,7 +274,7 @@ class ServerConnection(Connection, asyncio.Protocol):
         self._phase = self._phase.after[DISCONNECT]
         self._queue.clear()
         self.closed = True
-        self.templates, self.latest_templates, self.matched = {}, (), None  # break the cycles
+        self.templates, self.latest_templates = {}, ()  # break the cycles
         if self._runner is not None:
             self._runner.cancel()
         self._reader = FrameReader(self._reader.limit)

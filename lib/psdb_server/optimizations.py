@@ -26,7 +26,6 @@ Name: TypeAlias = Literal[
     "orphanMask",
     "plainMerges",
     "preparedStatements",
-    "requestTemplates",
     "statementBatches",
     "updateBatches",
     "vectorized",
@@ -42,7 +41,6 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "oplogShortcuts": "Caches the last entry of the oplog, and skips operations that no one reads",
     "plainMerges": "Merges the shards' results by their sort keys, without decoding the rest",
     "preparedStatements": "Reuses the plan and the compiled parts of a statement's shape",
-    "requestTemplates": "Parses only the varying fields of a repeated request with no fast path",
     "statementBatches": "Runs consecutive statements in one write unit",
     "updateBatches": "Changes the documents of a multi-document update or delete together",
     "vectorized": "Runs scans, sorts and stages on columns",
@@ -50,6 +48,8 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "slicedWrites": "Computes the index entries and log effects of a large write in slices",
 }
 SWITCHES: Final[tuple[str, ...]] = (*OPTIMIZATIONS, *QUERY_OPTIMIZATIONS)
+REMOVED: Final = ("requestTemplates",)
+"""Optimizations of earlier releases, which a configuration may still disable."""
 
 
 class Optimizations:

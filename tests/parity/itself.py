@@ -38,7 +38,7 @@ VERSIONS = ("8.3", "7.0", "8.3", "8.0")
 """The version of MongoDB in consecutive rotations, unless `--mongodb-version` names one."""
 ALWAYS_SHARDED = (7, 10)
 """The positions in the rotation that always run through a router: pipelines and queries."""
-OF_ROUTER = ("plainMerges", "preparedStatements", "requestTemplates")
+OF_ROUTER = ("plainMerges", "preparedStatements")
 """The optimizations that a router must use. Members do not have the first."""
 OF_OPLOG = "oplogShortcuts"
 """No area of the rotation reads the oplog, so `test_oplog_times` compares this switch."""

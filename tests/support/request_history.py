@@ -81,3 +81,11 @@ def history(client, extra, count=900):
         seen += [{k: v for k, v in one.items() if "Time" not in k and k != "_id"} for one in stream]
     raw.close()
     return [bson.encode(one) for one in seen]
+
+
+def fast_path_uses(router):
+    """Return how many requests the first members of a router's shards served on the fast path."""
+    run = router.admin.command
+    hosts = [row["host"].partition("/")[2].split(",")[0] for row in run("listShards")["shards"]]
+    statuses = [run({"psdbRelay": host, "command": {"serverStatus": 1}}) for host in hosts]
+    return sum(status["load"]["optimizations"]["fastPath"] for status in statuses)

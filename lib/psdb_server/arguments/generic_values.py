@@ -44,11 +44,6 @@ class Generic:
     txn_number: int | None = None
     write_concern: Document = _ABSENT
 
-    def copy(self) -> Generic:
-        other = Generic()
-        other.__dict__ = self.__dict__.copy()
-        return other
-
     @property
     def transaction(self) -> int | None:
         """The number of the enclosing transaction, or None outside a transaction."""

@@ -175,7 +175,7 @@ def _options(command: Command, body: Document, *, from_server: bool) -> Document
 def _validate(
     command: Command, body: Document, generic: Generic | None
 ) -> tuple[Generic, Document]:
-    """Validate all arguments, and the generic ones unless a router or template has done so."""
+    """Validate all arguments, and the generic ones unless a router has done so."""
     if generic is None:
         try:
             generic = parse_generic(command, body)

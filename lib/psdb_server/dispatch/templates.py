@@ -5,8 +5,8 @@ command has succeeded on the general path, its connection may keep a template: t
 with placeholders for the documents, session, cluster times, time limit and comment, and for the
 skip, limit and projection of a `find`. A later message whose other bytes are identical would pass
 the same validation, so it is offered to the node's fast path (`Node.open_fast_path`). If there
-is none, as for a request that a router sends to another process, or if it declines, the template
-decodes the message for the general path, which then authorizes and runs it like any other.
+is none, as for a request that a router sends to another process, or if it declines, the general
+path parses, authorizes and runs the message like any other.
 
 Invariants: a template establishes only what the bytes mean and that this account may run them. The
 fast path is responsible for every other condition that the middleware checks. It either replies
@@ -19,12 +19,9 @@ from __future__ import annotations
 import struct
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
-from itertools import takewhile
 from typing import Any, Final, TypeAlias
 
-from bson.binary import UUID_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
-from bson.int64 import Int64
 
 from psdb_base.documents.order import identical
 from psdb_base.documents.values import Document
@@ -36,7 +33,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.context import Moment
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH
 from psdb_server import dispatch
-from psdb_server.arguments.generic import REQUEST_FIELDS, parse_request_fields, parse_statement_ids
+from psdb_server.arguments.generic import REQUEST_FIELDS, parse_statement_ids
 from psdb_server.arguments.generic_values import Generic
 from psdb_server.auth.grants import AUDIT_FIELD, Grants
 from psdb_server.dispatch import replies
@@ -71,8 +68,6 @@ _FIELDS: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "aggregate": (("pipeline",), ("allowDiskUse", "cursor", "hint")),
     "commitTransaction": ((), ("recoveryToken",)),
     "coordinateCommitTransaction": ((), ("participants",)),
-    "count": (("query",), ("hint", "limit", "skip")),
-    "distinct": (("query",), ("hint", "key")),
     "delete": (("deletes",), ("ordered",)),
     "find": (("filter",), _FIND_OPTIONS),
     "findAndModify": (MODIFY_FIELDS, ()),
@@ -145,21 +140,16 @@ class RequestTemplate:
         "_comment",
         "_concern",
         "_constants",
-        "_decoded_session",
-        "_decoded_time",
         "_grants",
         "_has_elements",
         "_has_ids",
-        "_is_bound",
         "_is_from_server",
-        "_leading",
         "_now",
         "_number",
         "_page",
         "_parts",
         "_projected",
         "_projection",
-        "_proof",
         "_request_fields",
         "_sequence",
         "_session",
@@ -213,8 +203,6 @@ class RequestTemplate:
         trailing = {name for name, *_ in rest}
         # The length of a router's `stmtIds` varies, so they take the place of the statements.
         self._has_ids = bool(message.sequences and rest and rest[0][0] == _STATEMENT_IDS)
-        self._leading = dict.fromkeys(takewhile(lambda name: name not in trailing, body))
-        self._is_bound = message.overrides is not None
         self.varying = tuple(name for name, *_ in rest if name in varying)
         self.body = {name: value for name, value in body.items() if name not in varying}
         count = len(self.varying) + self._has_ids
@@ -237,7 +225,6 @@ class RequestTemplate:
             self._has_ids or bool(self._request_fields),
         )
         self.raw = self.elements = self._statement = b""
-        self._decoded_session, self._decoded_time = b"", -1
         self.request_id = 0
         self.statement_ids: list[int] | None = None
         self.attempt: Document | None = None
@@ -283,7 +270,7 @@ class RequestTemplate:
             for name, kind, start, _ in fields
             if name in REQUEST_FIELDS
         }
-        self._proof, self._now = places.get("proof", 0), places.get("now", 0)
+        self._now = places.get("now", 0)
         self._projection = places.get("projection", 0)
         self._projected = self._tail.unpack(tail)[self._projection]
         self._page = {name: places[name] for name in _PAGE if name in places}
@@ -364,40 +351,6 @@ class RequestTemplate:
             self.body["comment"] = parts[self._comment].decode()
         return True
 
-    def decode(self, message: Message) -> bool:
-        """Give the latest request's message its decoded body and its generic arguments.
-
-        Returns False, and leaves it alone, unless the varying bytes are well-formed varying fields.
-        """
-        generic = self.generic.copy()
-        try:
-            fields = self.varying_fields() if self.varying else {}
-            if self.has_request_fields:
-                self.body |= self._decode_request_fields()
-                parse_request_fields(generic, self.body)
-        except MongoError as error:
-            without_traceback(error)
-            return False
-        # The Stable API's check of the fields is a part of parsing the generic arguments.
-        if generic.api_strict or not all(map(_FIELDS[self.name][0].__contains__, fields)):
-            return False
-        self._update_identifiers()
-        body = message.decoded = {**self._leading, **fields, **self.body}
-        generic.lsid, generic.txn_number = self.lsid, self.txn_number
-        if self._number:
-            body["txnNumber"] = Int64(self.txn_number)
-        if self._timeout:
-            generic.max_time_ms = body["maxTimeMS"]
-        if self._after:
-            body["readConcern"] = generic.read_concern = self.read_concern
-        if (moment := self.moment) is not None:
-            generic.moment = moment
-            body["runtimeConstants"] = {"localNow": moment[0], "clusterTime": moment[1]}
-        if self._is_bound:
-            message.overrides, message.has_session = {"lsid": body["lsid"]}, bool(self._session)
-        message.generic = generic
-        return True
-
     def take_request_fields(self) -> bool:
         """Set `statement_ids` and `attempt`. Return False if only the general path will do."""
         try:
@@ -422,19 +375,6 @@ class RequestTemplate:
                 raise _other_fields()
             elements.append(self.elements)
         return bson_codec.decode(close_body(b"".join(elements)))
-
-    def _update_identifiers(self) -> None:
-        """Put the latest request's session and cluster time into `body`, if they have changed."""
-        body, parts = self.body, self._parts
-        if self._session and parts[self._session] != self._decoded_session:
-            self._decoded_session = parts[self._session]
-            body["lsid"] = {**body["lsid"], "id": Binary(parts[self._session], UUID_SUBTYPE)}
-        if self._time and parts[self._time] != self._decoded_time:
-            self._decoded_time = parts[self._time]
-            gossip = {**body["$clusterTime"], "clusterTime": int_to_timestamp(parts[self._time])}
-            if self._proof:
-                gossip["signature"] = {**gossip["signature"], "hash": parts[self._proof]}
-            body["$clusterTime"] = gossip
 
     def may(self, action: str) -> bool:
         """Return whether the first request was authorized for an action on its collection."""
@@ -569,7 +509,7 @@ def try_fast_path(connection: Connection, raw: bytes, send: Send) -> Answer:
                     if (reply := fast_path(template, connection)) is not None:
                         node.optimizations.count("fastPath")
                         return reply
-            connection.matched = template
+            connection.template_misses -= 1  # `handle` counts it, but it needs no new template
             break
     return None
 
@@ -618,11 +558,6 @@ def handle(
         held: list[bytes] = []  # hold the reply, which must be compressed first
         if (reply := try_fast_path(connection, message.raw, held.append)) is not None:
             return held.pop() if held else reply
-    template, connection.matched = connection.matched, None
-    if template is not None and template.raw is message.raw:
-        if node.optimizations.allows("requestTemplates") and template.decode(message):
-            node.optimizations.count("requestTemplates")
-        return node.handle(connection, message)
     connection.template_misses += 1
     if connection.template_misses < LEARN_EVERY:
         return node.handle(connection, message)

@@ -15,7 +15,7 @@ from pymongo import MongoClient
 from pymongo.uri_parser import parse_uri
 
 from e2e.cluster.up import Cluster
-from support.request_history import history
+from support.request_history import fast_path_uses, history
 from support.servers import RawClient
 from support.waiting import wait_until
 
@@ -124,26 +124,22 @@ def test_incompatible_flags_are_rejected(cluster, tmp_path, flags, said):
     assert (done.returncode, said in done.stderr, list(tmp_path.iterdir())) == (2, True, [])
 
 
-def template_uses(client):
-    return client.admin.command("serverStatus")["load"]["optimizations"]["requestTemplates"]
-
-
 @pytest.mark.workload
-def test_undecoded_forwarding_gives_the_same_results(cluster):
+def test_the_fast_path_of_shards_gives_the_same_results(cluster):
     with MongoClient(*cluster.routers[0]) as client:
-        before = template_uses(client)
+        before = fast_path_uses(client)
         assert history(client, {}, 200) == history(client, {"$queryOptions": {}}, 200)
-        assert template_uses(client) > before + 25
+        assert fast_path_uses(client) > before + 25
 
 
 @pytest.mark.workload
 def test_the_fast_path_follows_migrations_by_another_router(cluster):
     with MongoClient(*cluster.routers[0]) as client, MongoClient(*cluster.routers[1]) as other:
         other.admin.command("enableSharding", "moved", primaryShard="shard0")
-        c, before = client.moved.c, template_uses(client)
+        c, before = client.moved.c, fast_path_uses(client)
         for n in range(40):
             if n == 20:
-                assert template_uses(client) > before + 20
+                assert fast_path_uses(client) > before + 20
                 other.admin.command("movePrimary", "moved", to="shard1")
             c.insert_one({"_id": n})
             if n == 30:

@@ -1,4 +1,4 @@
-"""Repeated requests through a router with authentication and TLS, which both ends have prepared."""
+"""Repeated requests through a router with authentication and TLS, and the fast path of shards."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ from integration.access.conftest import create_user
 from integration.access.matrix import privilege
 from support.certificates import Authority
 from support.errors import code_of
+from support.request_history import fast_path_uses
 
 pytestmark = [pytest.mark.slow, pytest.mark.workload]
 
 REPEATS = 40
-"""Enough for the router's and the shards' connections to learn a template."""
+"""Enough for the shards' connections to learn a template."""
 KEYS = 40
 UNAUTHORIZED = 13
 _names = itertools.count()
@@ -60,9 +61,6 @@ class Deployment:
         """Return a collection as seen by a new user, who has the same name."""
         create_user(self.root, name, {f"db.{name}": actions})
         return self.client(name).db[name]
-
-    def uses(self, optimization):
-        return self.root.admin.command("serverStatus")["load"]["optimizations"][optimization]
 
 
 @pytest.fixture(scope="module")
@@ -136,10 +134,10 @@ REQUESTS = [
 
 
 def repeat(deployment, request, collection):
-    before = deployment.uses("requestTemplates")
+    before = fast_path_uses(deployment.root)
     for n in range(REPEATS):
         request(collection, n)
-    assert deployment.uses("requestTemplates") - before >= REPEATS // 2
+    assert fast_path_uses(deployment.root) - before >= REPEATS // 2
 
 
 @pytest.mark.parametrize("request_", REQUESTS)
@@ -203,8 +201,6 @@ def test_the_layouts_of_other_drivers_are_prepared(deployment):
         lambda n: {"insert": name, "documents": [{"k": n}], "ordered": True},
         lambda n: {"update": name, "ordered": True, "updates": [{"q": {"k": n}, "u": {"k": n}}]},
         lambda n: {"findAndModify": name, "new": True, "query": {"k": n}, "update": {"k": n}},
-        lambda n: {"count": name, "query": {"k": n}},
-        lambda n: {"distinct": name, "key": "k", "query": {"k": n}},
     ]
     for layout in layouts:
         repeat(deployment, lambda db, n, layout=layout: db.command(layout(n)), db)
