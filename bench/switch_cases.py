@@ -137,12 +137,6 @@ def _longest_ping(db: Database) -> float:
     return longest
 
 
-def _alternate_ranges(db: Database) -> None:
-    db.command("planCacheClear", "large")
-    for end in (100, 200):
-        list(db.large.find({"k": {"$lt": end}, "g": {"$gte": 0}, "text0": ""}))
-
-
 BATCH = _rows(1000)
 WIDE = {f"field{n}": n for n in range(100_000)}
 INCREMENT = {"$inc": {"v": 1}}
@@ -245,7 +239,6 @@ CASES = {
         {"$match": {"$or": [{"k": {"$gt": 7}}, {"g": {"$gt": 7}}]}},
         total(),
     ),
-    "resumedPlans": Case("Narrow and wide ranges of one shape in turn", _alternate_ranges),
     "trustedBounds": pipeline("Read a third of an index", A_THIRD),
     "orphanMask": routed("Group beside orphans", total(by="$g"), on="moved"),
     # Joins

@@ -42,7 +42,6 @@ QUERY_OPTIMIZATIONS: Final = {
     "idLookup": "Finds a document by its `_id` without comparing plans",
     "indexScans": "Considers indexes that neither a hint nor an operator requires",
     "broadScans": "Scans columns instead of a large part of an index, if the order is irrelevant",
-    "resumedPlans": "Keeps the work of a cached plan that has to compete and wins again",
     "trustedBounds": "Does not check the conditions that index bounds enforce",
     "orphanMask": "Recognizes orphans by their record ids, without decoding them",
     # The column cache, in `psdb_store.columns`

@@ -48,7 +48,7 @@ OPTIMIZATIONS: Final[dict[Name, str]] = {
     "slicedWrites": "Computes the index entries and log effects of a large write in slices",
 }
 SWITCHES: Final[tuple[str, ...]] = (*OPTIMIZATIONS, *QUERY_OPTIMIZATIONS)
-REMOVED: Final = ("requestTemplates",)
+REMOVED: Final = ("requestTemplates", "resumedPlans")
 """Optimizations of earlier releases, which a configuration may still disable."""
 
 

@@ -218,13 +218,17 @@ def uses_of(cluster, name):
 
 
 @pytest.mark.parametrize("cluster", [False], indirect=True)
-@pytest.mark.parametrize("disabled", [[], ["resumedPlans"]])
-def test_a_cached_plan_that_wins_again_returns_each_row_once(cluster, disabled):
-    cluster.run("admin", setParameter=1, disabledOptimizations=disabled)
+def test_a_cached_plan_that_wins_again_returns_each_row_once(cluster):
     for end in (40, 400):
         match = {"$match": {"a": {"$lt": end}, "b": {"$gte": 0}, "g": 0}}
         assert ids(cluster.aggregate(match)) == list(range(0, end, 5))
-    assert uses_of(cluster, "resumedPlans") == (not disabled)
+
+
+@pytest.mark.parametrize("cluster", [False], indirect=True)
+def test_removed_optimizations_can_still_be_disabled(cluster):
+    names = ["requestTemplates", "resumedPlans"]
+    cluster.run("admin", setParameter=1, disabledOptimizations=names)
+    assert [list(node.optimizations.disabled) for node in cluster.deployment.primaries] == [names]
 
 
 @placements

@@ -97,16 +97,14 @@ class Outcome(Struct):
 
 @pausable
 def run_cached(query: Query, entry: Entry, plans: list[Node]) -> Outcome | None:
-    """Start the cached winner. Return None if it is not among the plans, or fails.
-
-    The outcome has no entry if the plan has worked too much, and must compete again.
-    """
+    """Start the cached winner. Return None if it is not a candidate, fails or works too much."""
     for number, plan in enumerate(plans):
         if outline_of(plan) == entry.outline:
             cached = Trial(plan, Execution(query, plan))
             cached.run_until(max(entry.allowance, FIRST_ROUND), query)
-            kept = entry if cached.has_enough(query) else None
-            return None if cached.failed else Outcome(number, cached.execution, [], kept)
+            if cached.failed or not cached.has_enough(query):
+                return None
+            return Outcome(number, cached.execution, [], entry)
     return None
 
 

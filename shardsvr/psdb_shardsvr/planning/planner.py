@@ -29,7 +29,7 @@ from psdb_shardsvr.planning.javascript import CandidateSorter, ScriptedPlan
 from psdb_shardsvr.planning.lookup_plans import remember_lookup
 from psdb_shardsvr.planning.multi_planner import choose, run_cached
 from psdb_shardsvr.planning.nodes import Node
-from psdb_shardsvr.planning.outlines import Outline, outline_of
+from psdb_shardsvr.planning.outlines import Outline
 from psdb_shardsvr.planning.plan import Plan
 from psdb_shardsvr.planning.query import Query, QuerySettingsHint
 from psdb_shardsvr.planning.scan_report import is_internal
@@ -56,8 +56,7 @@ def plan_query(query: Query) -> Plan:
             return Plan(query, nodes.IdLookup(key, express_stage(query)))
         return Plan(query, _finish(query, Candidate(nodes.IdLookup(key), sorted=True)))
     cache = cache_of(query.collection)
-    cached = _cached_plan(cache, query) if len(cache) else None
-    if cached is not None and cached.is_cached:
+    if len(cache) and (cached := _cached_plan(cache, query)) is not None:
         return cached
     predicates, plans, may_skip = _candidate_plans(cache, query)
 
@@ -84,12 +83,6 @@ def plan_query(query: Query) -> Plan:
     query.had_trial = len(outcome.trials) > 1
     if len(plans) == 1:
         remember_lookup(cache, query, plans[0])
-    if (
-        cached is not None
-        and outline_of(cached.winner) == outline_of(plans[outcome.number])
-        and query.filter.context.uses("resumedPlans")
-    ):
-        plans[outcome.number], outcome.execution = cached.winner, cached.resume()
     return Plan(query, plans[outcome.number], plans, outcome)
 
 
@@ -103,11 +96,11 @@ def _cached_plan(cache: StatementCache, query: Query) -> Plan | None:
     if len(without_broad(query, plans)) < len(plans):
         return None
     outcome = run_cached(query, entry, plans)
-    if outcome is None or outcome.entry is None:
+    if outcome is None:
         cache.evict(shape)
-    else:
-        remember_lookup(cache, query, plans[outcome.number], entry)
-    return None if outcome is None else Plan(query, plans[outcome.number], plans, outcome)
+        return None
+    remember_lookup(cache, query, plans[outcome.number], entry)
+    return Plan(query, plans[outcome.number], plans, outcome)
 
 
 @pausable
