@@ -59,7 +59,7 @@ class FileWriter:
         self._dbpath = space.dbpath
         self.is_new = data is None
         if data is None:
-            path = f"{directory}/{next_file_number():08d}.jsonl"
+            path = _unused_path(space.disk, space.dbpath, directory, next_file_number)
             data = DataFile(path, CachedFile(space.record_cache, path))
         self.data = data
         self._path = f"{self._dbpath}/{data.path}"
@@ -138,8 +138,6 @@ class FileWriter:
             if self.is_new:
                 self._disk.make_dirs(posixpath.dirname(self._path))
             self._file = self._disk.open(self._path)
-            if self.is_new and self._file.size():
-                self._file.truncate(0)
         self._file.write(data)
 
     async def finish(self) -> None:
@@ -181,6 +179,14 @@ class FileWriter:
             while directory != posixpath.dirname(self._dbpath):
                 self._disk.fsync_dir(directory)
                 directory = posixpath.dirname(directory)
+
+
+def _unused_path(disk: Disk, dbpath: str, directory: str, next_number: Callable[[], int]) -> str:
+    """Return the path of a new data file. A user may have added files since startup."""
+    while True:
+        path = f"{directory}/{next_number():08d}.jsonl"
+        if not disk.exists(f"{dbpath}/{path}"):
+            return path
 
 
 def file_fields(data: DataFile) -> dict[str, Any]:

@@ -105,3 +105,20 @@ def test_an_old_segment_is_set_aside_and_other_files_among_derived_ones_stay(sto
     run(restart, disk)
     assert files(disk, "unlisted/1/") == old
     assert mine.items() <= files(disk).items()
+
+
+def test_a_new_file_does_not_replace_one_that_was_added_since_startup(stopped):
+    disk, _ = stopped
+    mine = {f"data/shop/orders/{number:08d}.jsonl": MINE for number in range(1, 9)}
+
+    async def scenario(world):
+        engine = await open_engine(world)
+        disk.make_dirs(f"{DBPATH}/data/shop/orders")
+        for path, data in mine.items():
+            disk.put(f"{DBPATH}/{path}", data)
+        await put(engine, await engine.create_collection("shop", "orders", {}), {"_id": 1})
+        await engine.close()
+
+    run(scenario, disk)
+    run(restart, disk)
+    assert files(disk, "unlisted/1/") == mine
