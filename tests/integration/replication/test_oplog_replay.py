@@ -142,3 +142,14 @@ def test_measurements_that_share_an_id_are_replayed_onto_any_later_state(source,
             copy.insert_one(one)
         target.admin.command("applyOps", entries)
         assert content(copy) == content(series)
+
+
+@pytest.mark.workload
+def test_the_update_of_a_large_measurement_fits_in_an_entry(source, target):
+    series, copy = (one.shop.create_collection("s", timeseries=SERIES) for one in (source, target))
+    for one in (series, copy):
+        one.insert_one({"_id": 1, "t": datetime(2026, 1, 1), "m": "a" * 9_000_000})
+    start = newest(source)
+    series.update_many({}, {"$set": {"m": "b" * 9_000_000}})
+    target.admin.command("applyOps", list(oplog(source).find({"ts": {"$gt": start}})))
+    assert [one["m"][0] for one in copy.find()] == ["b"]

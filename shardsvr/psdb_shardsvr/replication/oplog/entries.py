@@ -222,4 +222,6 @@ def _operation(effect: Effect) -> Document:
         return {**shown, "o": key}
     delta = effect.diff
     o = effect.document if delta is None else {"$v": 2, "diff": diff.oplog_form(delta)}
+    if effect.is_of_series and len(bson_codec.encode({"o": o, "o2": key})) > DOCUMENT_BYTES_MAX:
+        key = effect.document_key
     return {**shown, "o": o, "o2": key}
