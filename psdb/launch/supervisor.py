@@ -314,6 +314,8 @@ class _Supervisor:
                 return
             if code in _FATAL_EXIT_CODES and not self._ready:
                 print_error(f"{process.name} cannot start: {_last_line(self._layout.log(process))}")
+                if code == EXIT_CANNOT_LISTEN:
+                    print_error("the cluster keeps its ports; --port applies only to new servers")
                 self._code = code
                 self._stopping.set()
                 return

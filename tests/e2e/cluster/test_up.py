@@ -190,3 +190,13 @@ def test_the_first_client_finds_all_shards(tmp_path: Path) -> None:
 def is_open(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.mark.workload
+def test_a_restart_on_a_port_in_use_says_that_the_port_is_fixed(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "data", "--replset", "solo") as cluster:
+        port = cluster.port
+    with socket.create_server(("127.0.0.1", port)):
+        done = run_psdb("up", "--replset", "solo", "--port=0", f"--dbpath={tmp_path / 'data'}")
+    assert done.returncode == 48
+    assert "the cluster keeps its ports" in done.stderr
