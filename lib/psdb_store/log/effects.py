@@ -28,11 +28,15 @@ from psdb_store.records.rows import Rows
 
 declare_pure(__name__)
 
+BY_TIME_AND_METADATA: Final = ("rangeDeletion", "ttl")
+"""The origins that delete measurements regardless of their other fields, which are not logged."""
 _DIFF_WORTHWHILE_BYTES: Final = 128
 """Format 1 logs smaller documents whole, since a diff plus its key would be no smaller."""
 
 
-def encode(rows: Rows, shard_key: KeyPattern | None, *, is_format_1: bool) -> list[bytes]:
+def encode(
+    rows: Rows, shard_key: KeyPattern | None, by: str | None, *, is_format_1: bool
+) -> list[bytes]:
     """Return the effect of each row. Pre-images and format 1 need the whole documents."""
     c, kind, pattern = rows.collection, rows.kind, None if is_format_1 else shard_key
     if not rows.olds:
@@ -55,9 +59,17 @@ def encode(rows: Rows, shard_key: KeyPattern | None, *, is_format_1: bool) -> li
     if is_format_1 or not c.keeps_pre_images:
         return effects
     return [
-        b'%b,"before":%b}' % (effect[:-1], document_line(old.raw, doc))
-        for effect, old, doc in zip(effects, rows.olds, rows.old_docs, strict=True)
+        b'%b,"before":%b}' % (effect[:-1], line)
+        for effect, line in zip(effects, _pre_images(rows, by), strict=True)
     ]
+
+
+def _pre_images(rows: Rows, by: str | None) -> list[bytes]:
+    docs, series = rows.old_docs, rows.collection.options.get("timeseries")
+    if series and by in BY_TIME_AND_METADATA:
+        names = ("_id", series["timeField"], series.get("metaField"))
+        return document_lines([{name: doc[name] for name in names if name in doc} for doc in docs])
+    return [document_line(old.raw, doc) for old, doc in zip(rows.olds, docs, strict=True)]
 
 
 def _filled(head: bytes, form: bytes, *columns: list[int] | list[bytes]) -> list[bytes]:

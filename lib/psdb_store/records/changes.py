@@ -108,7 +108,7 @@ class Changes:
             return []
         if writer.entry_format < WITH_DOLLAR_NAMES:
             rows.lines = list(map(older_line, rows.lines))
-        logged = effects.encode(rows, self._shard_key, is_format_1=is_format_1)
+        logged = effects.encode(rows, self._shard_key, by, is_format_1=is_format_1)
         return logged + self._evict(rows) if c.is_capped and is_insert else logged
 
     def _check_records(self, rows: Rows, id_keys: list[bytes], by: str) -> None:

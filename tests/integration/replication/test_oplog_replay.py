@@ -7,6 +7,7 @@ import bson
 import pytest
 
 from support.oplog_kit import deployment, newest, oplog, tool, uri
+from support.waiting import wait_until
 
 SERIES = {"timeField": "t", "metaField": "m"}
 
@@ -153,3 +154,18 @@ def test_the_update_of_a_large_measurement_fits_in_an_entry(source, target):
     series.update_many({}, {"$set": {"m": "b" * 9_000_000}})
     target.admin.command("applyOps", list(oplog(source).find({"ts": {"$gt": start}})))
     assert [one["m"][0] for one in copy.find()] == ["b"]
+
+
+def test_an_expiry_is_replayed_without_the_values_of_its_measurements(source, target):
+    series, copy = (one.shop.create_collection("s", timeseries=SERIES) for one in (source, target))
+    old, new = datetime(2000, 1, 1), datetime(2200, 1, 1)
+    rows = [(new, "brief"), (old, "lasting"), (old, "brief"), (old, "brief")]
+    for one in (series, copy):
+        one.insert_many({"_id": 1, "t": t, "m": m, "n": n} for n, (t, m) in enumerate(rows))
+    series.create_index("t", expireAfterSeconds=1, partialFilterExpression={"m": "brief"})
+    source.admin.command("setParameter", ttlMonitorSleepSecs=1)
+    wait_until(lambda: oplog(source).count_documents({"op": "d", "ns": "shop.s"}) == 2)
+    entries = list(oplog(source).find({"op": "d", "ns": "shop.s"}))
+    assert entries[0]["o"] == {"_id": 1, "t": old, "m": "brief"}
+    target.admin.command("applyOps", entries * 2)
+    assert sorted(copy.distinct("n")) == [0, 1]

@@ -43,7 +43,10 @@ async def apply_write(request: Request[Member], entry: Entry) -> bool:
         )
     query = {"_id": {"$eq": key["_id"]}}
     if c is not None and c.is_timeseries:
-        query = _measurement_query(c, key, is_whole=entry.op != "i" or not entry.key)
+        query = _measurement_query(c, key, is_whole=entry.op == "u" or not entry.key)
+        if entry.op == "d" and entry.key and (meta := c.options["timeseries"].get("metaField")):
+            # An expiry or a range deletion logs only `_id`, the time and the metadata.
+            query[meta] = {"$eq": key[meta]} if meta in key else {"$exists": False}
     same = {"collectionUUID": c.uuid} if has_uuid and c is not None else {}
     if c is None or entry.op == "d":
         command: Document = {"delete": entry.name, "deletes": [{"q": query, "limit": 1}], **same}

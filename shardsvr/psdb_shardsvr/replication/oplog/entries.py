@@ -28,6 +28,7 @@ from psdb_server.auth.client_login import LOGINS
 from psdb_shardsvr.catalog.settings import OPLOG_NOTE
 from psdb_shardsvr.replication.oplog import catalog_entries
 from psdb_shardsvr.replication.oplog.catalog_entries import note
+from psdb_store.log.effects import BY_TIME_AND_METADATA
 from psdb_store.log.entry import Effect, LogEntry
 from psdb_store.log.segments import WITH_SPANS
 from psdb_store.log.spans import BATCH_BYTES, BATCH_INSERTS, FITTING_BYTES
@@ -219,7 +220,10 @@ def _operation(effect: Effect) -> Document:
         return shown
     key = (effect.before if effect.is_of_series else None) or effect.document_key
     if effect.op == "d":
-        return {**shown, "o": key}
+        shown["o"] = key
+        if effect.is_of_series and effect.by in BY_TIME_AND_METADATA and "before" in effect.body:
+            shown["o2"] = effect.document_key  # tells a replay that `o` is not whole
+        return shown
     delta = effect.diff
     o = effect.document if delta is None else {"$v": 2, "diff": diff.oplog_form(delta)}
     if effect.is_of_series and len(bson_codec.encode({"o": o, "o2": key})) > DOCUMENT_BYTES_MAX:
