@@ -1,5 +1,6 @@
 """`mongorestore --oplogReplay` applies every kind of entry that PSDB logs."""
 
+import json
 import subprocess
 from datetime import datetime
 
@@ -121,13 +122,14 @@ def test_every_kind_of_entry_is_replayed(source, target, tmp_path):
 
 def test_measurements_that_share_an_id_are_replayed_onto_any_later_state(source, target):
     def content(series):
-        return sorted(repr(sorted(one.items())) for one in series.find())
+        return sorted(json.dumps(one, sort_keys=True, default=str) for one in series.find())
 
     series = source.shop.create_collection("series", timeseries=SERIES)
     start, dumps = newest(source), [[]]
     same = {"_id": "probe", "t": datetime(2026, 1, 1)}
     for write in (
         lambda: series.insert_many(same | {"m": {"at": n % 3}, "n": n // 3} for n in range(6)),
+        lambda: series.update_many({}, {"$set": {"m.added": 1}}),  # out of alphabetical order
         lambda: series.update_many({"m.at": 1}, {"$set": {"m.at": 4}}),
         lambda: series.update_many({"m.at": 4}, {"$set": {"m.at": 5}}),
         lambda: series.delete_many({"m.at": 2, "n": 1}),

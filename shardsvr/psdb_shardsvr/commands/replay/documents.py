@@ -10,6 +10,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
 from psdb_query.context import DEFAULT_CONTEXT
 from psdb_query.describe import text_of
+from psdb_query.measurements import with_sorted_metadata
 from psdb_query.updates import Update
 from psdb_query.updates.oplog import compile_logged
 from psdb_server.dispatch.command import Request
@@ -43,10 +44,7 @@ async def apply_write(request: Request[Member], entry: Entry) -> bool:
         )
     query = {"_id": {"$eq": key["_id"]}}
     if c is not None and c.is_timeseries:
-        query = _measurement_query(c, key, is_whole=entry.op == "u" or not entry.key)
-        if entry.op == "d" and entry.key and (meta := c.options["timeseries"].get("metaField")):
-            # An expiry or a range deletion logs only `_id`, the time and the metadata.
-            query[meta] = {"$eq": key[meta]} if meta in key else {"$exists": False}
+        query = _logged_measurement_query(c, entry)
     same = {"collectionUUID": c.uuid} if has_uuid and c is not None else {}
     if c is None or entry.op == "d":
         command: Document = {"delete": entry.name, "deletes": [{"q": query, "limit": 1}], **same}
@@ -80,18 +78,40 @@ def _bypasses(request: Request[Member], entry: Entry) -> bool:
     return is_allowed and (entry.is_logged or bool(request.args.get(BYPASS)))
 
 
-def _measurement_query(c: Collection, key: Document, *, is_whole: bool = True) -> Document:
+def _logged_measurement_query(c: Collection, entry: Entry) -> Document:
+    """Return the filter for the measurement of an entry."""
+    if entry.op == "u" or not entry.key:
+        return _measurement_query(c, entry.key or entry.change)
+    # An insert has a key only up to 0.6.0, whose dump may have the measurement with later metadata.
+    # A delete has one if it logs only `_id`, the time and the metadata, as an expiry does.
+    query, meta = _by_time_and_id(c, entry.change), c.options["timeseries"].get("metaField")
+    if entry.op == "d" and meta:
+        query["$or"] = [{meta: {"$eq": form.get(meta)}} for form in _forms(c, entry.change)]
+    return query
+
+
+def _measurement_query(c: Collection, key: Document) -> Document:
     """Return the filter for a measurement, which its content identifies: `_id` is not unique.
 
-    The entries of 0.6.0 and earlier have only `_id` as their key. Their inserts are not compared
-    whole, because the dump may have the measurement with later metadata.
+    The entries of 0.6.0 and earlier have only `_id` as their key.
     """
-    time = c.options["timeseries"]["timeField"]
-    query: Document = {name: {"$eq": key[name]} for name in (time, "_id") if name in key}
-    if is_whole and time in key:
-        sides = ("$$ROOT", {"$literal": key})
-        query["$expr"] = {"$setEquals": [{"$objectToArray": side} for side in sides]}
+    query = _by_time_and_id(c, key)
+    if c.options["timeseries"]["timeField"] in key:
+        stored = {"$objectToArray": "$$ROOT"}
+        wanted = ({"$objectToArray": {"$literal": form}} for form in _forms(c, key))
+        query["$expr"] = {"$or": [{"$setEquals": [stored, fields]} for fields in wanted]}
     return query
+
+
+def _by_time_and_id(c: Collection, key: Document) -> Document:
+    names = (c.options["timeseries"]["timeField"], "_id")
+    return {name: {"$eq": key[name]} for name in names if name in key}
+
+
+def _forms(c: Collection, measurement: Document) -> list[Document]:
+    """Return a measurement as logged and as restored: only an insert sorts the metadata."""
+    restored = with_sorted_metadata(measurement, c.options["timeseries"])
+    return [measurement] if order.identical(measurement, restored) else [measurement, restored]
 
 
 async def _write_measurement(
