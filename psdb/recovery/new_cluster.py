@@ -107,7 +107,7 @@ class NewCluster:
         self.check_names([row["_id"] for row in rows if "engine" in row])
         for row in rows:
             if "engine" not in row and row["_id"] not in self._members:
-                raise DirectoryError(f"the backup lacks the shard {row['_id']}")
+                raise DirectoryError(f"the directory lacks the shard {row['_id']}")
             if row["_id"] in self._hosts and row["host"].endswith(":0"):
                 raise DirectoryError("the servers of a single-process cluster have no addresses")
         _rewrite(engine, "config", "shards", self._shard)
