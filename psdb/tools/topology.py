@@ -78,7 +78,8 @@ def _group(name: str, host: str) -> ServerGroup:
 def routers(client: MongoClient[Document]) -> list[Document]:
     """Return the routers that still report to the config servers, which remember all others too."""
     rows = list(config_database(client)["mongos"].find().sort("ping", -1).limit(_ROUTERS_MAX))
-    recent = [row for row in rows if rows[0]["ping"] - row["ping"] < _ROUTER_SILENCE]
+    now = client.admin.command("hello")["localTime"]  # the clock of another router may be ahead
+    recent = [row for row in rows if min(now, rows[0]["ping"]) - row["ping"] < _ROUTER_SILENCE]
     return sorted(recent, key=lambda row: str(row["_id"]))
 
 

@@ -38,7 +38,10 @@ def review(database: Database[Document], advice: Iterable[Advice]) -> list[Docum
 
 def buildable_keys(database: Database[Document], name: str, query: Document) -> list[str]:
     """Like `suggest_indexes`, but without the fields that the collection's arrays rule out."""
-    return keys_of(_without_parallel_arrays(database, name, one) for one in patterns_of(query))
+    try:
+        return keys_of(_without_parallel_arrays(database, name, one) for one in patterns_of(query))
+    except PyMongoError:  # the sample may need a shard or a document that the query does not
+        return []
 
 
 def _exists(pattern: Pattern, indexes: list[Any]) -> bool:

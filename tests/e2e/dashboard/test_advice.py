@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Iterator
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from pymongo import MongoClient
 
 from e2e.dashboard.dashboards import Dashboard
 from psdb.testing import ShardedCluster
+from psdb.tools import topology
 from support.browser import Browser
 from support.waiting import wait_until
 
@@ -218,3 +220,17 @@ def test_advice_has_one_of_two_arrays(db: Any, dashboard: Dashboard, prefix: str
     reply = explain(dashboard, "late", filter={f"{prefix}x": 1, f"{prefix}y": 2})
     expected = ['{ "rows.x": 1 }' if prefix else "{ x: 1 }"]
     assert [row["keys"] for row in reply["advice"]] == reply["suggestedIndexes"] == expected
+
+
+def test_a_plan_is_shown_if_the_sample_fails(dashboard: Dashboard) -> None:
+    assert explain(dashboard, "whole", filter={"": 1, "a": 1})["suggestedIndexes"] == []
+
+
+def test_a_router_whose_clock_is_ahead_hides_no_other(db: Any) -> None:
+    registry = db.client.config.mongos
+    present = wait_until(lambda: registry.distinct("_id"))
+    registry.insert_one({"_id": "localhost:0", "ping": datetime(2200, 1, 1)})
+    try:
+        assert set(present) < {row["_id"] for row in topology.routers(db.client)}
+    finally:
+        registry.delete_one({"_id": "localhost:0"})
