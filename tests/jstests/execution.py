@@ -26,7 +26,8 @@ _TEST_DATA = {
     "minPort": 20000,
     "maxPort": 20250,
     "adapters": [
-        f"{ADAPTERS}/{name}.js" for name in ("commands", "config_chunks", "threads", "tuning")
+        f"{ADAPTERS}/{name}.js"
+        for name in ("commands", "later_changes", "config_chunks", "threads", "tuning")
     ],
     "routers": [f"localhost:{port}" for port in ROUTER_PORTS],
     "configServers": f"config/localhost:{CONFIG_PORT}",

@@ -6,12 +6,26 @@
   const CACHE_REFRESH = /^(_flush|refreshLogicalSessionCacheNow$)/;
   const isHint = (stage) => isObject(stage) && stage && OPTIMIZER_HINTS.some((name) => name in stage);
 
-  // A test that explains a pipeline asserts the effect of these stages, so it keeps them.
-  function withoutHints(command) {
-    if (command.explain) return command;
+  // A test that explains a pipeline needs later stages to stay out of the query plan.
+  const BARRIER = { $redact: "$$KEEP" };
+
+  function withoutHints(command, isExplained = command.explain) {
+    if (command.explain && command.explain.pipeline) {
+      return Object.assign({}, command, { explain: withoutHints(command.explain, true) });
+    }
     if (!Array.isArray(command.pipeline) || !command.pipeline.some(isHint)) return command;
-    const pipeline = command.pipeline.filter((stage) => !isHint(stage));
+    const pipeline = isExplained
+      ? command.pipeline.map((stage) => (stage.$_internalInhibitOptimization ? BARRIER : stage))
+      : command.pipeline.filter((stage) => !isHint(stage));
     return Object.assign({}, command, { pipeline });
+  }
+
+  // Returns the public command that has the effect of a test command or an internal fail point.
+  function asPublic(command) {
+    if (command.godinsert !== undefined) return { insert: command.godinsert, documents: [command.obj] };
+    if (command.configureFailPoint !== "throwWCEDuringTxnCollCreate") return command;
+    const data = { failCommands: ["create", "insert", "update", "findAndModify"], errorCode: ErrorCodes.WriteConflict };
+    return { configureFailPoint: "failCommand", mode: command.mode, data };
   }
 
   // One fail point is only read, to learn that it is off. The other only prepares mr_killop.js.
@@ -22,7 +36,7 @@
   Mongo.prototype.runCommand = function (database, command, options) {
     if (command.getParameter && command[OPTIMIZER_SWITCH]) return { [OPTIMIZER_SWITCH]: { mode: 0 }, ok: 1 };
     if (command.configureFailPoint === MARKER) return { ok: 1 };
-    const reply = runCommand.call(this, database, withoutHints(command), options);
+    const reply = runCommand.call(this, database, asPublic(withoutHints(command)), options);
     // Tests look here only to skip the kinds of WiredTiger tables that they cannot use.
     if (command.collStats && reply.ok && !reply.wiredTiger) reply.wiredTiger = {};
     const isUnknown = reply.code === ErrorCodes.CommandNotFound;
