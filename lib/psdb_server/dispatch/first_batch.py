@@ -12,12 +12,19 @@ from psdb_server.sessions.cursors import Cursor, ListSource, Source
 
 
 async def open_cursor(
-    request: Request, ns: str, source: Source, size: int, *, is_last: bool = False
+    request: Request,
+    ns: str,
+    source: Source,
+    size: int,
+    *,
+    is_last: bool = False,
+    is_stream: bool = False,
 ) -> tuple[Cursor, list[bytes]]:
     """Return a cursor over a source, and its first `size` documents.
 
     The cursor is closed and has the id 0 if that batch `is_last` or exhausts the source.
-    Otherwise it inherits the request's session, snapshot and time limit.
+    Otherwise it inherits the request's session, snapshot and time limit. The cursor of a change
+    stream always opens, because its reply decides when it ends.
     """
     op, cursor = request.op, Cursor(ns, source, request.generic.lsid)
     try:
@@ -25,7 +32,7 @@ async def open_cursor(
     except BaseException:
         await source.close()
         raise
-    if is_last or (size and cursor.exhausted):
+    if is_last or (size and cursor.exhausted and not is_stream):
         await source.close()
         return cursor, batch
     cursor.command, cursor.operands = request.body, retained()

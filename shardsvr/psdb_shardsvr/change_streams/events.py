@@ -107,7 +107,8 @@ class Change:
     def scopes(self) -> tuple[str, ...]:
         """The stream scopes that may include the change: collection, database and cluster."""
         ns = f"{self.db}.{self.collection}" if self.collection else self.db
-        return tuple(dict.fromkeys((ns, *self.ends, self.db, "")))
+        databases = filter(None, self.databases or ())
+        return tuple(dict.fromkeys((ns, *self.ends, self.db, *databases, "")))
 
     def concerns(self, wanted: ChangeStreamOptions) -> bool:
         """Return whether a stream shows this change."""
@@ -117,6 +118,8 @@ class Change:
             return False
         if wanted.collection is not None and wanted.scope in self.ends:
             return True
+        if self.kind == "rename" and self.databases is not None:
+            return watches(wanted, self.details["to"]["db"], self.details["to"]["coll"])
         return watches(wanted, self.db, self.collection)
 
     def invalidates(self, wanted: ChangeStreamOptions) -> bool:
@@ -228,7 +231,7 @@ def changes_of(entry: LogEntry) -> list[Change]:
         elif (change := _of_catalog(entry, effects, at, place)) is not None:
             changes.append(change)
             if change.kind == "rename" and change.details["to"]["db"] != change.db:
-                changes.append(_left_database(entry, change, place))
+                changes += _left_database(entry, change, place)
     return changes
 
 
@@ -257,15 +260,19 @@ def _kind_of(op: str, *, has_diff: bool) -> str:
     return "replace" if op == "u" and not has_diff else _KINDS[op]
 
 
-def _left_database(entry: LogEntry, rename: Change, place: int) -> Change:
-    """Split a rename to another database: the streams of the source see it as a drop.
+def _left_database(entry: LogEntry, rename: Change, place: int) -> list[Change]:
+    """Split a rename to another database: the source sees a drop, and the target the rename.
 
-    MongoDB copies the documents, and so shows their inserts elsewhere. PSDB shows the rename there.
+    A stream on the cluster sees both, so its drop needs a later token than the rename's. MongoDB
+    copies the documents, and so also shows their inserts.
     """
     rename.databases = (None, rename.details["to"]["db"])
-    drop = Change(entry, rename.effect, place, "drop", ends=rename.ends[:1], uuid=rename.uuid)
-    drop.databases = (rename.db,)
-    return drop
+    in_source = Change(entry, rename.effect, place, "drop", ends=rename.ends[:1], uuid=rename.uuid)
+    in_source.databases = (rename.db,)
+    in_cluster = Change(entry, rename.effect, place, "drop", uuid=rename.uuid)
+    in_cluster.databases = (None,)
+    in_cluster.data = resume_tokens.event_token(rename.time, place + 1, rename.uuid, b"")
+    return [in_source, in_cluster]
 
 
 def _place(entry: LogEntry, effect: Effect, at: int) -> int:

@@ -15,6 +15,7 @@ from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
 from e2e.cluster.up import Cluster
+from integration.change_streams.batches import last_batches
 from psdb.testing import ShardedCluster
 from support.errors import code_of
 from support.servers import Server
@@ -331,3 +332,8 @@ def test_shards_omit_the_events_that_the_stages_reject(db: Db) -> None:
     ):
         stream.next()
     assert caught.value.code == 280
+
+
+def test_a_full_batch_leaves_a_merged_stream_open_after_its_invalidation(db: Db) -> None:
+    spread(db)
+    assert last_batches(db.things)[-2:] == [(["invalidate"], True), ([], False)]

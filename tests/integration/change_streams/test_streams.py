@@ -12,6 +12,7 @@ from pymongo import MongoClient
 from pymongo.database import Database
 from pymongo.errors import OperationFailure
 
+from integration.change_streams.batches import last_batches
 from support.errors import code_of
 
 Db = Database[dict[str, Any]]
@@ -420,3 +421,24 @@ def test_tokens_are_not_checked_until_the_compatibility_version_is_raised(
         assert code_of(lambda: own.db.c.watch(deletes, resume_after=token).next()) == 280
         own.admin.command("setFeatureCompatibilityVersion", "8.2", confirm=True)
         assert own.db.c.watch(deletes, resume_after=token).next()["documentKey"] == {"_id": 1}
+
+
+def test_a_full_batch_leaves_an_invalidated_stream_open(db: Db) -> None:
+    db.things.insert_one({})
+    assert last_batches(db.things) == [(["drop"], True), (["invalidate"], True), ([], False)]
+
+
+def test_a_rename_to_another_database_reaches_its_target_and_the_cluster(db: Db) -> None:
+    client, other = db.client, db.client[f"{db.name}_2"]
+    db.things.insert_one({})
+    other.kept.insert_one({})
+    own = [{"$match": {"ns.db": db.name}}]
+    with other.watch() as target, client.watch(own) as cluster:
+        client.admin.command("renameCollection", db.things.full_name, to=other.moved.full_name)
+        rename, drop = take(cluster, 2)
+        assert take(target, 1) == [rename]
+    assert rename["to"] == {"db": other.name, "coll": "moved"}
+    assert in_short(drop) == ("drop", "things", None)
+    with client.watch(own, resume_after=rename["_id"]) as resumed:
+        assert take(resumed, 1) == [drop]
+    client.drop_database(other)

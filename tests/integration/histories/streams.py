@@ -252,3 +252,13 @@ def a_filtered_stream_resumes_from_its_own_position(run: Run) -> None:
     position = stream.position()
     run.other.delete("c", {"_id": 1})
     Stream(run, "c", _only("delete"), resumeAfter=position).show(1, "documentKey")
+
+
+@history(MEMBER)
+def a_full_first_batch_hides_the_end_of_a_stream(run: Run) -> None:
+    start = run.other.send({"insert": "c", "documents": [{"_id": 0}]})["operationTime"]
+    run.other.send({"drop": "c", "writeConcern": {"w": "majority"}})
+    opening = {"aggregate": "c", "pipeline": [{"$changeStream": {"startAtOperationTime": start}}]}
+    for size in (3, 4):
+        cursor = run.other.send(opening | {"cursor": {"batchSize": size}})["cursor"]
+        run.note("batch", {"events": len(cursor["firstBatch"]), "isOpen": bool(cursor["id"])})

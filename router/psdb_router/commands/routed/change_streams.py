@@ -84,9 +84,9 @@ async def open_stream(request: Request[Router]) -> Any:
     command = _shard_command(ports.passthrough, start["stage"], pipeline)
     try:
         await _open_on_all(ports.passthrough, source, request.db, command, shards)
-        cursor, batch = await open_cursor(request, ns, source, size)
+        cursor, batch = await open_cursor(request, ns, source, size, is_stream=True)
         cursor.tailable = cursor.await_data = True
-        return await _reply(router, cursor, batch, b"firstBatch")
+        return await _reply(router, cursor, batch, b"firstBatch", size)
     except BaseException:
         await source.close()
         raise
@@ -236,13 +236,15 @@ async def _open_on_all(
     await source.check_shards()
 
 
-async def _reply(router: Router, cursor: Cursor, batch: list[bytes], name: bytes) -> RawReply:
+async def _reply(
+    router: Router, cursor: Cursor, batch: list[bytes], name: bytes, size: int
+) -> RawReply:
     source = cursor.source
     assert isinstance(source, MergedEvents)
     cursor_id, token = cursor.id, source.resume_token
     if cursor.pending and batch:  # not all fetched events fit in the reply
         token = token_of(batch[-1])
-    if cursor.exhausted:
+    if cursor.exhausted and not 0 < size == len(batch):  # as on a member
         cursor_id = 0
         await router.cursors.end(cursor)
     return RawReply(
@@ -276,7 +278,7 @@ async def get_more(request: Request[Router]) -> RawReply:
         await router.cursors.end(cursor)
         raise
     router.cursors.checkin(cursor)
-    return await _reply(router, cursor, batch, b"nextBatch")
+    return await _reply(router, cursor, batch, b"nextBatch", size)
 
 
 async def check_single_shard(router: Router, cursor_id: int, body: Document, reply: bytes) -> bytes:

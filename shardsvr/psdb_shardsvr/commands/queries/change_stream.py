@@ -46,13 +46,13 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
         source = ChangeStreamSource(
             member.change_streams, pipeline, ports, env, start, is_part=is_part, prefilter=prefilter
         )
-        opened, batch = await open_cursor(request, op.ns, source, size)
+        opened, batch = await open_cursor(request, op.ns, source, size, is_stream=True)
     except MongoError as error:
         raise stream_error(error, "PlanExecutor error during aggregation") from error
     op.returned = len(batch)
     opened.tailable = opened.await_data = opened.outlives = True
     opened.seconds_left, opened.committed = None, True
-    return await stream_reply(member, opened, batch, b"firstBatch")
+    return await stream_reply(member, opened, batch, b"firstBatch", size)
 
 
 def _check_place(member: Member, request: Request[Member], name: str | None) -> None:
@@ -66,13 +66,17 @@ def _check_place(member: Member, request: Request[Member], name: str | None) -> 
 
 
 async def stream_reply(
-    node: Node, cursor: Cursor, batch: list[bytes], batch_name: bytes
+    node: Node, cursor: Cursor, batch: list[bytes], batch_name: bytes, size: int
 ) -> RawReply:
-    """Reply with a batch of events, and close the cursor if the stream has ended."""
+    """Reply with a batch of events, and close the cursor if the stream has ended.
+
+    As in MongoDB, a client learns of the end only from a batch of fewer than `size` events.
+    """
     source = cursor.source
     token = resume_position(source, cursor.pending, batch)
     cursor_id = cursor.id
-    if cursor.exhausted:
+    is_full = 0 < size == len(batch) and not cursor.command.get("fromRouter")
+    if cursor.exhausted and not is_full:
         cursor_id = 0
         await node.cursors.end(cursor)
     return RawReply(

@@ -69,7 +69,8 @@ async def get_more(request: Request[Member]) -> Reply:
     if request.op.execution is not None:  # the plan may have started in this batch
         cursor.execution = weakref.ref(request.op.execution)
     if isinstance(cursor.source, ChangeStreamSource):
-        return await stream_reply(node, cursor, batch, b"nextBatch")
+        size = request.args.get("batchSize") or 0
+        return await stream_reply(node, cursor, batch, b"nextBatch", size)
     if cursor.exhausted:
         await node.cursors.end(cursor)
         return RawReply(cursor_elements(0, cursor.ns, batch, b"nextBatch", at=at))
