@@ -70,6 +70,14 @@ class Random:
         raw = seconds.to_bytes(4, "big") + self._process + self._counter.to_bytes(3, "big")
         return ObjectId(raw)
 
+    @property
+    def machine_id(self) -> int:
+        """The first four bytes of the per-process value of ObjectIds."""
+        return int.from_bytes(self._process[:4], "little")
+
+    def renew_machine_id(self) -> None:
+        self._process = self._random.randbytes(5)
+
     def uuid(self) -> bytes:
         """Return the 16 bytes of a version 4 UUID."""
         return as_version_4(self._random.randbytes(16))

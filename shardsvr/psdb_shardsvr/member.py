@@ -22,6 +22,7 @@ from psdb_base.limits import PROFILING_MODES
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.declarations.table import declared
 from psdb_server.diagnostics.findings import Finding, outside_set
+from psdb_server.diagnostics.startup import startup_entry
 from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.templates import FastPath, RequestTemplate
@@ -268,6 +269,9 @@ class Member(Node):
             self.parameters,
             SnapshotCatalog(self.storage, self.identity, self.sharding, self.versions),
             self.world.log,
+            startup_entry=lambda: startup_entry(
+                self.host, self.started_ms, self.reported_options(), self.parameters.version
+            ),
         )
         self.new_documents = NewDocuments(self.clock, self.world.random, self.optimizations)
         self.writers = WriterFactory(self.storage, self.transactions)

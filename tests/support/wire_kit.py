@@ -13,12 +13,12 @@ from psdb_base.encoding.extjson import from_json
 from psdb_wire.frames import BODY_AT, build_op_msg
 
 
-def build_op_query(request_id: int, collection: str, query: bytes) -> bytes:
+def build_op_query(request_id: int, collection: str, query: bytes, count: int = -1) -> bytes:
     """Build a single-document OP_QUERY, as drivers send for the initial handshake."""
     name = collection.encode() + b"\0"
     length = 20 + len(name) + 8 + len(query)
     head = struct.pack("<iiiii", length, request_id, 0, 2004, 0)
-    return head + name + struct.pack("<ii", 0, -1) + query
+    return head + name + struct.pack("<ii", 0, count) + query
 
 
 def parse_exactly(text):

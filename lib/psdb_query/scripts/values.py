@@ -28,6 +28,8 @@ from psdb_base.documents.repeated_names import keep_first
 from psdb_base.documents.values import UNDEFINED, DBPointer, Missing, RawRegex, Symbol, Undefined
 from psdb_base.encoding.bson_codec import encode
 from psdb_base.encoding.exact_codec import regex_options
+from psdb_base.errors import Code, MongoError
+from psdb_base.limits import DOCUMENT_INTERNAL_BYTES_MAX
 
 _WHOLE_MAX: Final = 2.0**31
 _NOT_FINITE: Final = {"inf": "Infinity", "-inf": "-Infinity", "nan": "NaN"}
@@ -116,6 +118,20 @@ def function_result(value: Any, arguments: list[Any]) -> Any:
         for argument in arguments:
             if argument == result and encode(_with_double_elements(argument)) == encode(result):
                 return argument
+    return result
+
+
+def check_result_size(result: Any, *, is_state: bool = False) -> Any:
+    """Return a function's result, or the state of `$accumulator`, if it fits in a document."""
+    if (
+        type(result) in (dict, list, str)
+        and len(encode({"": result})) > DOCUMENT_INTERNAL_BYTES_MAX
+    ):
+        code = Code.BSON_OBJECT_TOO_LARGE if type(result) is str else 17260
+        raise MongoError(
+            4545000 if is_state else code,
+            f"The result of a JavaScript function exceeds {DOCUMENT_INTERNAL_BYTES_MAX} bytes",
+        )
     return result
 
 

@@ -86,7 +86,7 @@ class GeoNearStage(Stage):
         self.location_parts = None if locations is None else split_path(locations)
         self.multiplier = to_double(spec.get("distanceMultiplier", 1))
         query = spec.get("query", {})
-        self.match: MatchStage | None = match_stage(query, context, near=True) if query else None
+        self.match: MatchStage | None = match_stage(query, context, text=False) if query else None
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         if run.nearest_first is not None:

@@ -240,6 +240,11 @@ def _when_matched(value: Any) -> tuple[str, list[Document] | None]:
     return value, None
 
 
+def identifies(key_pattern: Document, on: tuple[str, ...]) -> bool:
+    """Return whether the keys of an index are exactly the values of the `on` fields."""
+    return sorted(key_pattern) == sorted(on) and str not in map(type, key_pattern.values())
+
+
 def no_unique_index(*, through_router: bool) -> MongoError:
     """Return the error for `on` fields that no unique index covers. mongos has its own code."""
     return MongoError(

@@ -8,16 +8,14 @@ from bson.binary import Binary
 from bson.datetime_ms import DatetimeMS
 from bson.int64 import Int64
 
-from psdb_base import limits
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
-from psdb_base.version import PSDB_VERSION
 from psdb_server.auth.accounts import role_documents
 from psdb_server.auth.authorization import current_account
 from psdb_server.auth.role_documents import describe
 from psdb_server.diagnostics import host_info as machine
-from psdb_server.diagnostics import process_info
+from psdb_server.diagnostics.startup import build_fields
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.node import Node
 
@@ -34,23 +32,7 @@ async def build_info(request: Request) -> Reply:
     is_anonymous = request.node.enforces_auth and request.connection.account is None
     if is_anonymous and request.node.parameters["buildInfoAuthMode"] == "versionOnlyIfPreAuth":
         return {"version": version.release, "versionArray": version.array}
-    size_type = int if Former.INT32_SIZE_LIMIT.applies(version) else Int64
-    return {
-        "version": version.release,
-        "gitVersion": "psdb",
-        "modules": [],
-        "allocator": "python",
-        "javascriptEngine": "quickjs",
-        "sysInfo": "deprecated",
-        "versionArray": version.array,
-        "openssl": {"running": "disabled", "compiled": "disabled"},
-        "buildEnvironment": process_info.build_environment(),
-        "bits": 64,
-        "debug": False,
-        "maxBsonObjectSize": size_type(limits.DOCUMENT_BYTES_MAX),
-        "storageEngines": ["psdb"],
-        "psdb": {"version": PSDB_VERSION},
-    }
+    return build_fields(version)
 
 
 async def host_info(request: Request) -> Reply:
@@ -118,9 +100,14 @@ async def list_commands(request: Request[Node]) -> Reply:
     return {"commands": commands}
 
 
-async def features(_request: Request) -> Reply:
-    """Reply to the legacy shell's feature probe."""
-    return {"js": {}, "oidMachine": 0}
+async def features(request: Request) -> Reply:
+    """Report the part of new ObjectIds that identifies this process. `oidReset` replaces it."""
+    random = request.node.world.random
+    reply: Document = {"js": {"utf8": True}}
+    if request.args.get("oidReset"):
+        reply["oidMachineOld"] = Int64(random.machine_id)
+        random.renew_machine_id()
+    return reply | {"oidMachine": Int64(random.machine_id)}
 
 
 COMMANDS = (

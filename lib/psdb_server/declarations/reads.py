@@ -187,6 +187,7 @@ COMMANDS: Final = (
             Field("showRecordId", "bool, not null"),
             Field("tailable", "bool, not null"),
             Field("oplogReplay", "bool, not null"),
+            Field("readOnce", "bool, not null"),  # only tunes the cache of MongoDB's engine
             Field("noCursorTimeout", "bool, not null"),
             Field("awaitData", "bool, not null"),
             Field("allowPartialResults", "bool, not null"),
@@ -207,6 +208,7 @@ COMMANDS: Final = (
             "mirrored",
             "noCursorTimeout",
             "oplogReplay",
+            "readOnce",
             "returnKey",
             "showRecordId",
             "tailable",

@@ -34,7 +34,7 @@ from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.scheduling.pausing import CHECK
 from psdb_query.context import Env
 from psdb_query.describe import text_of
-from psdb_query.scripts.values import from_script, function_result, to_script
+from psdb_query.scripts.values import check_result_size, from_script, function_result, to_script
 from psdb_query.scripts.where_paths import selected, selection_of
 from psdb_server.dispatch.operations import Operation
 from psdb_world.futures import retrieve_error, shield
@@ -108,7 +108,7 @@ class Scripts:
 
         def call(arguments: list[Any]) -> Any:
             result = self._call_once("fn", source, [None, to_script(arguments)])
-            return function_result(result, arguments)
+            return check_result_size(function_result(result, arguments))
 
         return call
 
@@ -118,7 +118,7 @@ class Scripts:
 
         def fold(state: Any, calls: list[list[Any]]) -> Any:
             result = self._call_once("fold", source, [None, to_script([state, calls])])
-            return function_result(result, [state, *calls[-1]])
+            return check_result_size(function_result(result, [state, *calls[-1]]), is_state=True)
 
         return fold
 

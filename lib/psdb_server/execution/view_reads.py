@@ -19,6 +19,7 @@ _NOT_ON_VIEWS: Final = (
     "max",
     "min",
     "noCursorTimeout",
+    "readOnce",
     "returnKey",
     "showRecordId",
     "tailable",

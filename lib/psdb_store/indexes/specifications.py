@@ -129,7 +129,10 @@ def check(
                 result[name] = is_true(value)
             continue
         result[name] = value
-    _normalize_collation(result, collection_collation, kind)
+    is_version_1 = spec.get("v") == 1 and not is_id_pattern(key)  # it predates collations
+    if is_version_1 and "collation" in spec:
+        raise _error("cannot create an index with the 'collation' option and v=1")
+    _normalize_collation(result, None if is_version_1 else collection_collation, kind)
     return text_geo_specifications.normalize(result, kind)
 
 

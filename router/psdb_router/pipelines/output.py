@@ -13,7 +13,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_query.collation.spec import Collation
 from psdb_query.context import Env
-from psdb_query.stages.output import merge_update_error, no_unique_index
+from psdb_query.stages.output import identifies, merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget, OutTarget
 from psdb_query.stages.ports import Batch
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -145,7 +145,7 @@ class PipelineOutput:
                 # Each shard enforces the uniqueness of `_id` for its own documents only.
                 unique = spec.get("unique") or (spec["name"] == "_id_" and default_key == ("_id",))
                 is_complete = "partialFilterExpression" not in spec
-                if unique and is_complete and sorted(spec["key"]) == sorted(on):
+                if unique and is_complete and identifies(spec["key"], on):
                     return MergeKey(on, bool(spec.get("sparse")))
         if not specs and not isinstance(placement, ChunkMap):
             options = await _options_of(placement.channel, db, name)

@@ -9,11 +9,13 @@ engine or `LocalCatalog` directly.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Restriction
+from psdb_base.identifiers.namespaces import LOCAL
 from psdb_query.stages.transactions import check_in_transaction
 from psdb_server.auth.grants import Access
 from psdb_server.declarations.model import Kind
@@ -26,8 +28,8 @@ from psdb_shardsvr.catalog.collections import (
     not_on_view,
     private_collection,
 )
+from psdb_shardsvr.catalog.derived_collections import STARTUP_LOG, startup_log, system_views
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
-from psdb_shardsvr.catalog.system_views import system_views
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
 from psdb_store.records.collection import Collection
@@ -58,7 +60,10 @@ class CollectionAccess:
         parameters: Parameters,
         snapshots: Snapshots,
         log: Logger,
+        *,
+        startup_entry: Callable[[], Document],
     ) -> None:
+        self._startup_entry = startup_entry
         self._storage = storage
         self._catalog = catalog
         self._parameters = parameters
@@ -108,6 +113,9 @@ class CollectionAccess:
         # To the commands that would change it, `system.views` does not exist.
         if name == VIEWS and declared(op.name).kind is Kind.READ:
             return system_views(db, self._storage.collections(db))
+        if found is None and (db, name) == (LOCAL, STARTUP_LOG):
+            if declared(op.name).kind is Kind.READ:
+                return startup_log(self._startup_entry())
         if op.snapshot is None:
             return found
         if op.name in WRITES:

@@ -59,12 +59,14 @@ class FsyncLock:
         """Wait until no lock is held."""
         self.waited += 1
         began = op.elapsed_seconds()
-        op.waiting = True
+        op.waiting, report = True, op.report
+        # This is MongoDB's name for the lock that writes share, which `lockInfo` also uses.
+        op.report = lambda: (report() if report else {}) | {"locks": {"Global": "w"}}
         try:
             while self.locks:
                 await op.wait(self._opened.wait())
         finally:
-            op.waiting = False
+            op.waiting, op.report = False, report
             self.waited_seconds += op.elapsed_seconds() - began
 
     @contextlib.asynccontextmanager

@@ -17,7 +17,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.filters.shapes import id_key
-from psdb_query.stages.output import merge_update_error, no_unique_index
+from psdb_query.stages.output import identifies, merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget
 from psdb_query.updates import Update, compile_update
 from psdb_query.updates.update import PipelineUpdate
@@ -74,7 +74,7 @@ class MergeExecutor(Struct):
         for index in [] if collection is None else collection.indexes.values():
             if (
                 index.unique
-                and sorted(index.key_pattern) == sorted(on)
+                and identifies(index.key_pattern, on)
                 and index.partial is None
                 and same_collation(index.collation, target.collation)
             ):

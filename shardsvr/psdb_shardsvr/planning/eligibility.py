@@ -67,7 +67,9 @@ def _is_indexable(node: tree.Node | ExprComparison, field: IndexField, *, sparse
     match node:
         case tree.ElemMatchValue() if field.points_only:
             return False
-        case tree.And(children=children) | tree.ElemMatchValue(children=children):
+        case tree.ElemMatchValue(children=children):
+            return all(_bounds_element(child, field, sparse=sparse) for child in paced(children, 4))
+        case tree.And(children=children):
             return any(_is_indexable(child, field, sparse=sparse) for child in paced(children, 4))
         case tree.Or(children=children):
             return all(_is_indexable(child, field, sparse=sparse) for child in paced(children, 4))
@@ -84,6 +86,20 @@ def _is_indexable(node: tree.Node | ExprComparison, field: IndexField, *, sparse
         case tree.Mod() | tree.Regex() | tree.Type():
             return not field.points_only
     return True
+
+
+def _bounds_element(node: tree.Node, field: IndexField, *, sparse: bool) -> bool:
+    """Return whether a condition within `$elemMatch` is indexable. All of them must be."""
+    match node:
+        case tree.Compare() | tree.In():
+            return True  # an element exists, so even a sparse index has its null
+        case tree.Not(child=tree.Compare(value=None)):
+            return True
+        case tree.GeoIntersects() | tree.GeoWithin():
+            return False
+        case tree.Not(child=tree.Not() | tree.And(children=(tree.Not(),))):
+            return False
+    return _is_indexable(node, field, sparse=sparse)
 
 
 def _is_negatable(node: tree.Node, field: IndexField, *, sparse: bool) -> bool:

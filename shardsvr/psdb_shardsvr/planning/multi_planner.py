@@ -11,6 +11,7 @@ from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning import cardinality, tie_breaks
 from psdb_shardsvr.planning.execution import Execution
+from psdb_shardsvr.planning.explain import collation_field
 from psdb_shardsvr.planning.nodes import Node
 from psdb_shardsvr.planning.outlines import outline_of
 from psdb_shardsvr.planning.query import Query
@@ -153,6 +154,7 @@ def _creation_stats(query: Query, number: int, trials: list[Trial]) -> Document:
         "query": query.filter.spec,
         "sort": {} if query.sort is None else query.sort.spec,
         "projection": {} if query.projection is None else query.projection.spec,
+        **collation_field(query.collation),
     }
     order = [number, *(other for other in range(len(trials)) if other != number)]
     return {

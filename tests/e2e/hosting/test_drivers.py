@@ -56,9 +56,9 @@ def check(server, *command, compressors=("zlib",), after=()):
             assert compressed_bytes(name) > before
 
 
-def op_query(server, db, command):
+def op_query(server, db, command, count=-1):
     with socket.create_connection(("127.0.0.1", server.port), 10) as connection:
-        connection.sendall(build_op_query(1, f"{db}.$cmd", bson.encode(command)))
+        connection.sendall(build_op_query(1, f"{db}.$cmd", bson.encode(command), count))
         with connection.makefile("rb") as replies:
             return bson.decode(replies.read(int.from_bytes(replies.read(4), "little") - 4)[32:])
 
@@ -74,6 +74,8 @@ def test_the_commands_that_old_drivers_send_as_op_query(server):
     assert salts[0] == salts[1] != salts[2]  # the user is looked up in the query's database
     for name in ("ping", "getLastError", "HELLO"):
         assert op_query(server, "admin", {name: 1})["code"] == 352
+    codes = [op_query(server, "admin", {"isMaster": 1}, count).get("code") for count in (1, 0, 7)]
+    assert codes == [None, 16979, 16979]
 
 
 @pytest.mark.sweep("shardsvr-SCRAM-SHA-256")

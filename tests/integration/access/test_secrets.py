@@ -34,8 +34,10 @@ def test_a_password_is_never_stored_or_logged(
         root.admin.command("getCmdLineOpts"),
         root.admin.command("getLog", "global"),
         root.admin.command("usersInfo", 1, showCredentials=True),
-        list(root.x["system.profile"].find()),
+        profile := list(root.x["system.profile"].find()),
     ]
+    if "up" not in guarded.arguments:
+        assert [entry["user"] for entry in profile if entry["ns"] == "x.things"] == ["hidden@x"]
     assert SECRET not in str(shown)
     assert SECRET not in guarded.log_text()
     for path in guarded.dbpath.rglob("*"):

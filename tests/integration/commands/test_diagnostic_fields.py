@@ -4,8 +4,9 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from bson import MaxKey, MinKey
+from bson import MaxKey, MinKey, encode
 
+from psdb_server.execution import explain_size
 from support.errors import code_of
 from support.waiting import wait_until
 
@@ -65,6 +66,23 @@ def test_the_profiler_abbreviates_a_large_command(member_db):
     start = f'{{ count: "c", query: {{ s: [ "{"z" * 150}..." ] }}, comment: 7'
     assert entry["command"]["$truncated"].startswith(start)
     assert entry["command"]["comment"] == 7
+
+
+def test_level_2_profiles_everything_whatever_the_sample_rate(member_db, parts):
+    member_db.command("profile", 0, sampleRate=0.0)
+    try:
+        assert profiled(member_db, {"count": "parts"})["command"]["count"] == "parts"
+    finally:
+        member_db.command("profile", 0, sampleRate=1.0)
+
+
+def test_the_profiler_omits_later_batches_of_a_listing(member_db, parts):
+    member_db.command("profile", 2)
+    assert list(member_db.list_collections(cursor={"batchSize": 0}))
+    member_db.command("profile", 0)
+    names = [next(iter(entry["command"])) for entry in member_db.system.profile.find()]
+    assert "listCollections" in names
+    assert "getMore" not in names
 
 
 def test_the_profiler_needs_a_capped_collection(member_db):
@@ -196,3 +214,52 @@ def test_data_size_stops_within_a_range(member_db, parts):
     bounds = {"keyPattern": {"_id": 1}, "min": {"_id": 1}, "max": {"_id": 6}}
     reply = member_db.command("dataSize", parts.full_name, **bounds, maxObjects=2)
     assert (reply["numObjects"], reply["maxReached"]) == (3, True)
+
+
+def test_explain_omits_parts_until_its_reply_fits():
+    long = "x" * 6_000_000
+    scan = {"stage": "IXSCAN", "keyPattern": {"command": 1}, "indexBounds": {"command": [long]}}
+    shard = {"parsedQuery": {"command": {"$eq": long}}, "winningPlan": scan}
+    reply = explain_size.within_size_limit({"shards": [shard, shard], "command": {"q": long}})
+    assert reply["warning"] == "'command' has been omitted due to BSON size limit"
+    assert reply["shards"][1]["parsedQuery"] is shard["parsedQuery"]
+    assert reply["shards"][1]["winningPlan"] == {
+        "stage": "IXSCAN",
+        "keyPattern": {"command": 1},
+        "warning": "index bounds omitted due to BSON size limit for explain",
+    }
+
+
+@pytest.mark.workload
+def test_explain_of_a_large_filter_fits_in_a_document(member_db, parts):
+    reply = explained(member_db, {"find": "parts", "filter": {"note": "x" * 9_000_000}})
+    assert reply["executionStats"]["totalDocsExamined"] == 6
+    assert len(encode(reply)) < 2**24
+
+
+def test_the_plan_cache_shows_the_collation(parts):
+    list(parts.find({"tags": 3, "bin": {"$gt": 0}}, collation={"locale": "sv"}))
+    (entry,) = parts.aggregate([{"$planCacheStats": {}}])
+    assert entry["createdFromQuery"]["collation"]["locale"] == "sv"
+
+
+def test_the_startup_log_describes_the_process(member_client):
+    admin, (entry,) = member_client.admin, member_client.local.startup_log.find()
+    status = admin.command("serverStatus")
+    assert (entry["pid"], entry["buildinfo"]["version"]) == (status["pid"], status["version"])
+    assert entry["cmdLine"] == admin.command("getCmdLineOpts")["parsed"]
+    assert entry["buildinfo"]["storageEngines"] == [status["storageEngine"]["name"]] == ["psdb"]
+
+
+def test_oid_reset_changes_new_object_ids(member_db):
+    def machine_id():
+        made = member_db.c.update_one({"k": 1}, {"$inc": {"k": 1}}, upsert=True).upserted_id
+        return int.from_bytes(made.binary[4:8], "little")
+
+    before, reply = machine_id(), member_db.command("features", oidReset=True)
+    assert before == reply["oidMachineOld"] != reply["oidMachine"] == machine_id()
+
+
+def test_a_conversion_names_a_missing_database(member_client):
+    reply = member_client.absent.command("convertToCapped", "c", size=4096, check=False)
+    assert (reply["code"], reply["errmsg"]) == (26, "database absent not found")

@@ -65,7 +65,7 @@ def test_a_lock_holds_writes_back(member_client: Any, member_db: Any) -> None:
         with pytest.raises(ExecutionTimeout):
             member_db.command("aggregate", "c", pipeline=[{"$out": "d"}], cursor={}, maxTimeMS=700)
         waiting = [row for row in admin.command("currentOp")["inprog"] if row["waitingForLock"]]
-        assert [row["op"] for row in waiting] == ["insert"]
+        assert [(row["op"], row["locks"]) for row in waiting] == [("insert", {"Global": "w"})]
         assert admin.command("currentOp")["fsyncLock"] is True
         assert [d["_id"] for d in member_db.c.find()] == [0]
         assert admin.command("fsyncUnlock")["lockCount"] == 1

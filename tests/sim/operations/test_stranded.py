@@ -6,6 +6,7 @@ import asyncio
 from unittest.mock import patch
 
 import pytest
+from bson import Binary, Int64
 from bson.datetime_ms import DatetimeMS
 
 from psdb_base.sharding import shard_keys
@@ -17,6 +18,7 @@ pytestmark = pytest.mark.slow
 GEO = {"k": 1, "x.loc": "2dsphere"}
 SPARSE = [GEO, {"k": 1, "x.t": "text"}, {"k": 1, "x.t.$**": 1}]
 INDEXED = {"x": {"loc": {"type": "Point", "coordinates": [1, 2]}, "t": "word"}}
+TRANSACTION = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
 DOCUMENTS = [{"_id": k, "k": k, **(INDEXED if k < 2 else {})} for k in range(6)]
 
 
@@ -171,6 +173,8 @@ async def test_a_ttl_index_spares_stranded_documents(cluster):
             "pipeline": [{"$documents": [{"_id": 9, "k": 9}]}, {"$merge": "c"}],
             "cursor": {},
         },
+        {"applyOps": [{"op": "i", "ns": NS, "o": {"_id": 9, "k": 9}}]},
+        {"insert": "c", "documents": [{"_id": 9, "k": 9}], "startTransaction": True, **TRANSACTION},
     ],
 )
 @scripted
@@ -184,6 +188,8 @@ async def test_routers_do_not_see_what_a_direct_write_strands(cluster, write):
     marked = {"count": "cache.deletions", "query": {"hasStranded": True}}
     assert (await shard.command("config", marked))["n"] == 0
     await shard.command(DB, write)
+    if "startTransaction" in write:
+        await shard.command("admin", {"commitTransaction": 1, **TRANSACTION})
     assert await contents(cluster) == DOCUMENTS
     await cluster.admin(psdbRecoverStranded=NS)
     assert await contents(cluster) == [*DOCUMENTS, {"_id": 9, "k": 9}]

@@ -29,7 +29,7 @@ from psdb_query.stages.joins.views import ExpandedView, open_foreign
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import ModifiedPaths, Run, Stage, StageContext, modified_by_setting
 from psdb_query.stages.ports import Batch, ForeignSource
-from psdb_query.stages.streaming.match import make_match
+from psdb_query.stages.streaming.match import match_stage
 from psdb_query.stages.streaming.unwind import set_at
 
 _REQUIRED: Final = ("as", "connectFromField", "connectToField", "from")
@@ -55,7 +55,9 @@ class GraphLookupStage(Stage):
         self.depth_parts = None if depth is None else split_path(depth)
         self.reads = start.paths
         restrict = spec.get("restrictSearchWithMatch", {})
-        self.restrict = make_match(restrict, context) if restrict else None
+        # A view with `$text` that an earlier version stored must survive a restore or a move.
+        is_stored = context.place == "view"
+        self.restrict = match_stage(restrict, context, text=is_stored) if restrict else None
         split_path(self.connect_to)
         self.pipeline = context.compile(
             [{"$match": restrict}] if restrict else [],

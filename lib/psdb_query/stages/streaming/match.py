@@ -63,12 +63,12 @@ def _parse_match(spec: Any, context: StageContext) -> list[Stage]:
     return [stage]
 
 
-def match_stage(spec: Document, context: StageContext, *, near: bool = False) -> MatchStage:
-    """Validate and compile a client's filter. `near` is true for the `query` of `$geoNear`."""
+def match_stage(spec: Document, context: StageContext, *, text: bool = True) -> MatchStage:
+    """Validate and compile a client's filter. `text` says whether it may use `$text`."""
     reject_near(spec)
     filter_ = compile_filter(spec, context.expressions)
     for node in walk(filter_.tree):
-        if near and isinstance(node, tree.Text):
+        if not text and isinstance(node, tree.Text):
             raise MongoError(Code.BAD_VALUE, "$text is not allowed in this context")
         if isinstance(node, tree.Where):
             raise MongoError(Code.BAD_VALUE, "$where is not allowed in this context")

@@ -26,6 +26,7 @@ from psdb_router.server import Router
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.arguments.numbers import shortest
 from psdb_server.dispatch.command import Request
+from psdb_server.execution.explain_size import within_size_limit
 from psdb_server.peers.messages import STATEMENT_FIELDS, without_times
 
 
@@ -413,7 +414,7 @@ async def explain(request: Request[Router]) -> Any:
         command["explain"] = for_shards(inner) if len(shards) > 1 else inner
         parts = await run_on_shards(request, placement, command, shards)
         hosts = {shard: router.routing.host_of(shard) for shard in shards}
-        return merged(parts, hosts, router.host, inner)
+        return within_size_limit(merged(parts, hosts, router.host, inner))
     assert not isinstance(placement, ChunkMap)
     if placement.is_foreign or (type(inner) is dict and next(iter(inner), None) == "aggregate"):
         return await router.forwarder.forward(request, placement.channel, placement.routed)

@@ -30,6 +30,7 @@ from psdb_router.reads.collection_options import with_default_collation
 from psdb_router.reads.explain import server_info, shared_fields
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
+from psdb_server.execution.explain_size import within_size_limit
 from psdb_server.peers.messages import without_times
 from psdb_server.sessions.cursors import batch_size_of
 
@@ -100,7 +101,7 @@ async def explain(
         async for _ in await open_pipeline(ports, body, placement, shards, split, run, shape_hash):
             pass
     merging = [*map(report.describe, split.merger.stages)] if join is None else join.explain(report)
-    return {
+    explained = {
         "mergeType": "router",
         "splitPipeline": split.explain(merging),
         "shards": parts,
@@ -108,3 +109,4 @@ async def explain(
         **shared_fields(parts),
         "command": {name: value for name, value in body.items() if name != "lsid"},
     }
+    return within_size_limit(explained)

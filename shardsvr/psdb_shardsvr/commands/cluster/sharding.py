@@ -10,7 +10,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_base.sharding.shard_versions import NO_EPOCH
 from psdb_query.numeric import to_double
-from psdb_server.arguments.namespaces import split_namespace
+from psdb_server.arguments.namespaces import check_collection_name, split_namespace
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import dropped, not_on_view
 from psdb_shardsvr.member import Member
@@ -327,7 +327,7 @@ async def split_vector(request: Request[Member]) -> Reply:
 
 async def cleanup_orphaned(request: Request[Member]) -> Reply:
     """Delete a collection's orphans without further delay, and wait for that."""
-    split_namespace(str(request.target))
+    check_collection_name(*split_namespace(str(request.target)))
     if request.node.identity.shard_name is None:
         raise MongoError(
             Code.SHARDING_STATE_NOT_INITIALIZED, "server is not part of a sharded cluster"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from itertools import starmap
 from typing import Final
@@ -23,7 +24,7 @@ from psdb_server.dispatch.first_batch import listing
 from psdb_server.sessions.cursors import batch_size_of
 from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.collections import PROFILE, VIEW_DEPTH_MAX, VIEWS, dropped
-from psdb_shardsvr.catalog.system_views import system_views
+from psdb_shardsvr.catalog.derived_collections import system_views
 from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import (
     COLL_MOD_FIELDS,
@@ -93,12 +94,31 @@ def _check_view(request: Request[Member], options: Document) -> None:
     )
     if request.message.replayed is REPLAYED_VIEW:
         return
-    _check_reads(request, options, 1)
     own = request.db, name_of(request)
+    readers = _readers(request)
+    _check_reads(request, options, 1 + _levels_above(own, readers))
     if request.node.engine.collection(*own) is None:  # views can outlive their source
-        for other in request.node.storage.collections(request.db):
-            if other.is_view and own in _names_read(other.options, request.db):
-                _check_collation(request, options, other)
+        for other in readers[own]:
+            _check_collation(request, options, other)
+
+
+def _readers(request: Request[Member]) -> dict[tuple[str, str], list[Collection]]:
+    """Return the views of the request's database, by each namespace that they read directly."""
+    readers = defaultdict(list)
+    for view in request.node.storage.collections(request.db):
+        for source in _names_read(view.options, request.db) if view.is_view else ():
+            readers[source].append(view)
+    return readers
+
+
+def _levels_above(name: tuple[str, str], readers: dict[tuple[str, str], list[Collection]]) -> int:
+    """Return the length of the longest chain of views that ends by reading a namespace."""
+    level = {name}
+    for depth in range(VIEW_DEPTH_MAX):
+        level = {(view.db, view.name) for source in level for view in readers[source]}
+        if not level:
+            return depth
+    return VIEW_DEPTH_MAX
 
 
 def _names_read(options: Document, db: str) -> list[tuple[str, str]]:

@@ -116,7 +116,7 @@ class Aggregation:
         if not args.get("fromRouter"):
             _check_score(self.pipeline)
             if self.pipeline.foreign:
-                _check_joined_collations(request, given, context.collation)
+                _check_joined_views(request, given, context.collation)
         if collection is None and (match := self.pipeline.match) is not None:
             check_no_text(match.filter, f"{request.db}.{name}")
         scope = member.versions.scope(request, name) if name is not None else None
@@ -199,7 +199,7 @@ def _check_score(pipeline: Pipeline) -> None:
         raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
 
 
-def _check_joined_collations(
+def _check_joined_views(
     request: Request[Member], spec: list[Any], collation: Collation | None
 ) -> None:
     """Raise OptionNotSupportedOnView (167) for a joined view or time series of another collation.
@@ -210,6 +210,7 @@ def _check_joined_collations(
         found = request.node.engine.collection(db, name)
         if found is None or not (found.is_timeseries or found.is_view):
             continue
+        request.node.catalog.resolve_view(db, found)  # rejects too long a chain before any work
         own = parse_collation(found.options.get("collation"))
         if not same_collation(own, collation):
             raise view_collation_error(found)

@@ -20,6 +20,7 @@ from psdb_query.stages.statistics import Report
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.dispatch.nested import explained_request
+from psdb_server.execution.explain_size import within_size_limit
 from psdb_server.execution.map_reduce import parse_output, pipeline_of
 from psdb_server.execution.view_reads import as_aggregate
 from psdb_server.query_contexts import parse_collation
@@ -84,6 +85,7 @@ async def _explain_plan(
     request.op.may_look_up = False  # a lookup has no stages to show
     collection = find_collection(request)
     if collection is None:
+        _check_database(request)
         compile_filter(
             request.args.get("filter", request.args.get("query")) or {},
             request.node.contexts.of(request).compiling(None),
@@ -102,6 +104,12 @@ async def _explain_plan(
         if failure:
             document["executionStats"] |= failure
     return _finish(request, document)
+
+
+def _check_database(request: Request[Member]) -> None:
+    """Reject `findAndModify` in a missing database, the only such command that MongoDB rejects."""
+    if request.command.name == "findAndModify" and not request.node.storage.collections(request.db):
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"database {request.db} does not exist")
 
 
 def _explained(
@@ -150,7 +158,7 @@ def _finish(request: Request[Member], document: Document) -> Document:
         shape_command = {request.command.name: request.target, **request.args}
         whole = request.args.get(ORIGINAL_SHAPE_HASH)
         document["queryShapeHash"] = whole or hash_of(shape_of_command(shape_command, request.db))
-    return {
+    reply = {
         "explainVersion": "1",
         **document,
         "command": command | {"$db": request.db},
@@ -162,6 +170,7 @@ def _finish(request: Request[Member], document: Document) -> Document:
         },
         "serverParameters": {find.SORT_MEMORY: sort_memory},
     }
+    return within_size_limit(reply)
 
 
 def _nothing(request: Request[Member], verbosity: str, collation: object) -> Document:

@@ -1,4 +1,4 @@
-"""The collection `system.views`, which is derived from the catalog whenever a command reads it."""
+"""`system.views` and `local.startup_log`, which are not stored but derived for each read."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Final
 
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
+from psdb_base.identifiers.namespaces import LOCAL
 from psdb_server.arguments.namespaces import BUCKETS
 from psdb_shardsvr.catalog.collections import VIEWS
 from psdb_store.indexes.kinds import make_index
@@ -14,21 +15,33 @@ from psdb_store.records.catalog import ID_INDEX_SPEC, attach_index, make_collect
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import NOT_PLAIN, Record
 
+STARTUP_LOG: Final = "startup_log"
+_STARTUP_LOG_OPTIONS: Final = {"capped": True, "size": 10 * 2**20}
 _UNPACKED_OPTIONS: Final = ("timeField", "metaField", "bucketMaxSpanSeconds")
 
 
 def system_views(db: str, collections: list[Collection]) -> Collection | None:
     """Return `system.views` for the collections of a database, or None if it would be empty."""
     rows = [_definition(c) for c in collections if c.is_view or c.is_timeseries]
-    if not rows:
-        return None
-    views = make_collection(db, VIEWS, blake2b(db.encode(), digest_size=16).digest(), {})
-    views.virtual = True
-    attach_index(views, make_index(views, ID_INDEX_SPEC, 0))
+    return _derived(db, VIEWS, {}, rows, seed=db) if rows else None
+
+
+def startup_log(entry: Document) -> Collection:
+    """Return `local.startup_log`. It has only the current start, so that a start writes nothing."""
+    return _derived(LOCAL, STARTUP_LOG, _STARTUP_LOG_OPTIONS, [entry], seed=entry["_id"])
+
+
+def _derived(
+    db: str, name: str, options: Document, rows: list[Document], *, seed: str
+) -> Collection:
+    """Return a collection outside the catalog, whose UUID is determined by `seed`."""
+    derived = make_collection(db, name, blake2b(seed.encode(), digest_size=16).digest(), options)
+    derived.virtual = True
+    attach_index(derived, make_index(derived, ID_INDEX_SPEC, 0))
     for row in rows:
-        record = Record(views.next_rid, bson_codec.encode(row), 0, doc=NOT_PLAIN)
-        views.put(record, views.id_key(row["_id"]), None)
-    return views
+        record = Record(derived.next_rid, bson_codec.encode(row), 0, doc=NOT_PLAIN)
+        derived.put(record, derived.id_key(row["_id"]), None)
+    return derived
 
 
 def _definition(c: Collection) -> Document:
