@@ -378,4 +378,8 @@ class FieldSet:
 
     @staticmethod
     def _unknown(_value: Any, path: str) -> Any:
-        raise MongoError(40415, f"BSON field '{path}' is an unknown field.")
+        message = f"BSON field '{path}' is an unknown field."
+        if path.endswith(".jsonSchema"):  # a driver with automatic encryption has the wrong address
+            hint = "This command may be meant for a mongocryptd process."
+            raise MongoError(4662500, f"{message} {hint}")
+        raise MongoError(40415, message)

@@ -95,6 +95,7 @@ class Collection:
         column_cache: The columns that scans have read, or None. Every change notifies it.
         budget: The memory budget of its engine, once it is in the catalog.
         scans: Number of collection scans, maintained by the planner.
+        tailable_scans: Number of tailable cursors opened, which `scans` omits.
         usage: The server's usage statistics. Reset by a rename.
         statement_cache: The server's prepared statements. Reset when the list of indexes changes.
         collation: The compiled default collation; None means binary comparison.
@@ -126,7 +127,7 @@ class Collection:
         self.column_cache: ColumnCache | None = None
         self.budget: MemoryBudget | None = None
         self.rewrite = False
-        self.scans = 0
+        self.scans = self.tailable_scans = 0
         self.next_rid = 1
         self.records: MutableMapping[int, Record] = {}
         self.ids: MutableMapping[bytes, int] = {}

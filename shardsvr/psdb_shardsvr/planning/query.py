@@ -56,7 +56,7 @@ class Query(Struct):
             `SortOverflowError` before any row is returned.
         spill_bytes: If the caller can sort externally, the memory of rows and keys at which that
             error is raised too.
-        bounds_memory: Whether those limits are enforced. `explain` turns it off.
+        bounds_memory: Whether those limits are enforced. `explain` may turn it off.
         settings: The query settings for the query's shape, if any.
         any_order: Whether the answer is the same for any order in which the matches are found.
         later_paths: With `any_order`, the paths that the caller is known to read.

@@ -237,6 +237,25 @@ def test_explain_of_a_large_filter_fits_in_a_document(member_db, parts):
     assert len(encode(reply)) < 2**24
 
 
+@pytest.mark.parametrize(("may_spill", "code"), [(True, None), (False, 292)])
+def test_explain_reports_a_sort_beyond_its_memory(member_db, parts, may_spill, code):
+    admin, name = member_db.client.admin, "internalQueryMaxBlockingSortMemoryUsageBytes"
+    before = admin.command({"setParameter": 1, name: 100})["was"]
+    try:
+        reply = explained(member_db, {"find": "parts", "sort": {"z": 1}, "allowDiskUse": may_spill})
+    finally:
+        admin.command({"setParameter": 1, name: before})
+    assert reply["executionStats"].get("errorCode") == code
+
+
+def test_tailable_scans_count_only_in_the_total(member_db):
+    events = member_db.create_collection("events", capped=True, size=4096)
+    events.insert_one({})
+    member_db.command("find", "events", tailable=True)
+    (row,) = events.aggregate([{"$collStats": {"queryExecStats": {}}}])
+    assert row["queryExecStats"]["collectionScans"] == {"total": 1, "nonTailable": 0}
+
+
 def test_the_plan_cache_shows_the_collation(parts):
     list(parts.find({"tags": 3, "bin": {"$gt": 0}}, collation={"locale": "sv"}))
     (entry,) = parts.aggregate([{"$planCacheStats": {}}])

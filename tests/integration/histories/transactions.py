@@ -360,3 +360,9 @@ def retries_name_their_statements(run: Run) -> None:
     ):
         s.retryable()(command)
         s(command)
+
+
+@history(MEMBER)
+def an_index_creates_no_system_collection(run: Run) -> None:
+    index = {"key": {"value": 1}, "name": "v"}
+    run.session().begin()({"createIndexes": "system.js", "indexes": [index]})

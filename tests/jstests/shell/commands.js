@@ -28,14 +28,14 @@
     return { configureFailPoint: "failCommand", mode: command.mode, data };
   }
 
-  // One fail point is only read, to learn that it is off. The other only prepares mr_killop.js.
+  // One fail point is only read, to learn that it is off. The others only add to a test's checks.
   const OPTIMIZER_SWITCH = "failpoint.disablePipelineOptimization";
-  const MARKER = "mr_killop_test_fp";
+  const MARKERS = ["mr_killop_test_fp", "failOnPoisonedFieldLookup"];
 
   const runCommand = Mongo.prototype.runCommand;
   Mongo.prototype.runCommand = function (database, command, options) {
     if (command.getParameter && command[OPTIMIZER_SWITCH]) return { [OPTIMIZER_SWITCH]: { mode: 0 }, ok: 1 };
-    if (command.configureFailPoint === MARKER) return { ok: 1 };
+    if (MARKERS.includes(command.configureFailPoint)) return { ok: 1 };
     const reply = runCommand.call(this, database, asPublic(withoutHints(command)), options);
     // Tests look here only to skip the kinds of WiredTiger tables that they cannot use.
     if (command.collStats && reply.ok && !reply.wiredTiger) reply.wiredTiger = {};

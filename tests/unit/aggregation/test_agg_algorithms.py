@@ -250,6 +250,11 @@ def test_without_disk_memory_is_bounded(stage: Doc) -> None:
     assert _rejected([stage], MANY) == 292
 
 
+def test_without_disk_a_few_large_groups_exceed_the_limit() -> None:
+    large = [{"_id": n, "s": str(n) * 100_000} for n in range(5)]
+    assert _rejected([{"$group": {"_id": "$_id", "s": {"$last": "$s"}}}], large) == 292
+
+
 def test_a_window_without_disk_is_bounded() -> None:
     assert _rejected([{"$setWindowFields": {"output": {"n": {"$count": {}}}}}], MANY) == 5643011
 

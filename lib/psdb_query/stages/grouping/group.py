@@ -370,7 +370,9 @@ class GroupTable:
 
     def is_full(self) -> bool:
         """Return whether the memory limit is exceeded. The estimate is made only periodically."""
-        return self._since_check >= 256 + len(self.ids) // 8 and self._exceeds_limit()
+        # Without disk use, the limit decides the answer, even for a few large documents.
+        least = 256 if self.run.allow_disk_use else 0
+        return self._since_check >= least + len(self.ids) // 8 and self._exceeds_limit()
 
     def _exceeds_limit(self) -> bool:
         count, self._since_check = len(self.ids), 0

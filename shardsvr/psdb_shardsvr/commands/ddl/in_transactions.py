@@ -23,10 +23,7 @@ def create(request: Request[Member], options: Document) -> Document:
     for name, kind in _KINDS.items():
         if name in options:
             raise not_supported(f"Cannot create a {kind} in a multi-document transaction.")
-    if name_of(request).startswith("system."):
-        raise not_supported(
-            f"Cannot create system collection {request.op.ns} within a transaction."
-        )
+    _check_new_name(request)
     known = find_collection(request)
     if known is not None:
         raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {known.ns} already exists.")
@@ -46,6 +43,7 @@ def create_indexes(request: Request[Member], specs: list[Document]) -> Document:
     collection = find_collection(request)
     is_new = collection is None
     if collection is None:
+        _check_new_name(request)
         collection = private_collection(request.op, request.db, name_of(request))
     before = len(collection.indexes)
     checked = [specifications.check(spec, collection.options.get("collation")) for spec in specs]
@@ -61,6 +59,13 @@ def create_indexes(request: Request[Member], specs: list[Document]) -> Document:
         "createdCollectionAutomatically": is_new,
     }
     return reply if missing else {**reply, "note": "all indexes already exist"}
+
+
+def _check_new_name(request: Request[Member]) -> None:
+    if name_of(request).startswith("system."):
+        raise not_supported(
+            f"Cannot create system collection {request.op.ns} within a transaction."
+        )
 
 
 def _check_read_concern(request: Request[Member]) -> None:

@@ -69,7 +69,7 @@ def _coll_stats(member: Member, op: Operation, spec: Any, db: str, name: str | N
     if "queryExecStats" in spec:
         row["queryExecStats"] = {
             "collectionScans": {
-                "total": Int64(collection.scans),
+                "total": Int64(collection.scans + collection.tailable_scans),
                 "nonTailable": Int64(collection.scans),
             }
         }

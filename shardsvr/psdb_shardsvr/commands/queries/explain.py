@@ -85,7 +85,6 @@ async def _explain_plan(
     request.op.may_look_up = False  # a lookup has no stages to show
     collection = find_collection(request)
     if collection is None:
-        _check_database(request)
         compile_filter(
             request.args.get("filter", request.args.get("query")) or {},
             request.node.contexts.of(request).compiling(None),
@@ -104,12 +103,6 @@ async def _explain_plan(
         if failure:
             document["executionStats"] |= failure
     return _finish(request, document)
-
-
-def _check_database(request: Request[Member]) -> None:
-    """Reject `findAndModify` in a missing database, the only such command that MongoDB rejects."""
-    if request.command.name == "findAndModify" and not request.node.storage.collections(request.db):
-        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"database {request.db} does not exist")
 
 
 def _explained(
@@ -206,7 +199,7 @@ def _nothing(request: Request[Member], verbosity: str, collation: object) -> Doc
 
 def _plan_find(request: Request[Member], collection: Collection) -> Any:
     find.check_options(request.args)
-    return find.plan_find(request, collection, is_bounded=False).planned
+    return find.plan_find(request, collection, is_explained=True).planned
 
 
 class _CountPlan:

@@ -207,11 +207,15 @@ def compile_find(request: Request[Member], collection: Collection | None) -> Rea
 
 
 @pausable
-def plan_find(request: Request[Member], collection: Collection, *, is_bounded: bool) -> ReadPlan:
+def plan_find(
+    request: Request[Member], collection: Collection, *, is_explained: bool = False
+) -> ReadPlan:
     source, read = source_of(request, collection), compile_find(request, collection)
     memory_bytes = request.node.parameters[SORT_MEMORY]
-    read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=is_bounded)
-    if read.sort is not None and _may_spill(request, read):
+    spills = read.sort is not None and _may_spill(request, read)
+    # `explain` has no external sort, so it keeps in memory what the query would spill.
+    read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=not (is_explained and spills))
+    if spills:
         read.options["spill_bytes"] = request.node.world.spill_bytes or memory_bytes
     if request.args.get("returnKey"):
         read.options["projection"] = None
@@ -223,7 +227,7 @@ def plan_find(request: Request[Member], collection: Collection, *, is_bounded: b
 @pausable
 def open_find(request: Request[Member], collection: Collection) -> FindSource:
     """Plan a find and open its source."""
-    opened = plan_find(request, collection, is_bounded=True).open()
+    opened = plan_find(request, collection).open()
     plan, execution, scripts = opened.planned, opened.execution, opened.read.context.javascript
     projection, env = plan.query.projection, plan.query.env
     # As in MongoDB, `returnKey` overrides the projection and `showRecordId`.
@@ -288,6 +292,7 @@ def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
         read.options["projection"],
         request.args,
     )
+    collection.tailable_scans += 1
     source.exhausted = not source.state.count
     return source
 
