@@ -66,7 +66,6 @@ class Former(_Row):
     SPHERE_INDEX_3 = V8_3, "`2dsphereIndexVersion` is 3."
     NO_CONNECTION_UUID = V8_3, "`connectionStatus` has no `uuid`."
     INT32_SIZE_LIMIT = V8_3, "`maxBsonObjectSize` in `buildInfo` is a 32-bit integer."
-    UNCODED_STATUS_ERROR = V8_3, "A router rejects `replSetGetStatus` without a code."
 
 
 class Restriction(_Row):

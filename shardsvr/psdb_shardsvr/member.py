@@ -626,6 +626,7 @@ class Member(Node):
         sharding: Document = {}
         if self.identity.is_shard:
             sharding = {"sharding": {"configsvrConnectionString": self.config_host}}
+            sharding["twoPhaseCommitCoordinator"] = self.commits.describe()
         return sharding | status.sections(
             self.engine,
             self.ttl,

@@ -18,6 +18,7 @@ _ALWAYS_LEAVES_STATE = re.compile(
     r"|setFeatureCompatibilityVersion"
 )
 _FAILURE_LEAVES_STATE = re.compile(r"(?i)failpoint|setParameter|fsync|profil|transaction")
+_COMMENT = re.compile(r"(?m)^\s*(//|\*).*")
 _WORKLOAD_RUNNER = "jstests/concurrency/fsm_libs/resmoke_runner.js"
 _TEST_DATA = {
     "setParameters": {},
@@ -98,6 +99,7 @@ class Runner:
 
 def _may_have_left_state(script: Script, result: str) -> bool:
     """Return whether a test may have changed something that dropping its databases keeps."""
-    if result == "timeout" or _ALWAYS_LEAVES_STATE.search(script.source):
+    code = _COMMENT.sub("", script.source)
+    if result == "timeout" or _ALWAYS_LEAVES_STATE.search(code):
         return True
-    return result == "failed" and bool(_FAILURE_LEAVES_STATE.search(script.source))
+    return result == "failed" and bool(_FAILURE_LEAVES_STATE.search(code))

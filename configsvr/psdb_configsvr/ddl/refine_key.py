@@ -51,6 +51,8 @@ async def _is_new(change: Coordinator[ClusterContext]) -> bool:
                 "refining the shard key of the collection",
             )
         await command_on(cluster, shard, {"cleanupOrphaned": ns})
+    keys = {"oldKey": chunk_map.pattern.spec, "newKey": pattern.spec}
+    await cluster.store.note("refineCollectionShardKey.start", ns, keys)
     return True
 
 
@@ -77,6 +79,11 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
     change.end_phase(changes, removals)
 
 
+async def _release(change: Coordinator[ClusterContext]) -> None:
+    await unblock(change)
+    await change.context.store.note("refineCollectionShardKey.end", change.ns, {})
+
+
 def _extended(row: Document, pattern: KeyPattern) -> Document:
     return {side: pattern.extended(row[side]) for side in ("min", "max")}
 
@@ -85,7 +92,7 @@ REFINE = Kind(
     "refineCollectionShardKey",
     "RefineCollectionShardKeyCoordinator",
     COORDINATORS,
-    (Phase("commit", _commit, undo=unblock, attempts=4), Phase("release", unblock)),
+    (Phase("commit", _commit, undo=unblock, attempts=4), Phase("release", _release)),
     begin=_is_new,
     locks=own_lock,
 )

@@ -30,7 +30,13 @@ async def _is_new(change: Coordinator[ClusterContext]) -> bool:
     source = await _validated_source(change)
     if source.primary not in source.parts:  # the primary shard emits the change event
         await source.make_part(source.primary)
+    await _note(change, "renameCollection.start")
     return True
+
+
+async def _note(change: Coordinator[ClusterContext], what: str) -> None:
+    details = {"source": change.ns, "destination": change.document["to"]}
+    await change.context.store.note(what, change.ns, details)
 
 
 async def _validated_source(change: Coordinator[ClusterContext]) -> Source:
@@ -113,11 +119,16 @@ async def _open(change: Coordinator[ClusterContext]) -> None:
         await participants.exit_critical_sections(change, *section)
 
 
+async def _release(change: Coordinator[ClusterContext]) -> None:
+    await _open(change)
+    await _note(change, "renameCollection.end")
+
+
 RENAME = Kind(
     "renameCollection",
     "RenameCollectionCoordinator",
     COORDINATORS,
-    (Phase("commit", _commit, undo=_open, attempts=10), Phase("release", _open)),
+    (Phase("commit", _commit, undo=_open, attempts=10), Phase("release", _release)),
     begin=_is_new,
     locks=lambda args: (*database_and_own_lock(args), args["to"]),
 )

@@ -105,6 +105,17 @@ def on_named_database(action: str) -> Rule:
     return Rule(lambda request, check: check.require((request.target, ""), action))
 
 
+def on_database_or_namespace(action: str) -> Rule:
+    """Return the rule of a command whose first field is `db` or `db.collection`."""
+
+    def requires(request: Subject, check: Check) -> None:
+        name = request.target
+        is_database = type(name) is str and name and "." not in name
+        check.require((name, "") if is_database else namespace_of(name), action)
+
+    return Rule(requires)
+
+
 def derived(module: str, function: str, *, opens_cursor: bool = False) -> Rule:
     """Return a rule that depends on the arguments, given as a function in this package.
 

@@ -68,6 +68,16 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
     return result
 
 
+def router_only_explain(stages: list[Document], host: str, command: Document) -> Document:
+    """Explain a pipeline whose stages all run on the router at `host:port`."""
+    return {
+        "serverInfo": server_info(host),
+        "splitPipeline": None,
+        "mongos": {"host": host, "stages": stages},
+        "command": command,
+    }
+
+
 def _is_of_view(document: Document) -> bool:
     """Return whether another namespace was planned. mongos explains that like a pipeline."""
     target = next(iter(document.get("command", {}).values()), None)

@@ -50,6 +50,20 @@ class Ownership:
             "ranges": [{"min": bounds[low], "max": bounds[high]} for low, high in ranges.pairs],
         }
 
+    def describe(self) -> Document:
+        """Return the `metadata` of `getShardVersion`, in which adjacent chunks are one range."""
+        row = self.row
+        return {
+            "collVersion": row["collectionVersion"],
+            "collVersionEpoch": row["epoch"],
+            "collVersionTimestamp": row["timestamp"],
+            "shardVersion": row["version"],
+            "shardVersionEpoch": row["epoch"],
+            "shardVersionTimestamp": row["timestamp"],
+            "keyPattern": row["key"],
+            "chunks": [[part["min"], part["max"]] for part in row["ranges"]],
+        }
+
     def keeps_key(self, old: Document, new: Document) -> bool:
         """Return whether an update leaves the shard key as it is.
 

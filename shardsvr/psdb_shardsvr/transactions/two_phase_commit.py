@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from enum import Enum
 from typing import Any, Final, TypeVar
 
 from bson.int64 import Int64
@@ -49,6 +50,16 @@ _PREPARE: Final[Document] = {"_shardsvrPrepareTransaction": 1}
 _PAUSE_SECONDS: Final = 0.1
 
 
+class _Step(Enum):
+    """The progress of a commit, by its name in `serverStatus`."""
+
+    PARTICIPANTS = "writingParticipantList"
+    VOTES = "waitingForVotes"
+    DECISION = "writingDecision"
+    ACKNOWLEDGMENTS = "waitingForDecisionAcks"
+    CLEANUP = "deletingCoordinatorDoc"
+
+
 class CommitCoordinators:
     """Starts and recovers the two-phase commits that this shard coordinates."""
 
@@ -69,6 +80,18 @@ class CommitCoordinators:
         self.parameters = parameters
         self.admission = admission
         self.session_checkout = session_checkout
+        self.started = self.committed = self.aborted = 0
+
+    def describe(self) -> Document:
+        """Return the `twoPhaseCommitCoordinator` section of `serverStatus`."""
+        steps = [one.step for one in self._service.running if isinstance(one, TwoPhaseCommit)]
+        return {
+            "totalCreated": Int64(self.started),  # a coordinator exists only for a commit
+            "totalStartedTwoPhaseCommit": Int64(self.started),
+            "totalAbortedTwoPhaseCommit": Int64(self.aborted),
+            "totalCommittedTwoPhaseCommit": Int64(self.committed),
+            "currentInSteps": {step.value: Int64(steps.count(step)) for step in _Step},
+        }
 
     def begin(self, lsid: SessionId, number: int, participants: list[Document]) -> Coordinator[Any]:
         """Start the commit of a transaction that wrote to several shards."""
@@ -114,6 +137,8 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         name, rows = context.identity.shard_name, document["participants"]
         self._own: list[Document] = [row for row in rows if row["shard"] == name]
         self._others: list[Document] = [row for row in rows if row["shard"] != name]
+        self.step = _Step.PARTICIPANTS
+        context.started += 1
 
     @property
     def ns(self) -> str:
@@ -155,6 +180,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
 
     async def prepare(self) -> None:
         """Collect the votes and record the decision."""
+        self.step = _Step.VOTES
         try:
             async with asyncio.timeout(self.context.parameters["transactionLifetimeLimitSeconds"]):
                 votes = await self._with_all(self._vote, self._vote_here)
@@ -173,6 +199,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
             else:
                 time = max(vote["prepareTimestamp"] for vote in votes)
                 self.end_phase(decision={"commitTimestamp": time})
+        self.step = _Step.DECISION
 
     def _vote_here(self) -> Document | None:
         lsid, number = self._session
@@ -200,6 +227,7 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
 
     async def decide(self) -> None:
         """Send the decision, and acknowledge a commit once every participant has applied it."""
+        self.step = _Step.ACKNOWLEDGMENTS
         decision = self.document["decision"]
         time = decision.get("commitTimestamp")
         command: Document = {"_shardsvrDecideTransaction": 1}
@@ -210,6 +238,11 @@ class TwoPhaseCommit(Coordinator[CommitCoordinators]):
         await self._with_all(lambda row: self._send(row, command), lambda: self._commit_here(time))
         await self.settled()
         self.respond({})
+        self.step = _Step.CLEANUP
+        if time is None:
+            self.context.aborted += 1
+        else:
+            self.context.committed += 1
         # Align to a common deadline, so that concurrent commits remove their documents in one sync.
         await asyncio.sleep(-self.service.world.clock.monotonic() % _PAUSE_SECONDS)
 

@@ -34,6 +34,7 @@ _PER_DOCUMENT_ERRORS: Final = frozenset(
     {
         int(Code.COLLECTION_UUID_MISMATCH),
         int(Code.COMMAND_NOT_SUPPORTED_ON_VIEW),
+        int(Code.DATABASE_DIFFER_CASE),
         int(Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION),
         int(Code.USER_WRITES_BLOCKED),
     }

@@ -139,10 +139,9 @@ def test_names_that_differ_in_case_only(client: Any, db: Any, member_db: Any) ->
     for found in (db, member_db):
         found.c.insert_one({})
         other = found.client[found.name.upper()]
-        for command in ({"insert": "c", "documents": [{}]}, {"create": "c"}):
-            with pytest.raises(OperationFailure) as caught:
-                other.command(command)
-            assert caught.value.code == 13297
+        assert code_of(other.command, "create", "c") == 13297
+        reply = other.command("insert", "c", documents=[{}], check=False)
+        assert (reply if found is db else reply["writeErrors"][0])["code"] == 13297
     db["C"].insert_one({"_id": 1})
     db.c.insert_one({"_id": 2})
     assert db["C"].count_documents({}) == 1

@@ -454,7 +454,7 @@ def test_options_of_the_manual(db: Any) -> None:
         refused(client, 59, name, ns)
     with pytest.raises(OperationFailure, match="not supported through mongos") as caught:
         client.admin.command("replSetGetStatus")
-    assert (caught.value.code, caught.value.details["info"]) == (125, "mongos")
+    assert (caught.value.code, caught.value.details["info"]) == (None, "mongos")
     with pytest.raises(OperationFailure, match=r"min: { k: 2 } should be less than max: { k: 1"):
         client.admin.command("updateZoneKeyRange", ns, min={"k": 2}, max={"k": 1}, zone="z")
     db.c.create_index([("k", 1), ("j", 1)])

@@ -10,14 +10,15 @@ from msgspec.structs import replace
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_base.former_behavior import Former
 from psdb_query.filters.restricted import compile_restricted
 from psdb_query.pipeline_compiler import compile_pipeline
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.model import collect, rechunk
+from psdb_query.stages.table import row_of
 from psdb_router.catalog.listing import cluster_catalog
 from psdb_router.commands.admin.sharding import data_distribution
 from psdb_router.passthrough import Passthrough
+from psdb_router.reads.explain import router_only_explain
 from psdb_router.server import Router
 from psdb_server.auth.listings import may_list_database, own_rows
 from psdb_server.auth.rules import AUTHENTICATED
@@ -54,7 +55,7 @@ async def list_databases(request: Request[Router]) -> Reply:
         by_shard[shard] = {"databases": databases}
     for shard, reply in by_shard.items():
         for row in reply["databases"]:
-            if row["name"] in ("admin", "config") and shard != "config":
+            if row["name"] == "admin" and shard != "config":
                 continue
             if row["name"] == "local":
                 continue
@@ -86,12 +87,12 @@ async def is_dbgrid(request: Request[Router]) -> Reply:
     return {"isdbgrid": 1, "hostname": request.node.host}
 
 
-async def replica_set_status(request: Request[Router]) -> Reply:
+async def replica_set_status(_request: Request[Router]) -> Reply:
     """Reject `replSetGetStatus` with the error by which clients recognize a mongos."""
-    message, extra = "replSetGetStatus is not supported through mongos", {"info": "mongos"}
-    if Former.UNCODED_STATUS_ERROR.applies(request.node.parameters.version):
-        return RawReply(document_elements({**extra, "ok": 0.0, "errmsg": message}), has_ok=True)
-    raise MongoError(Code.COMMAND_FAILED, message, extra=extra)
+    message = "replSetGetStatus is not supported through mongos"
+    return RawReply(
+        document_elements({"info": "mongos", "ok": 0.0, "errmsg": message}), has_ok=True
+    )
 
 
 async def current_op(request: Request[Router]) -> Reply:
@@ -164,6 +165,15 @@ async def kill_op(request: Request[Router]) -> Reply:
     return {"info": "attempting to kill op"}
 
 
+def reports_on_cluster(pipeline: list[Any], request: Request[Router]) -> bool:
+    """Return whether a pipeline is one for `aggregate_on_shards`."""
+    # These stages are not in the Stable API, so for a strict client a shard reports the error.
+    if not pipeline or request.body.get("apiStrict"):
+        return False
+    first = row_of(pipeline[0])
+    return first.of_cluster or (first.of_servers and request.db in ("admin", "config"))
+
+
 async def aggregate_on_shards(request: Request[Router]) -> Reply:
     """Run a pipeline whose first stage reports on the cluster rather than on a collection."""
     router, db, pipeline = request.node, request.db, request.body["pipeline"]
@@ -179,6 +189,10 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
     ).stages[0]
     options = source.spec
     check_read_concern(pipeline, request.generic.read_concern.get("level"))
+    rest: Any = compile_pipeline(pipeline[1:], context, database=db, collection="operations")
+    if request.body.get("explain"):
+        stages = [stage.serialize() for stage in (source, *rest.stages)]
+        return router_only_explain(stages, router.host, {"aggregate": target, "pipeline": pipeline})
     if name == "$shardedDataDistribution":
         rows = await data_distribution(router)
     elif name == "$listClusterCatalog":
@@ -196,7 +210,6 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
     if name in ("$currentOp", "$listLocalSessions"):
         all_users = options.get("allUsers") or options.get("users")
         rows = own_rows(request.op.grants, rows, all_users=all_users)
-    rest: Any = compile_pipeline(pipeline[1:], context, database=db, collection="operations")
     run = router.pipeline_ports(Passthrough.of(request)).start(rest, env)
     result = await collect(rest.run(rechunk(rows), run)) or []
     raws = [bson_codec.encode(row) for row in result]

@@ -93,11 +93,16 @@ async def shard_map(request: Request[Router]) -> Reply:
 
 
 async def shard_version(request: Request[Router]) -> Reply:
-    """`getShardVersion`: return the version of a collection in this router's cache."""
+    """`getShardVersion`: return the version of a database or collection in this router's cache."""
+    if "." not in request.target:
+        return await _database_version(request.node, request.target)
     db, name = split_namespace(str(request.target))
-    placement = await request.node.routing.find(db, name)
-    if not isinstance(placement, ChunkMap):
-        raise MongoError(Code.NAMESPACE_NOT_SHARDED, f"Collection {request.target} is not sharded.")
+    found = await request.node.routing.find(db, name)
+    placement = found if isinstance(found, ChunkMap) else found.moved
+    if placement is None:
+        raise MongoError(
+            Code.NAMESPACE_NOT_FOUND, f"Collection {request.target} does not have a routing table."
+        )
     reply: Document = {
         "version": placement.version,
         "versionEpoch": placement.row["lastmodEpoch"],
@@ -106,6 +111,15 @@ async def shard_version(request: Request[Router]) -> Reply:
     if request.args.get("fullMetadata"):
         reply["chunks"] = [[chunk["min"], chunk["max"]] for chunk in placement.chunks]
     return reply
+
+
+async def _database_version(router: Router, db: str) -> Document:
+    target = await router.routing.primary_target(db, create=False)
+    if not target.exists:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"database {db} not found")
+    if target.routed is None:  # an internal database never moves, so it has no version
+        return {"primaryShard": target.shard}
+    return {"primaryShard": target.shard, "version": target.routed.database}
 
 
 async def data_distribution(router: Router) -> list[Document]:

@@ -17,7 +17,7 @@ from psdb_query.stages.transactions import check_in_transaction
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
 from psdb_router.commands import routed
-from psdb_router.commands.admin.cluster import aggregate_on_shards
+from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
 from psdb_router.commands.routed.older_versions import check_placements
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
@@ -35,10 +35,7 @@ async def aggregate(request: Request[Router]) -> Any:
         await check_placements(request, pipeline)
     if is_change_stream(pipeline):
         return await routed.change_streams.open_stream(request)
-    first = row_of(pipeline[0])
-    # These stages are not in the Stable API, so for a strict client a shard reports the error.
-    local = first.of_cluster or (first.of_servers and db in ("admin", "config"))
-    if local and not body.get("apiStrict"):
+    if reports_on_cluster(pipeline, request):
         return await aggregate_on_shards(request)
     if row_of(pipeline[-1]).writes:
         await router.routing.primary_target(db, create=True)

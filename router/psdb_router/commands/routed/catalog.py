@@ -19,6 +19,7 @@ from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands import routed
+from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
 from psdb_router.commands.routed.aggregate import needs_router
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.explain import for_shards, merged, single_shard_explain
@@ -398,11 +399,14 @@ async def explain(request: Request[Router]) -> Any:
     name = next(iter(inner.values()), None) if type(inner) is dict else None
     placement = await router.routing.find(db, name if type(name) is str else "")
     verbosity = body.get("verbosity", "allPlansExecution")
-    if type(name) is str and "aggregate" in inner and type(stages := inner.get("pipeline")) is list:
-        if isinstance(placement, ChunkMap) or await needs_router(
-            router.routing, db, stages, placement
+    if name and "aggregate" in inner and type(stages := inner.get("pipeline")) is list:
+        explained = request.rewritten({**body, **inner, "explain": inner, "$db": db})
+        if reports_on_cluster(stages, request):
+            return await aggregate_on_shards(explained)
+        if type(name) is str and (
+            isinstance(placement, ChunkMap)
+            or await needs_router(router.routing, db, stages, placement)
         ):
-            explained = request.rewritten({**body, **inner, "$db": db})
             return await routed.split_pipelines.explain(explained, placement, verbosity)
     if isinstance(placement, ChunkMap) and type(inner) is dict:
         kind = next(iter(inner))

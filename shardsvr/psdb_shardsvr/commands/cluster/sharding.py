@@ -343,13 +343,16 @@ async def get_shard_version(request: Request[Member]) -> Reply:
     split_namespace(ns)
     own = request.node.sharding.ownership(ns)
     placed = Timestamp(0, 0) if own is None else own.version.placed
-    return {
+    reply: Document = {
         "configServer": request.node.identity.config_host or "",
         "inShardedMode": own is not None,
         "mine": Timestamp(0, 0),
         "global": placed,
         "globalEpoch": NO_EPOCH if own is None else own.version.epoch,
     }
+    if request.args.get("fullMetadata"):
+        reply["metadata"] = {} if own is None else own.describe()
+    return reply
 
 
 async def sharding_state(request: Request[Member]) -> Reply:
