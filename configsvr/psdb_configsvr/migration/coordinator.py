@@ -47,8 +47,8 @@ async def move(
         raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} is being resharded")
     async with cluster.coordinators.lock(ns):
         chunk_map = chunks.map_of(cluster.store, ns)
-        chunk = chunk_map.at(bounds["min"])
-        donor = chunk["shard"]
+        _check_key_fields(chunk_map, bounds["min"], bounds["max"])  # the key may have been refined
+        donor = chunk_map.at(bounds["min"])["shard"]
         if planned not in (None, (chunk_map.row["timestamp"], donor)):
             raise MongoError(Code.CONFLICTING_OPERATION_IN_PROGRESS, f"{ns} has changed meanwhile")
         if donor == recipient:
@@ -125,21 +125,29 @@ def chunk_by(chunk_map: chunks.ChunkMap, args: Document) -> Document:
     if by_find is not None:
         missing = [name for name in chunk_map.pattern.names if not _has(by_find, name)]
         if missing:
-            raise MongoError(
-                Code.SHARD_KEY_NOT_FOUND, f"no shard key found in chunk query {text_of(by_find)}"
-            )
+            raise MongoError(656450, f"no shard key found in chunk query {text_of(by_find)}")
         return chunk_map.at(chunk_map.pattern.bound(_nested(by_find)))
     assert bounds is not None
     if len(bounds) != 2 or any(type(bound) is not dict for bound in bounds):
         raise MongoError(Code.INVALID_OPTIONS, "bounds must be two documents")
+    _check_key_fields(chunk_map, *bounds)
     chunk = chunk_map.exact(bounds[0], bounds[1])
     if chunk is None:
-        raise MongoError(
-            Code.BAD_VALUE,
-            f"no chunk of {chunk_map.ns} has the bounds {text_of(bounds[0])} and "
-            f"{text_of(bounds[1])}",
-        )
+        raise MongoError(656452, f"no chunk found with the {_bounds_text(*bounds)}")
     return chunk
+
+
+def _check_key_fields(chunk_map: chunks.ChunkMap, low: Document, high: Document) -> None:
+    """Raise Location656451 unless both bounds have the fields of the current shard key."""
+    key = chunk_map.pattern.spec
+    if not list(low) == list(high) == list(key):
+        raise MongoError(
+            656451, f"{_bounds_text(low, high)} are not valid for shard key pattern {text_of(key)}"
+        )
+
+
+def _bounds_text(low: Document, high: Document) -> str:
+    return f"shard key bounds [{text_of(low)},{text_of(high)})"
 
 
 def _nested(query: Document) -> Document:

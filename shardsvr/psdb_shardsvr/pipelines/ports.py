@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.available_metadata import check_text_score
 from psdb_query.bounds.ranges import PREFIX_END
 from psdb_query.context import Collation, CompileContext, Env
 from psdb_query.pipeline_compiler import compile_pipeline
@@ -37,7 +38,6 @@ from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads import oplog
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.geo_near import geo_index
-from psdb_shardsvr.reads.metadata import check_text_score
 from psdb_shardsvr.reads.read import Read, read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source

@@ -3,27 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from collections.abc import Set as AbstractSet
-from typing import Any, Final
+from typing import Any
 
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.available_metadata import check_distance, check_search_scores, no_score
 from psdb_query.context import Env
 from psdb_query.dependencies import META
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter
-from psdb_query.stages.pipeline import Pipeline
 from psdb_shardsvr.planning import Plan, Query
 from psdb_shardsvr.planning.access_paths import required_index
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.reads.return_key import key_reader
 from psdb_store.records.collection import Collection
-
-_NOT_AVAILABLE: Final = 40218
 
 
 def check_available(chosen: Filter, sorter: Sorter | None, projection: Projection | None) -> None:
@@ -38,35 +35,6 @@ def check_available(chosen: Filter, sorter: Sorter | None, projection: Projectio
     check_search_scores(wanted)
     if "sortKey" in wanted and sorter is None:
         raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
-
-
-def check_distance(wanted: AbstractSet[str]) -> None:
-    """Raise error 40218 if a query without a near condition requests distance metadata."""
-    for kind, name in (("geoNearDistance", "distance"), ("geoNearPoint", "point")):
-        if kind in wanted:
-            raise MongoError(
-                _NOT_AVAILABLE, f"query requires $geoNear {name} metadata, but it is not available"
-            )
-
-
-def check_search_scores(wanted: AbstractSet[str]) -> None:
-    """Raise error 40218 if a query without a search stage requests the score of one."""
-    for kind, stage in (("searchScore", "$search"), ("vectorSearchScore", "$vectorSearch")):
-        if kind in wanted:
-            raise MongoError(
-                _NOT_AVAILABLE, f"query requires {stage} score metadata, but it is not available"
-            )
-
-
-def check_text_score(pipeline: Pipeline) -> None:
-    """Raise error 40218 unless a pipeline, which needs a text score, begins with `$text`."""
-    if pipeline.match is None or not pipeline.match.is_text:
-        raise no_score()
-
-
-def no_score() -> MongoError:
-    """Return the error for a query that requests a score but has no `$text`."""
-    return MongoError(_NOT_AVAILABLE, "query requires text score metadata, but it is not available")
 
 
 def record_meta(

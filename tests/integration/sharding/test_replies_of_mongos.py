@@ -2,6 +2,7 @@
 
 import pymongo
 import pytest
+from bson.decimal128 import Decimal128
 
 from support.errors import code_of
 
@@ -77,3 +78,73 @@ def test_a_resumed_change_stream_begins_with_an_empty_batch(db, server):
             with each.c.watch(resume_after=token) as stream:
                 assert next(stream)["documentKey"] == {"_id": 2}
         one_shard.drop_database(db.name)
+
+
+@pytest.mark.parametrize("size", [3.0, 3.5, Decimal128("3")], ids=str)
+def test_a_merged_cursor_accepts_any_number_as_batch_size(db, spread, size):
+    with db.client.start_session() as session:
+        cursor = db.command("find", spread.name, sort={"_id": 1}, batchSize=1, session=session)[
+            "cursor"
+        ]
+        reply = db.command(
+            "getMore", cursor["id"], collection=spread.name, batchSize=size, session=session
+        )
+    assert [row["_id"] for row in reply["cursor"]["nextBatch"]] == [1, 2, 3]
+
+
+def test_the_routers_stages_need_the_metadata_that_they_read(spread):
+    for kind in ("geoNearDistance", "searchScore", "textScore"):
+        assert code_of(spread.aggregate, [{"$limit": 4}, {"$set": {"m": {"$meta": kind}}}]) == 40218
+
+
+def test_move_chunk_names_what_selects_no_chunk(db, parts):
+    for selector, code in [
+        ({"find": {"kg": 1}}, 656450),
+        ({"bounds": [{"kg": 1}, {"kg": 2}]}, 656451),
+        ({"bounds": [{"z": 1}, {"z": 2}]}, 656452),
+    ]:
+        command = {"moveChunk": parts.full_name, "to": "shard0", **selector}
+        assert code_of(db.client.admin.command, command) == code
+
+
+def test_the_version_of_a_database(client, db):
+    assert code_of(client.admin.command, "getShardVersion", db.name) == 26
+    db.plain.insert_one({})
+    row, reply = (
+        client.config.databases.find_one(db.name),
+        client.admin.command("getShardVersion", db.name),
+    )
+    assert (reply["primaryShard"], reply["version"]) == (row["primary"], row["version"])
+    assert code_of(client.admin.command, "getShardVersion", db.plain.full_name) == 26
+
+
+def test_the_config_database_includes_the_shards(client, hashed):
+    (row,) = client.list_databases(filter={"name": "config"})
+    assert row["shards"].keys() >= {"config", *hashed.database.command("count", "c")["shards"]}
+
+
+def test_explain_of_a_pipeline_on_the_router(client):
+    source = {"$currentOp": {"localOps": True}}
+    command = {"aggregate": 1, "pipeline": [source, {"$match": {"op": "none"}}], "cursor": {}}
+    for spelling in (command | {"explain": True}, {"explain": command}):
+        reply = client.admin.command(spelling)
+        assert reply["mongos"]["stages"] == [source, {"$match": {"op": {"$eq": "none"}}}]
+        assert reply["splitPipeline"] is None
+
+
+def test_current_op_lists_the_shards_first(client):
+    rows = client.admin.aggregate([{"$currentOp": {}}]).to_list()
+    assert ("shard" in rows[0], "shard" in rows[-1]) == (True, False)
+
+
+def test_the_changelog_has_refinements_and_renames(client, parts):
+    parts.create_index(["z", "v"])
+    client.admin.command("refineCollectionShardKey", parts.full_name, key={"z": 1, "v": 1})
+    parts.rename("pieces")
+    rows = client.config.changelog.find({"ns": parts.full_name}).to_list()[-4:]
+    assert [row["what"] for row in rows] == [
+        f"{name}.{event}"
+        for name in ("refineCollectionShardKey", "renameCollection")
+        for event in ("start", "end")
+    ]
+    assert rows[0]["details"] == {"oldKey": {"z": 1}, "newKey": {"z": 1, "v": 1}}

@@ -110,12 +110,14 @@ async def current_op(request: Request[Router]) -> Reply:
 async def _operations(router: Router, options: Document) -> list[Document]:
     """Return the cluster's operations, or only the router's with `localOps`.
 
-    A shard's operations have ids of the form `shard:opid`.
+    A shard's operations have ids of the form `shard:opid`. They come first, because a client
+    of mongos sees no others and expects the first match to have a plan.
     """
     local = bool(options.get("localOps"))
-    rows = operation_rows(router, options, forwarded=local)
+    own = operation_rows(router, options, forwarded=local)
     if local:
-        return rows
+        return own
+    rows = []
     shard_options = {name: value for name, value in options.items() if name != "targetAllNodes"}
     command: Document = {
         "aggregate": 1,
@@ -131,8 +133,8 @@ async def _operations(router: Router, options: Document) -> list[Document]:
                 labeled["client_s"] = labeled.pop("client")
             rows.append(labeled)
     if any(row.get("shard") == "config" for row in rows):  # the config server is also a shard
-        return rows
-    return rows + await _coordinators(router)
+        return rows + own
+    return rows + await _coordinators(router) + own
 
 
 async def _coordinators(router: Router) -> list[Document]:

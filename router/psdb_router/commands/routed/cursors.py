@@ -14,6 +14,7 @@ from psdb_router.commands import routed
 from psdb_router.reads.batches import next_batch
 from psdb_router.server import Router
 from psdb_server.arguments.generic import GENERIC_FIELDS
+from psdb_server.arguments.numbers import with_whole
 from psdb_server.dispatch import replies
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.error_labels import with_stream_label
@@ -23,7 +24,7 @@ from psdb_wire.frames import BODY_AT
 
 def _is_plain(body: Document) -> bool:
     """Return whether the fields of a getMore are certainly valid."""
-    size = body.get("batchSize")
+    size = with_whole(body, "batchSize").get("batchSize")
     return (
         bool(body["collection"])
         and body.keys() <= _GET_MORE

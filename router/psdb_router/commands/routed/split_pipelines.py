@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_query.available_metadata import check_metadata
 from psdb_query.query_shapes import hash_of, shape_of_command
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.output import check_output_read_concern
@@ -48,6 +49,8 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
     if isinstance(placement, ChunkMap) and is_local:
         return await router.forwarder.forward_to(request, shards[0], placement, opens_cursor=True)
+    if isinstance(placement, ChunkMap):  # the shards see only their part of the pipeline
+        check_metadata(compiled)
     passthrough = Passthrough.of(request)
     if body.get("explain"):
         return await explain(request, placement, "queryPlanner")

@@ -8,14 +8,13 @@ from typing import Any
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.available_metadata import check_metadata
 from psdb_query.context import Collation
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import accepts_fragments, fragments_of
-from psdb_query.stages.meta import check_score_details
 from psdb_query.stages.model import close
 from psdb_query.stages.namespaces import foreign_names, stage_uses
-from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.table import STAGES, row_of
 from psdb_query.stages.transactions import check_in_transaction
@@ -28,7 +27,6 @@ from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.statement_cache import compiler_for
-from psdb_shardsvr.reads.metadata import check_distance, check_search_scores, check_text_score
 from psdb_shardsvr.reads.read import read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.sharding.scope import Scope
@@ -114,7 +112,7 @@ class Aggregation:
             check_in_transaction(spec)
         check_read_concern(spec, request.generic.read_concern.get("level"))
         if not args.get("fromRouter"):
-            _check_score(self.pipeline)
+            check_metadata(self.pipeline)
             if self.pipeline.foreign:
                 _check_joined_views(request, given, context.collation)
         if collection is None and (match := self.pipeline.match) is not None:
@@ -179,24 +177,6 @@ def _check_local(
         f"Command on view must be executed by a router: {view.ns}",
         extra={"resolvedView": resolved},
     )
-
-
-@pausable
-def _check_score(pipeline: Pipeline) -> None:
-    """Reject `$meta` scores, distances and sort keys that no earlier stage produces."""
-    if pipeline.source_stage is not None or not pipeline.dependencies.metadata:
-        return
-    wanted, names = pipeline.dependencies.metadata, {stage.name for stage in pipeline.stages}
-    if "$_internalUnwrapScore" in names:
-        check_score_details(wanted, pipeline.spec)
-        wanted -= {"score", "scoreDetails", "searchScore", "vectorSearchScore"}
-    check_search_scores(wanted)
-    if wanted & {"score", "scoreDetails", "textScore"}:
-        check_text_score(pipeline)
-    if "$geoNear" not in names:
-        check_distance(wanted)
-    if "sortKey" in wanted and names.isdisjoint(("$sample", "$sort")):
-        raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
 
 
 def _check_joined_views(

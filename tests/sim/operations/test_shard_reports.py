@@ -1,0 +1,53 @@
+"""What a shard reports about its part in a cluster, and how a router treats its errors."""
+
+from __future__ import annotations
+
+import asyncio
+
+from bson.binary import Binary
+from bson.int64 import Int64
+from bson.max_key import MaxKey
+
+from sim.operations.scripted import NS, A, B, scripted
+
+
+@scripted
+async def test_a_shard_lists_its_ranges(cluster):
+    await cluster.shard(splits=[10])
+    await cluster.move(15, B)
+    there = cluster.direct(cluster.primary(B))
+    reply = await there.command("admin", {"getShardVersion": NS, "fullMetadata": True})
+    assert reply["metadata"]["chunks"] == [[{"k": 10}, {"k": MaxKey()}]]
+    assert reply["metadata"]["shardVersion"] == reply["global"]
+
+
+@scripted
+async def test_the_coordinator_counts_its_commits(cluster):
+    await cluster.shard(splits=[10])
+    await cluster.move(15, B)
+    fields = {"lsid": {"id": Binary(b"s" * 16, 4)}, "txnNumber": Int64(1), "autocommit": False}
+    await cluster.data(insert="c", documents=[{"k": 1}, {"k": 20}], startTransaction=True, **fields)
+    await cluster.admin(commitTransaction=1, **fields)
+    await asyncio.sleep(1)
+    status = await cluster.direct(cluster.primary(A)).command("admin", {"serverStatus": 1})
+    counts = status["twoPhaseCommitCoordinator"]
+    assert set(counts.pop("currentInSteps").values()) == {0}
+    assert counts == {
+        "totalCreated": 1,
+        "totalStartedTwoPhaseCommit": 1,
+        "totalAbortedTwoPhaseCommit": 0,
+        "totalCommittedTwoPhaseCommit": 1,
+    }
+
+
+@scripted
+async def test_a_snapshot_read_is_retried_after_any_snapshot_error(cluster):
+    await cluster.shard([{"_id": 7, "k": 1}])
+    there = cluster.direct(cluster.primary(A))
+    for code in (250, 272):
+        data = {"failCommands": ["find"], "errorCode": code, "failInternalCommands": True}
+        await there.command(
+            "admin", {"configureFailPoint": "failCommand", "mode": {"times": 2}, "data": data}
+        )
+        reply = await cluster.data(find="c", readConcern={"level": "snapshot"})
+        assert reply["cursor"]["firstBatch"] == [{"_id": 7, "k": 1}]
