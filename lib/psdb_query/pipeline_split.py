@@ -35,7 +35,7 @@ from psdb_query.accumulators.core import Ranking, cannot_fail
 from psdb_query.context import DEFAULT_CONTEXT, Env
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.emulation import sbe
-from psdb_query.stages.geo_near import GeoNearStage, RestoreDistanceStage
+from psdb_query.stages.geo_near import GeoNearStage
 from psdb_query.stages.grouping.facet import FacetStage
 from psdb_query.stages.grouping.facet_split import split_facet
 from psdb_query.stages.grouping.group import GroupKey, GroupStage, make_group
@@ -159,14 +159,9 @@ def _split(pipeline: Pipeline, shard_key: tuple[str, ...], *excluded: str) -> Sp
         if rules or not STAGES[stage.name].on_shard:
             return _plain_split(pipeline, stages[:at], stages[at:], None)
         if isinstance(stage, GeoNearStage):
-            order = {".".join(stage.distance_parts): 1}
-            sorter = compile_sort(order, context)
-            rest = stages[at + 1 :]
-            # The metadata is not scaled, and a multiplier of zero would erase the order.
-            if "geoNearDistance" in pipeline.dependencies.metadata or not stage.multiplier:
-                stages[at], scaling = stage.without_multiplier()
-                rest = [RestoreDistanceStage(stage.distance_parts), *scaling, *rest]
-            return _make_split(pipeline, stages[: at + 1], rest, sorter)
+            near, merging = stage.split_for_shards(pipeline.dependencies.metadata)
+            sorter = compile_sort({near.spec["distanceField"]: 1}, context)
+            return _make_split(pipeline, [*stages[:at], near], merging + stages[at + 1 :], sorter)
     return _make_split(pipeline, stages, [], None)
 
 

@@ -108,6 +108,7 @@ class Deployment(ExitStack):
             home.mkdir()
             command += [f"--dbpath={home}", "--wiredTigerCacheSizeGB=1"]
             command += ["--setParameter=periodicNoopIntervalSecs=1"]
+            command += ["--setParameter=orphanCleanupDelaySecs=1"]
         process = subprocess.Popen(command, stdout=subprocess.DEVNULL, process_group=0)
         self.callback(kill_group, process)
         self._processes.append(process)

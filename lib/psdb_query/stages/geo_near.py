@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final
 
 from psdb_base.documents import order, paths
@@ -32,6 +32,7 @@ from psdb_query.stages.streaming.match import MatchStage, match_stage
 from psdb_query.stages.streaming.projection import PARSERS as PROJECTIONS
 from psdb_query.stages.streaming.unwind import set_at
 
+_LOCATION: Final = "__psdbLocation"
 _DISTANCE: Final = "__psdbDistance"
 _OPTIONS: Final = (
     "distanceField", "distanceMultiplier", "includeLocs", "key", "maxDistance", "minDistance",
@@ -106,7 +107,7 @@ class GeoNearStage(Stage):
                 records = [record for doc in near if (record := measure(doc)) is not None]
                 await found.add(records, run.size_of(near))
             async for records in found.sorted():
-                yield self._documents(records)
+                yield self.results(record for _, record in records)
         finally:
             await found.close()
 
@@ -118,7 +119,7 @@ class GeoNearStage(Stage):
             await run.ports.yield_point(len(batch))
             records = [record for doc in batch if (record := measure(doc)) is not None]
             if records:
-                yield self._documents(records)
+                yield self.results(record for _, record in records)
 
     def point(self, env: Env) -> NearPoint:
         """Evaluate the query point and the distance limits, which may refer to variables."""
@@ -147,9 +148,10 @@ class GeoNearStage(Stage):
             raise MongoError(Code.BAD_VALUE, f"{name} must be nonnegative")
         return number
 
-    def _documents(self, records: list[Record]) -> MetaBatch:
+    def results(self, records: Iterable[Document]) -> MetaBatch:
+        """Return the output for records that each have a `doc`, `distance` and `location`."""
         result = MetaBatch()
-        for _, record in records:
+        for record in records:
             distance = record["distance"]
             doc = set_at(record["doc"], self.distance_parts, distance * self.multiplier)
             if self.location_parts is not None:
@@ -158,14 +160,18 @@ class GeoNearStage(Stage):
             result.meta.append({"geoNearDistance": distance, "geoNearPoint": record["location"]})
         return result
 
-    def without_multiplier(self) -> tuple[Stage, list[Stage]]:
-        """Return this stage with unscaled distances, and the stages that scale them afterward."""
-        if self.multiplier == 1:
+    def split_for_shards(self, metadata: frozenset[str]) -> tuple[GeoNearStage, list[Stage]]:
+        """Return the shards' stage, by whose distance field the router merges, and what follows.
+
+        The client's field cannot serve if a multiplier of zero or the location erases the order,
+        or if the pipeline reads `metadata` of this stage, which shards do not send.
+        """
+        locations = {self.spec["includeLocs"]} if self.location_parts else set()
+        is_erased = not self.multiplier or paths.overlaps(self.spec["distanceField"], locations)
+        if not is_erased and metadata.isdisjoint(("geoNearDistance", "geoNearPoint")):
             return self, []
-        field = self.spec["distanceField"]
-        scaling = {field: {"$multiply": [f"${field}", self.multiplier]}}
-        unscaled = GeoNearStage({**self.spec, "distanceMultiplier": 1}, self.near, self.context)
-        return unscaled, PROJECTIONS["$addFields"](scaling, self.context)
+        fields = {"distanceField": _DISTANCE, "includeLocs": _LOCATION, "distanceMultiplier": 1}
+        return GeoNearStage(self.spec | fields, self.near, self.context), [_MergeStage(self)]
 
     def modified(self) -> ModifiedPaths:
         return modified_by_setting(self.spec["distanceField"], self.spec.get("includeLocs"))
@@ -188,22 +194,27 @@ class _DistanceRecorder:
         return order.key(found[0]), record
 
 
-class RestoreDistanceStage(Stage):
-    """Restores the distance metadata, which shards do not send, from the distance field."""
+class _MergeStage(Stage):
+    """Replaces the temporary fields that shards send with the fields and metadata of `$geoNear`."""
 
     name = "$geoNear"
+    reads = EVERYTHING
 
-    def __init__(self, distance_parts: tuple[str, ...]) -> None:
-        self._parts = distance_parts
-        self.reads = frozenset((".".join(distance_parts),))
+    def __init__(self, whole: GeoNearStage) -> None:
+        self._whole = whole
 
     async def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         async for batch in source:
             await run.ports.yield_point(len(batch))
-            yield MetaBatch(batch, [{"geoNearDistance": paths.get(d, self._parts)} for d in batch])
+            yield self._whole.results(
+                {"distance": doc.pop(_DISTANCE), "location": doc.pop(_LOCATION), "doc": doc}
+                for doc in batch
+            )
 
     def serialize(self) -> Document:
-        return {"$setMetadata": {"geoNearDistance": "$" + ".".join(self._parts)}}
+        return {
+            "$setMetadata": {"geoNearDistance": f"${_DISTANCE}", "geoNearPoint": f"${_LOCATION}"}
+        }
 
 
 def _parse_geo_near(spec: Any, context: StageContext) -> list[Stage]:

@@ -44,6 +44,16 @@ class Output(Struct, frozen=True):
     database: str = ""
     collection: str = ""
     named: bool = False
+    sharded: bool = False
+
+    def check_unsharded(self) -> None:
+        """Reject the option `sharded` for a target that is not sharded already."""
+        if self.sharded:
+            raise MongoError(
+                Code.INVALID_OPTIONS,
+                "Cannot use mapReduce to create a new sharded collection. Please create and shard "
+                "the target collection before proceeding.",
+            )
 
 
 def parse_output(spec: Any, db: str) -> Output:
@@ -74,12 +84,6 @@ def parse_output(spec: Any, db: str) -> Output:
             "The nonAtomic:false option is no longer allowed in the mapReduce command. Please "
             "omit or specify nonAtomic:true",
         )
-    if spec.get("sharded"):
-        raise MongoError(
-            Code.INVALID_OPTIONS,
-            "Cannot use mapReduce to create a new sharded collection. Please create and shard "
-            "the target collection before proceeding.",
-        )
     database = spec.get("db", db)
     if type(database) is not str or type(spec[kind]) is not str:
         raise MongoError(Code.TYPE_MISMATCH, "names in 'out' must be strings")
@@ -87,7 +91,13 @@ def parse_output(spec: Any, db: str) -> Output:
         raise MongoError(Code.COMMAND_NOT_SUPPORTED, "cannot target internal database as output")
     check_database_name(database)
     name = _output_name(database, spec[kind])
-    return Output("replace" if kind == "normal" else kind, database, name, "db" in spec)
+    return Output(
+        "replace" if kind == "normal" else kind,
+        database,
+        name,
+        "db" in spec,
+        bool(spec.get("sharded")),
+    )
 
 
 def _output_name(db: str, name: str) -> str:

@@ -15,8 +15,10 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers import resume_tokens
-from psdb_query.context import Env
+from psdb_query.context import DEFAULT_CONTEXT, Env
+from psdb_query.describe import text_of
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
+from psdb_query.filters.filter import compile_filter
 from psdb_query.stages.model import Run
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
@@ -181,12 +183,23 @@ class MergedEvents:
         ]
 
     async def _look_up(self, event: Document) -> Document | None:
-        """Return the current version of an updated document, from whichever shard owns it."""
-        ns = event["ns"]
-        found: Document | None = None
-        async for batch in read_all(self._ports, ns["db"], ns["coll"], event["documentKey"]):
-            found = found or batch[0]
-        return found
+        """Return the current version of an updated document, from whichever shard owns it.
+
+        Raises ChangeStreamFatalError (280) if several shards have one. An event from before the
+        collection was sharded has only the `_id`, which is no longer unique.
+        """
+        ns, key = event["ns"], event["documentKey"]
+        batches = read_all(self._ports, ns["db"], ns["coll"], key)
+        found = [document async for batch in batches for document in batch]
+        if self._ports.passthrough.body.get("collation"):  # it can equate the keys of two documents
+            exact = compile_filter(key, DEFAULT_CONTEXT)
+            found = [document for document in found if exact.matches(document, self._env)]
+        if len(found) > 1:
+            raise MongoError(
+                Code.CHANGE_STREAM_FATAL_ERROR,
+                f"found more than one document matching {text_of(key)}",
+            )
+        return found[0] if found else None
 
     async def wait(self, op: Operation, milliseconds: int) -> bool:
         """Wait for a shard to make progress; return False on timeout.

@@ -125,10 +125,10 @@ def test_the_config_database_includes_the_shards(client, hashed):
 
 def test_explain_of_a_pipeline_on_the_router(client):
     source = {"$currentOp": {"localOps": True}}
-    command = {"aggregate": 1, "pipeline": [source, {"$match": {"op": "none"}}], "cursor": {}}
+    command = {"aggregate": 1, "pipeline": [source, {"$skip": 2}], "cursor": {}}
     for spelling in (command | {"explain": True}, {"explain": command}):
         reply = client.admin.command(spelling)
-        assert reply["mongos"]["stages"] == [source, {"$match": {"op": {"$eq": "none"}}}]
+        assert reply["mongos"]["stages"] == [source, {"$skip": 2}]
         assert reply["splitPipeline"] is None
 
 
@@ -148,3 +148,36 @@ def test_the_changelog_has_refinements_and_renames(client, parts):
         for event in ("start", "end")
     ]
     assert rows[0]["details"] == {"oldKey": {"z": 1}, "newKey": {"z": 1, "v": 1}}
+
+
+def test_locations_of_geo_near_keep_their_order_and_metadata(spread):
+    spread.update_many({}, [{"$set": {"at": ["$_id", 0]}}])
+    spread.create_index({"at": "2d"})
+    near = {"near": [30, 0], "distanceField": "d"}
+    for stages in (
+        [{"$geoNear": near | {"includeLocs": "d"}}],
+        [{"$geoNear": near}, {"$set": {"d": {"$meta": "geoNearPoint"}}}],
+    ):
+        assert spread.aggregate(stages).to_list() == [
+            {"_id": n, "a": -n, "at": [n, 0], "d": [n, 0]} for n in range(19, -1, -1)
+        ]
+
+
+def test_an_update_lookup_ignores_the_collation_of_its_stream(db):
+    db.c.insert_many([{"_id": "ash"}, {"_id": "ASH"}])
+    with db.c.watch(
+        full_document="updateLookup", collation={"locale": "en", "strength": 1}
+    ) as stream:
+        db.c.update_one({"_id": "ASH"}, {"$set": {"n": 1}})
+        assert next(stream)["fullDocument"] == {"_id": "ASH", "n": 1}
+
+
+@pytest.mark.slow
+def test_an_update_lookup_fails_if_two_shards_have_the_id(db, request):
+    db.parts.create_index("z")
+    db.parts.insert_one({"_id": 7, "z": 0})
+    updates = [{"q": {"_id": 7}, "u": {"$set": {"n": 1}}}]
+    time = db.command("update", "parts", updates=updates)["operationTime"]
+    request.getfixturevalue("parts").insert_one({"_id": 7, "z": 8})
+    options = {"full_document": "updateLookup", "start_at_operation_time": time}
+    assert code_of(lambda: next(db.parts.watch(**options))) == 280

@@ -125,3 +125,13 @@ async def test_a_merge_through_a_router_that_has_missed_the_sharding(cluster):
     await cluster.reply("admin", other, moveChunk=f"{DB}.target", find={"_id": 0}, to=B)
     assert (await cluster.reply(DB, stale, **output({"$merge": "target"})))["ok"]
     assert has_two(cluster.primary(B).member.engine.collection(DB, "target"))
+
+
+@scripted
+async def test_a_merge_through_a_separate_router_creates_no_database(cluster):
+    await cluster.shard([{"k": 1}])
+    command = {"aggregate": "c", "pipeline": [{"$merge": {"into": {"db": "new", "coll": "m"}}}]}
+    assert (await cluster.reply(DB, **command, cursor={}))["code"] == 26
+    await cluster.admin(enableSharding="new")
+    await cluster.data(**command, cursor={})
+    assert (await cluster.reply("new", count="m"))["n"] == 1

@@ -44,6 +44,7 @@ async def test_the_coordinator_counts_its_commits(cluster):
 async def test_a_snapshot_read_is_retried_after_any_snapshot_error(cluster):
     await cluster.shard([{"_id": 7, "k": 1}])
     there = cluster.direct(cluster.primary(A))
+    cluster.primary(A).member.parameters.values["enableTestCommands"] = True
     for code in (250, 272):
         data = {"failCommands": ["find"], "errorCode": code, "failInternalCommands": True}
         await there.command(

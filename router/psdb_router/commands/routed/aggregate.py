@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.errors import Code, MongoError
 from psdb_base.mongodb_versions import LATEST
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.search.synonyms import uses_synonyms
@@ -18,6 +19,7 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target, on_primary_shard
 from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
+from psdb_router.commands.admin.sharding import config_address
 from psdb_router.commands.routed.older_versions import check_placements
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
@@ -38,9 +40,8 @@ async def aggregate(request: Request[Router]) -> Any:
     if reports_on_cluster(pipeline, request):
         return await aggregate_on_shards(request)
     if row_of(pipeline[-1]).writes:
-        await router.routing.primary_target(db, create=True)
-        for target, _name in foreign_names(pipeline[-1:], db):
-            await router.routing.primary_target(target, create=True)
+        for used in (db, *(target for target, _name in foreign_names(pipeline[-1:], db))):
+            await _provide_database(router, used, merges="$merge" in pipeline[-1])
 
     name = body["aggregate"]
     placement = await router.routing.find(db, name if type(name) is str else "")
@@ -49,6 +50,17 @@ async def aggregate(request: Request[Router]) -> Any:
     ):
         return await routed.split_pipelines.aggregate(request, placement)
     return NotImplemented
+
+
+async def _provide_database(router: Router, db: str, *, merges: bool) -> None:
+    """Create a database for a command that stores its results.
+
+    Unlike mongod, mongos creates none for a merge, and fails with NamespaceNotFound (26). The
+    router of a single-process deployment does create it, because it takes the place of a mongod.
+    """
+    creates = not merges or config_address(router) is None
+    if not (await router.routing.primary_target(db, create=creates)).exists:
+        raise MongoError(Code.NAMESPACE_NOT_FOUND, f"database {db} not found")
 
 
 @pausable
@@ -83,6 +95,8 @@ async def map_reduce(request: Request[Router]) -> Any:
     into = next(iter(out.values()), None) if type(out) is dict else out
     on_router = isinstance(placement, ChunkMap)
     named = type(target) is str and target not in ("admin", "config", "local")
+    if named and type(out) is dict and ("merge" in out or "reduce" in out):
+        await _provide_database(router, target, merges=True)
     if not isinstance(placement, ChunkMap) and named:
         output = await router.routing.find(target, into if type(into) is str else "", create=True)
         on_router = not on_primary_shard(output) or output.channel is not placement.channel

@@ -59,6 +59,7 @@ async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> 
 def _check_target(output: Output, placement: ChunkMap | Target) -> None:
     """Reject a sharded target, unless results are merged into it and `_id` is its shard key."""
     if not isinstance(placement, ChunkMap):
+        output.check_unsharded()
         return
     if list(placement.pattern.names) != ["_id"]:
         raise MongoError(

@@ -19,6 +19,7 @@ async def map_reduce(request: Request[Member]) -> Reply:
     args, member = request.args, request.node
     name = check_collection_name(request.db, request.target)
     output = parse_output(args["out"], request.db)
+    output.check_unsharded()
     scripts = member.scripts()
     if scripts is None:
         raise MongoError(
