@@ -16,7 +16,7 @@ _NEEDS_OWN_CLUSTER = re.compile(
     r"(?i)failpoint|restart|stopMongo|MongoRunner|new ReplSetTest|keyFile|useBridge|_configsvr"
     r"|_shardsvr|chunk_manipulation_util|ReshardingTest|stepUp|stepDown|getSecondar|stopSet"
     r"|\.stop\([^)]|manualAddShard|binVersion|setShardVersion|shards: (0|[4-9]|\d\d)|mongos: [3-9]"
-    r"|nodes: [2-9]"
+    r"|nodes: [2-9]|move_chunk_with_session_helper|noscripting"
 )
 """Tests of `sharding` that control processes or internal state cannot use the runner's cluster."""
 
