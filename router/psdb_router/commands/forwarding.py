@@ -24,6 +24,7 @@ from psdb_router.catalog.routing_table import REROUTE_CODES, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.commands.routed import views
 from psdb_router.commands.routed.writes import (
+    attempted_count,
     fails_statements,
     has_unfinished,
     interrupted_reply,
@@ -52,9 +53,9 @@ async def forward(request: Request[Router]) -> Any:
         request.message = acknowledged(request.message)
     router = request.node
     route: Route = request.command  # type: ignore[assignment]
-    if route.batch_write:
-        count = statement_count(request)
-        router.operations.counters.attempted(route.name, count)
+    count = statement_count(request) if route.batch_write else 0
+    if count:  # the reply shows how many more of the statements were attempted
+        router.operations.counters.attempted(route.name)
     if router.sampler.analyzers:
         router.sampler.sample(request)
     try:
@@ -62,7 +63,9 @@ async def forward(request: Request[Router]) -> Any:
     except (MongoError, asyncio.CancelledError) as stopped:
         if not route.batch_write or not fails_statements(request, stopped):
             raise
-        return interrupted_reply(request, Result(), stopped)
+        reply = interrupted_reply(request, Result(), stopped)
+    if count > 1:
+        router.operations.counters.attempted(route.name, attempted_count(request, reply) - 1)
     if request.op.deadline is not None and route.opens_cursor and type(reply) is bytes:
         router.owners.limit(reply, request)
     return reply

@@ -175,5 +175,7 @@ def _without_labels(error: MongoError) -> MongoError:
     if error.code == Code.PREPARED_TRANSACTION_IN_PROGRESS:
         # An earlier attempt is prepared on the new owner, and the old one has forgotten it.
         return converted_write_retried()
-    plain = MongoError(error.code, error.message, extra=dict(error.extra))
+    # A migration aborts the open transactions of its collection, which is a conflict to the client.
+    code = Code.WRITE_CONFLICT if error.code == Code.NO_SUCH_TRANSACTION else error.code
+    plain = MongoError(code, error.message, extra=dict(error.extra))
     return plain if error.code == Code.DUPLICATE_KEY else plain.with_context(_CONVERTED)

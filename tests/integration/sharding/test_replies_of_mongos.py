@@ -181,3 +181,14 @@ def test_an_update_lookup_fails_if_two_shards_have_the_id(db, request):
     request.getfixturevalue("parts").insert_one({"_id": 7, "z": 8})
     options = {"full_document": "updateLookup", "start_at_operation_time": time}
     assert code_of(lambda: next(db.parts.watch(**options))) == 280
+
+
+def test_opcounters_omit_the_statements_after_an_ordered_error(db, spread):
+    for name, ordered, attempted in [
+        ("plain", True, 3),
+        (spread.name, True, 3),
+        ("plain", False, 5),
+    ]:
+        before = db.command("serverStatus")["opcounters"]["insert"]
+        db.command("insert", name, documents=[{"_id": key} for key in "abacd"], ordered=ordered)
+        assert db.command("serverStatus")["opcounters"]["insert"] - before == attempted

@@ -8,7 +8,9 @@ from bson.binary import Binary
 from bson.int64 import Int64
 from bson.max_key import MaxKey
 
-from sim.operations.scripted import NS, A, B, scripted
+from psdb_router.transactions.commit import commit_internal
+from psdb_router.writes import document_moves
+from sim.operations.scripted import DB, NS, A, B, scripted
 
 
 @scripted
@@ -52,3 +54,19 @@ async def test_a_snapshot_read_is_retried_after_any_snapshot_error(cluster):
         )
         reply = await cluster.data(find="c", readConcern={"level": "snapshot"})
         assert reply["cursor"]["firstBatch"] == [{"_id": 7, "k": 1}]
+
+
+@scripted
+async def test_a_shard_key_update_that_a_migration_aborts_is_a_write_conflict(cluster, monkeypatch):
+    await cluster.shard([{"_id": 1, "k": 1}], [10, 20])
+    await cluster.move(15, B)
+
+    async def commit_after_migration(*arguments):
+        await cluster.move(25, B)
+        return await commit_internal(*arguments)
+
+    monkeypatch.setattr(document_moves, "commit_internal", commit_after_migration)
+    session = {"lsid": {"id": Binary(b"s" * 16, 4)}, "txnNumber": Int64(1)}
+    reply = await cluster.reply(DB, findAndModify="c", query={"k": 1}, update={"k": 15}, **session)
+    assert reply["code"] == 112
+    assert (await cluster.data(find="c"))["cursor"]["firstBatch"] == [{"_id": 1, "k": 1}]

@@ -142,6 +142,16 @@ def statement_count(request: Request[Router]) -> int:
     return len(statements) if type(statements) is list else 1
 
 
+def attempted_count(request: Request[Router], reply: Any) -> int:
+    """Return the number of statements that a write attempted: if ordered, up to its first error."""
+    if request.body.get("ordered", True):
+        if type(reply) is bytes and has_unfinished(reply):
+            reply = bson_codec.decode(reply[BODY_AT:])
+        if type(reply) is dict and reply.get("writeErrors"):
+            return int(reply["writeErrors"][0]["index"]) + 1
+    return statement_count(request)
+
+
 @pausable
 def _only_shard(chunk_map: ChunkMap, writes: list[Write]) -> str | None:
     """Return the shard that all statements target by exact key, or None if there is none."""
