@@ -67,6 +67,11 @@ _ARGUMENTS: Final = {
 }
 
 
+def own_arguments(request: Request[Any]) -> Document:
+    """Validate and return the arguments of a command that no shard receives whole."""
+    return request.command.field_set.parse(request.body, GENERIC_FIELDS | {request.command.name})
+
+
 class Passthrough:
     """Builds and sends the subrequests of one client command.
 

@@ -65,8 +65,8 @@ def _attached_suite(root: Path, name: str, sources: dict[str, str]) -> Suite:
     scripts = []
     for path, source in sources.items():
         if not _NEEDS_OWN_CLUSTER.search(source):
-            asked = re.search(r"shards: (\d)", source)
-            topology = Topology("cluster", shards=int(asked[1]) if asked else 2)
+            asked = re.findall(r"shards: (\d)", source)
+            topology = Topology("cluster", shards=max(map(int, asked), default=2))
             scripts.append(Script(path, source, topology))
     scripts.sort(key=lambda script: script.topology.shards)
     setup = f"load('{ADAPTERS}/attached_cluster.js');"

@@ -313,6 +313,11 @@ class RoutingTable:
         self._last_maps[ns] = self._known[ns] = found
         return found
 
+    async def find_latest(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
+        """Reload a placement, for a decision that no shard's version check would correct."""
+        self.forget_collection(f"{db}.{name}")
+        return await self.find(db, name, create=create)
+
     async def _fetch_routing(self, command: Document) -> Document:
         """Fetch a collection's placement from the config server.
 

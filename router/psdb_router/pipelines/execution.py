@@ -62,6 +62,7 @@ from psdb_world.ports import World
 
 T = TypeVar("T")
 
+_SHARD_OPTIONS: Final = ("collation", "let", "hint", "allowDiskUse", "collectionUUID")
 _TOO_LARGE: Final = (10334, 13548, 4031700)
 """The errors of a shard whose part of a `$facet` exceeds a limit on sizes."""
 
@@ -545,7 +546,7 @@ def shard_command(body: Document, split: SplitPipeline, shape_hash: str | None) 
         "cursor": {"batchSize": BATCH_DOCUMENTS},
         "fromRouter": True,
         **({} if shape_hash is None else {ORIGINAL_SHAPE_HASH: shape_hash}),
-    } | {name: body[name] for name in ("collation", "let", "hint", "allowDiskUse") if name in body}
+    } | {name: body[name] for name in _SHARD_OPTIONS if name in body}
 
 
 async def _read_synonyms(ports: RouterPorts, body: Document, index: str) -> dict[str, Batch]:

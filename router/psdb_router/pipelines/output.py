@@ -53,7 +53,7 @@ class PipelineOutput:
     async def out(self, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
         """Fill a temporary collection on the primary shard, then rename it over the target."""
         db = target.database
-        placement = await self._routing.find(db, target.collection, create=True)
+        placement = await self._routing.find_latest(db, target.collection, create=True)
         if isinstance(placement, ChunkMap):
             raise MongoError(
                 28769, f"namespace '{placement.ns}' is sharded so it can't be used for $out"
@@ -127,7 +127,7 @@ class PipelineOutput:
     async def merge_key(self, target: MergeTarget) -> MergeKey:
         """Return the fields that identify a document. They must have a unique index."""
         db, name, on = target.database, target.collection, target.on
-        placement = await self._routing.find(db, name, create=True)
+        placement = await self._routing.find_latest(db, name, create=True)
         names = placement.pattern.names if isinstance(placement, ChunkMap) else ()
         default_key = tuple(dict.fromkeys(("_id", *names)))
         specs = await self._indexes.of(db, name)

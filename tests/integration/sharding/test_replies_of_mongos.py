@@ -2,6 +2,7 @@
 
 import pymongo
 import pytest
+from bson.binary import Binary
 from bson.decimal128 import Decimal128
 
 from support.errors import code_of
@@ -192,3 +193,28 @@ def test_opcounters_omit_the_statements_after_an_ordered_error(db, spread):
         before = db.command("serverStatus")["opcounters"]["insert"]
         db.command("insert", name, documents=[{"_id": key} for key in "abacd"], ordered=ordered)
         assert db.command("serverStatus")["opcounters"]["insert"] - before == attempted
+
+
+def test_a_split_pipeline_has_no_unknown_options(db, spread):
+    assert code_of(spread.aggregate, [{"$count": "n"}], colation={"locale": "fr"}) == 40415
+    assert code_of(db.client.admin.aggregate, [{"$currentOp": {}}], allUsers=True) == 40415
+
+
+def test_output_is_not_refused_for_a_former_shard_key(sharded, db, spread, hashed):
+    stale = sharded.clients[1][db.name]
+    assert stale.c.count_documents({}) == 6
+    hashed.drop()
+    stale[spread.name].aggregate([{"$out": "c"}])
+    assert db.c.count_documents({}) == 20
+
+
+def test_a_split_pipeline_checks_the_collections_uuid(client, spread):
+    stages, uuid = [{"$count": "n"}], client.config.collections.find_one(spread.full_name)["uuid"]
+    assert spread.aggregate(stages, collectionUUID=uuid).to_list() == [{"n": 20}]
+    assert code_of(spread.aggregate, stages, collectionUUID=Binary(b"u" * 16, 4)) == 361
+
+
+def test_explain_of_a_change_stream(db, spread):
+    command = {"aggregate": spread.name, "pipeline": [{"$changeStream": {}}], "cursor": {}}
+    shards = db.command("explain", command, verbosity="executionStats")["shards"]
+    assert ["stages" in part for part in shards.values()] == [True] * 3

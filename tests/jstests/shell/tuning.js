@@ -1,5 +1,5 @@
-// Tests set these internal parameters only to make MongoDB yield more often, or to enable what is
-// now always on. Neither server gets them.
+// Tests set these internal parameters only to make MongoDB yield more often, to merge on a shard,
+// or to enable what is now always on. Neither server gets them.
 (function () {
   "use strict";
   const DEFAULTS = {
@@ -7,6 +7,7 @@
     internalQueryAllowShardedLookup: true,
     internalQueryExecYieldIterations: 1000,
     internalQueryExecYieldPeriodMS: 10,
+    internalQueryProhibitMergingOnMongoS: false,
   };
   const runCommand = Mongo.prototype.runCommand;
   Mongo.prototype.runCommand = function (database, command, options) {

@@ -67,6 +67,13 @@ async def test_a_shard_key_update_that_a_migration_aborts_is_a_write_conflict(cl
 
     monkeypatch.setattr(document_moves, "commit_internal", commit_after_migration)
     session = {"lsid": {"id": Binary(b"s" * 16, 4)}, "txnNumber": Int64(1)}
-    reply = await cluster.reply(DB, findAndModify="c", query={"k": 1}, update={"k": 15}, **session)
+    reply = await cluster.reply(
+        DB,
+        client=cluster.router_client().inner,
+        findAndModify="c",
+        query={"k": 1},
+        update={"k": 15},
+        **session,
+    )
     assert reply["code"] == 112
     assert (await cluster.data(find="c"))["cursor"]["firstBatch"] == [{"_id": 1, "k": 1}]

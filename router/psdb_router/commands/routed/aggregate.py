@@ -21,6 +21,7 @@ from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
 from psdb_router.commands.admin.sharding import config_address
 from psdb_router.commands.routed.older_versions import check_placements
+from psdb_router.passthrough import own_arguments
 from psdb_router.server import Router
 from psdb_server.dispatch.command import Request
 
@@ -38,6 +39,7 @@ async def aggregate(request: Request[Router]) -> Any:
     if is_change_stream(pipeline):
         return await routed.change_streams.open_stream(request)
     if reports_on_cluster(pipeline, request):
+        own_arguments(request)
         return await aggregate_on_shards(request)
     if row_of(pipeline[-1]).writes:
         for used in (db, *(target for target, _name in foreign_names(pipeline[-1:], db))):
@@ -98,7 +100,9 @@ async def map_reduce(request: Request[Router]) -> Any:
     if named and type(out) is dict and ("merge" in out or "reduce" in out):
         await _provide_database(router, target, merges=True)
     if not isinstance(placement, ChunkMap) and named:
-        output = await router.routing.find(target, into if type(into) is str else "", create=True)
+        output = await router.routing.find_latest(
+            target, into if type(into) is str else "", create=True
+        )
         on_router = not on_primary_shard(output) or output.channel is not placement.channel
     if not on_router:
         return NotImplemented

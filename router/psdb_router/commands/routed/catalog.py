@@ -13,6 +13,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
 from psdb_base.sharding.shard_versions import RoutingMetadata
+from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
@@ -22,7 +23,7 @@ from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
 from psdb_router.commands.routed.aggregate import needs_router
 from psdb_router.passthrough import Passthrough
-from psdb_router.reads.explain import for_shards, merged, single_shard_explain
+from psdb_router.reads.explain import for_shards, merged, server_info, single_shard_explain
 from psdb_router.server import Router
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.arguments.numbers import shortest
@@ -403,6 +404,9 @@ async def explain(request: Request[Router]) -> Any:
         explained = request.rewritten({**body, **inner, "explain": inner, "$db": db})
         if reports_on_cluster(stages, request):
             return await aggregate_on_shards(explained)
+        if isinstance(placement, ChunkMap) and is_change_stream(stages):  # it is never split
+            parts = await run_on_shards(request, placement)
+            return {"shards": parts, "serverInfo": server_info(router.host), "command": inner}
         if type(name) is str and (
             isinstance(placement, ChunkMap)
             or await needs_router(router.routing, db, stages, placement)

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from psdb_base.collection_definitions import STORED_FUNCTIONS
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
-from psdb_router.passthrough import Passthrough
+from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.pipelines.execution import run_pipeline
 from psdb_router.reads.collection_options import with_default_collation
 from psdb_router.server import Router
@@ -18,15 +16,13 @@ from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
 from psdb_server.execution.map_reduce import Job, Output, parse_output, pipeline_of, write_results
 
-_OTHERS: Final = GENERIC_FIELDS | {"mapReduce"}
-
 
 async def map_reduce(request: Request[Router], placement: ChunkMap | Target) -> Document:
     router, body, db, name = request.node, request.body, request.db, request.target
-    args = request.command.field_set.parse(body, _OTHERS)
+    args = own_arguments(request)
     output = parse_output(args["out"], db)
     if output.kind != "inline":
-        _check_target(output, await router.routing.find(output.database, output.collection))
+        _check_target(output, await router.routing.find_latest(output.database, output.collection))
     source: Document = {
         "aggregate": name,
         "pipeline": pipeline_of(args),

@@ -15,7 +15,7 @@ from psdb_query.stages.output import check_output_read_concern
 from psdb_query.stages.statistics import Report
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
-from psdb_router.passthrough import Passthrough
+from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.pipelines.execution import (
     RoutedSource,
     check_view_collations,
@@ -49,6 +49,7 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
     if isinstance(placement, ChunkMap) and is_local:
         return await router.forwarder.forward_to(request, shards[0], placement, opens_cursor=True)
+    own_arguments(request)
     if isinstance(placement, ChunkMap):  # the shards see only their part of the pipeline
         check_metadata(compiled)
     passthrough = Passthrough.of(request)
