@@ -7,6 +7,7 @@ with UnsupportedOpQueryCommand (352).
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -18,11 +19,27 @@ from psdb_server.failpoints.fail_command import Answer
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, build_op_reply
 
+_QUERY_FAILURE: Final = 2
+"""Without this flag of OP_REPLY, a client takes the error of a query for one of its results."""
+_ADVICE: Final = (
+    "The client driver may require an upgrade. For more details see "
+    "https://dochub.mongodb.org/core/legacy-opcode-removal"
+)
+
 
 async def handle(
     connection: Connection, message: Message, answer: Answer, reply_times: Callable[[], bytes]
 ) -> bytes:
     """Run a command sent as OP_QUERY, and return its reply as OP_REPLY."""
+    if not message.collection.endswith(".$cmd"):
+        failure = {
+            "$err": f"OP_QUERY is no longer supported. {_ADVICE}",
+            "code": 5739101,
+            "ok": 0.0,
+        }
+        return build_op_reply(
+            0, message.request_id, bson_codec.encode(failure), flags=_QUERY_FAILURE
+        )
     try:
         if abs(count := message.number_to_return) != 1:
             raise MongoError(
@@ -35,9 +52,7 @@ async def handle(
         if not declared(name).op_query:
             raise MongoError(
                 Code.UNSUPPORTED_OP_QUERY_COMMAND,
-                f"Unsupported OP_QUERY command: {name}. The client driver may require an "
-                "upgrade. For more details see "
-                "https://dochub.mongodb.org/core/legacy-opcode-removal",
+                f"Unsupported OP_QUERY command: {name}. {_ADVICE}",
             )
     except MongoError as error:
         elements = replies.document_elements(replies.error_document(error))

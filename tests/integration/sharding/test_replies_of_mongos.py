@@ -1,11 +1,15 @@
 """Replies about a sharded collection. The values are those of mongos 8.3."""
 
+import socket
+
+import bson
 import pymongo
 import pytest
 from bson.binary import Binary
 from bson.decimal128 import Decimal128
 
 from support.errors import code_of
+from support.wire_kit import build_op_query
 
 
 @pytest.fixture
@@ -218,3 +222,10 @@ def test_explain_of_a_change_stream(db, spread):
     command = {"aggregate": spread.name, "pipeline": [{"$changeStream": {}}], "cursor": {}}
     shards = db.command("explain", command, verbosity="executionStats")["shards"]
     assert ["stages" in part for part in shards.values()] == [True] * 3
+
+
+def test_a_legacy_query_is_flagged_as_a_failure(sharded):
+    with socket.create_connection(("127.0.0.1", sharded.ports[0])) as connection:
+        connection.sendall(build_op_query(1, "shop.orders", bson.encode({"hello": 1})))
+        reply = connection.recv(4096)
+    assert (reply[16], bson.decode(reply[36:])["code"]) == (2, 5739101)
