@@ -179,6 +179,8 @@ class CommandNode(NodeBase):
             if op is None:
                 pass
             elif op.forwarded:  # the shard logs it
+                if failure is not None:
+                    self.operations.counters.failed[op.name] += 1
                 self.operations.end(op)
             else:
                 CHECK.set(outer_check)

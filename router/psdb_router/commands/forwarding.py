@@ -64,6 +64,8 @@ async def forward(request: Request[Router]) -> Any:
         if not route.batch_write or not fails_statements(request, stopped):
             raise
         reply = interrupted_reply(request, Result(), stopped)
+    if type(reply) is bytes and reply[25:37] == NOT_OK:  # the dispatcher relays it unread
+        router.operations.counters.failed[route.name] += 1
     if count > 1:
         router.operations.counters.attempted(route.name, attempted_count(request, reply) - 1)
     if request.op.deadline is not None and route.opens_cursor and type(reply) is bytes:

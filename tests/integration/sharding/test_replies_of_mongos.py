@@ -229,3 +229,11 @@ def test_a_legacy_query_is_flagged_as_a_failure(sharded):
         connection.sendall(build_op_query(1, "shop.orders", bson.encode({"hello": 1})))
         reply = connection.recv(4096)
     assert (reply[16], bson.decode(reply[36:])["code"]) == (2, 5739101)
+
+
+def test_a_router_counts_the_commands_that_fail_on_a_shard(db, spread):
+    counts = []
+    for name in ("plain", spread.name, "plain"):
+        assert code_of(db.command, "distinct", name, key="a", query={"$typo": 1}) == 2
+        counts.append(db.command("serverStatus")["metrics"]["commands"]["distinct"]["failed"])
+    assert [count - counts[0] for count in counts] == [0, 1, 2]
