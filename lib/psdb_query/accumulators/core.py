@@ -72,6 +72,10 @@ class Column(ABC):
         """Estimate the memory that the states use beyond `bytes_per_slot`."""
         return 0
 
+    def selected(self) -> Sequence[Any]:
+        """Return the states that are each one value of the input, which `bytes_kept` omits."""
+        return ()
+
 
 class Ranking(Struct, frozen=True):
     """Only the first or last `n` documents of a group affect a result.

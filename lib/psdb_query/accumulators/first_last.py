@@ -63,6 +63,9 @@ class FirstColumn(Column):
         while self._seen < len(kept) and kept[self._seen] is not MISSING:
             self._seen += 1
 
+    def selected(self) -> Sequence[Any]:
+        return self._kept
+
     def finish(self, slot: int) -> Any:
         return null_if_missing(self._kept[slot])
 
@@ -103,6 +106,9 @@ class LastColumn(Column):
         kept = self._kept
         for slot, value in zip(slots, values, strict=True):
             kept[slot] = null_if_missing(value)
+
+    def selected(self) -> Sequence[Any]:
+        return self._kept
 
     def finish(self, slot: int) -> Any:
         return null_if_missing(self._kept[slot])

@@ -89,6 +89,9 @@ class ExtremeColumn(Column):
         if comparison < 0 or (comparison == 0 and self.keeps_last):
             self._best[slot] = value
 
+    def selected(self) -> Sequence[Any]:
+        return self._best
+
     def finish(self, slot: int) -> Any:
         return null_if_missing(self._best[slot])
 

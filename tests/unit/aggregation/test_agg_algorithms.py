@@ -250,9 +250,11 @@ def test_without_disk_memory_is_bounded(stage: Doc) -> None:
     assert _rejected([stage], MANY) == 292
 
 
-def test_without_disk_a_few_large_groups_exceed_the_limit() -> None:
-    large = [{"_id": n, "s": str(n) * 100_000} for n in range(5)]
-    assert _rejected([{"$group": {"_id": "$_id", "s": {"$last": "$s"}}}], large) == 292
+@pytest.mark.parametrize("name", ["$first", "$last", "$max"])
+def test_without_disk_one_large_group_exceeds_the_limit(name: str) -> None:
+    stages, small = [{"$group": {"_id": "$_id", "s": {name: "$s"}}}], [{"_id": 1, "s": "x"}]
+    run_case(Case("small", small, stages, small), memory_bytes=1000, allow_disk_use=False)
+    assert _rejected(stages, [{"_id": 1, "s": "x" * 2000}]) == 292
 
 
 def test_a_window_without_disk_is_bounded() -> None:

@@ -32,7 +32,7 @@ from psdb_query.accumulators.keys import keys_of, numbered
 from psdb_query.accumulators.table import VECTORIZED
 from psdb_query.context import SCRIPT, SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
-from psdb_query.sizes import sizes_of
+from psdb_query.sizes import size_of, sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.batch_sizes import BATCH_BYTES, BatchSizer, builds_values, memory_of
 from psdb_query.stages.meta import MetaBatch, envs
@@ -379,6 +379,8 @@ class GroupTable:
         used = self.ids_bytes + count * _SLOT_BYTES
         for column in self.columns:
             used += count * column.bytes_per_slot + column.bytes_kept()
+            if not self.run.allow_disk_use:  # this costs a pass over all values
+                used += sum(map(size_of, paced(column.selected())))
         return used > self.run.buffer_bytes
 
     async def spill(self) -> None:
