@@ -193,6 +193,9 @@ class GroupStage(Stage):
                 await self._translating_errors(take(groups, batch))
                 if groups.is_full():
                     await groups.spill()
+            # Without disk use, the limit decides the answer, so the last documents count too.
+            if not run.allow_disk_use and groups.exceeds_limit():
+                await groups.spill()
             async for result in results(groups):
                 yield result
         finally:
@@ -290,7 +293,7 @@ class GroupTable:
             ):
                 self._checked_bytes = self._computed_bytes
                 await self.run.ports.yield_point()
-                if self._exceeds_limit():
+                if self.exceeds_limit():
                     await self.spill()
 
     def _observe(self, values: list[Any]) -> None:
@@ -370,11 +373,9 @@ class GroupTable:
 
     def is_full(self) -> bool:
         """Return whether the memory limit is exceeded. The estimate is made only periodically."""
-        # Without disk use, the limit decides the answer, even for a few large documents.
-        least = 256 if self.run.allow_disk_use else 0
-        return self._since_check >= least + len(self.ids) // 8 and self._exceeds_limit()
+        return self._since_check >= 256 + len(self.ids) // 8 and self.exceeds_limit()
 
-    def _exceeds_limit(self) -> bool:
+    def exceeds_limit(self) -> bool:
         count, self._since_check = len(self.ids), 0
         used = self.ids_bytes + count * _SLOT_BYTES
         for column in self.columns:
