@@ -95,6 +95,7 @@ def test_client_operations_on_a_foreign_database(mixed):
     assert "word" not in repr(client.admin.command("listShards"))
     assert code_of(client.admin.command, "shardCollection", "seen.d", key={"_id": 1}) == 20
     assert code_of(client.watch) == 280
+    client.admin.command("enableSharding", "elsewhere")
     assert code_of(db.d.aggregate, [{"$merge": {"into": {"db": "elsewhere", "coll": "c"}}}]) == 115
     if mixed.is_set:
         with db.d.watch() as stream:

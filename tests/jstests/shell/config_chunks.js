@@ -5,6 +5,12 @@
   const runCommand = Mongo.prototype.runCommand;
   Mongo.prototype.runCommand = function (database, command, options) {
     const name = Object.keys(command)[0];
+    if (database === "config" && command.find === "databases") {
+      // Every database can have sharded collections now, so its document no longer says so.
+      const found = runCommand.apply(this, arguments);
+      if (found.ok) found.cursor.firstBatch.forEach((entry) => (entry.partitioned = true));
+      return found;
+    }
     if (database !== "config" || command[name] !== "chunks") return runCommand.apply(this, arguments);
 
     const collections = (filter) => this.getDB("config").collections.find(filter).toArray();
