@@ -460,7 +460,8 @@ HEAD: Final = """# Supported features
 This page lists the features of MongoDB 8.3 Community Server, other than Queryable Encryption, and
 their status in PSDB. `make docs`
 generates it from the code and from a running server. See also
-[Differences from MongoDB](differences.md).
+[Differences from MongoDB](differences.md), and the results of
+[MongoDB's own tests](../internals/parity.md#mongodbs-own-tests).
 
 - **Supported**: implemented. Any difference from MongoDB's behavior is a bug.
 - **Partial**: implemented within the stated limits.
