@@ -72,9 +72,9 @@ class Column(ABC):
         """Estimate the memory that the states use beyond `bytes_per_slot`."""
         return 0
 
-    def selected(self) -> Sequence[Any]:
+    def selected(self) -> list[Any]:
         """Return the states that are each one value of the input, which `bytes_kept` omits."""
-        return ()
+        return []
 
 
 class Ranking(Struct, frozen=True):

@@ -63,7 +63,7 @@ class FirstColumn(Column):
         while self._seen < len(kept) and kept[self._seen] is not MISSING:
             self._seen += 1
 
-    def selected(self) -> Sequence[Any]:
+    def selected(self) -> list[Any]:
         return self._kept
 
     def finish(self, slot: int) -> Any:
@@ -107,7 +107,7 @@ class LastColumn(Column):
         for slot, value in zip(slots, values, strict=True):
             kept[slot] = null_if_missing(value)
 
-    def selected(self) -> Sequence[Any]:
+    def selected(self) -> list[Any]:
         return self._kept
 
     def finish(self, slot: int) -> Any:

@@ -89,7 +89,7 @@ class ExtremeColumn(Column):
         if comparison < 0 or (comparison == 0 and self.keeps_last):
             self._best[slot] = value
 
-    def selected(self) -> Sequence[Any]:
+    def selected(self) -> list[Any]:
         return self._best
 
     def finish(self, slot: int) -> Any:

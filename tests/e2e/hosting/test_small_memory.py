@@ -47,9 +47,15 @@ def test_stages_spill_early_and_those_that_may_not_still_succeed(tmp_path):
                 first = next(cursor := start(allowed))
                 assert any(spill.glob("*")) == allowed
                 assert [row["s"] for row in (first, *cursor)] == sorted(texts)
+        for name in ("$first", "$last", "$max"):
+            for value in ("$s", "$$ROOT"):
+                cursor = c.aggregate([{"$group": {"_id": "$_id", "kept": {name: value}}}])
+                assert any(spill.glob("*")), (name, value)
+                assert len(list(cursor)) == len(texts)
         assert len(list(c.find(return_key=True).sort("s"))) == len(texts)
 
 
+@pytest.mark.workload
 def test_with_ample_memory_a_sort_spills_by_the_size_of_its_data(tmp_path):
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
     with server, MongoClient(server.uri) as client:

@@ -382,6 +382,8 @@ class GroupTable:
             used += count * column.bytes_per_slot + column.bytes_kept()
             if not self.run.allow_disk_use:  # this costs a pass over all values
                 used += sum(map(size_of, paced(column.selected())))
+            elif self.run.spill_bytes is not None:  # only scarce memory is worth a spill for them
+                used += self.run.size_of(column.selected())
         return used > self.run.buffer_bytes
 
     async def spill(self) -> None:
