@@ -129,18 +129,18 @@ def check(
                 result[name] = is_true(value)
             continue
         result[name] = value
-    is_version_1 = spec.get("v") == 1 and not is_id_pattern(key)  # it predates collations
-    if is_version_1 and "collation" in spec:
-        raise _error("cannot create an index with the 'collation' option and v=1")
-    _normalize_collation(result, None if is_version_1 else collection_collation, kind)
+    _normalize_collation(result, collection_collation, kind, spec.get("v"))
     return text_geo_specifications.normalize(result, kind)
 
 
 def _normalize_collation(
-    result: Document, collection_collation: Document | None, kind: str
+    result: Document, collection_collation: Document | None, kind: str, version: Any
 ) -> None:
     requested = result.pop("collation", None)
-    if requested is None and kind not in ("2d", "text"):
+    if version == 1 and not is_id_pattern(result["key"]):  # that version predates collations
+        if requested is not None:
+            raise _error("cannot create an index with the 'collation' option and v=1")
+    elif requested is None and kind not in ("2d", "text"):
         requested = collection_collation
     full = full_collation(requested) if requested else None
     if full is not None:
