@@ -222,7 +222,7 @@ def _operation(effect: Effect) -> Document:
     if effect.op == "d":
         shown["o"] = key
         if effect.is_of_series and effect.by in BY_TIME_AND_METADATA and "before" in effect.body:
-            shown["o2"] = effect.document_key  # tells a replay that `o` is not whole
+            shown["o2"] = effect.document_key  # marks `o` as incomplete
         return shown
     delta = effect.diff
     o = effect.document if delta is None else {"$v": 2, "diff": diff.oplog_form(delta)}
