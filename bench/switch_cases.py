@@ -14,6 +14,7 @@ from psdb_base.documents.values import Document
 
 DOCUMENTS = 12_000
 """More than a member loads at startup, so that a restart leaves the collection on disk."""
+MANY_DOCUMENTS = 60_000
 GROUPS = 100
 KEYS = 1200
 
@@ -25,6 +26,7 @@ class Case(NamedTuple):
         routed: It runs through a router, on two shards.
         cold: The member restarts before each sample.
         is_latency: `run` returns the cost, because the optimization saves no CPU time.
+        of_router: Only the router's time counts, because the optimization moves work to shards.
     """
 
     name: str
@@ -32,6 +34,7 @@ class Case(NamedTuple):
     routed: bool = False
     cold: bool = False
     is_latency: bool = False
+    of_router: bool = False
 
 
 def _rows(count: int) -> list[Document]:
@@ -49,11 +52,14 @@ def _rows(count: int) -> list[Document]:
 
 
 def load(db: Database) -> None:
-    """Create the collections. In a cluster, `large` is sharded and `moved` has orphans."""
+    """Create the collections. In a cluster, `moved` has orphans."""
     admin = db.client.admin.command
     if db.client.is_mongos:
         admin("balancerStop")
-        admin("shardCollection", db.large.full_name, key={"k": "hashed"})
+        for collection in (db.large, db.nested):
+            admin("shardCollection", collection.full_name, key={"k": "hashed"})
+        parts = [{"n": n, "text": "part"} for n in range(40)]
+        db.nested.insert_many(row | {"parts": parts} for row in _rows(KEYS))
     sizes = {"large": DOCUMENTS, "medium": KEYS, "small": GROUPS}
     for name, count in (sizes | {"moved" if db.client.is_mongos else "changed": 4000}).items():
         db[name].insert_many(_rows(count))
@@ -61,6 +67,10 @@ def load(db: Database) -> None:
         db.long.insert_many(
             row | {"body": str([*range(row["v"], row["v"] + 300)])} for row in _rows(DOCUMENTS)
         )
+        db.many.insert_many(row | {"five": row["_id"] % 5} for row in _rows(MANY_DOCUMENTS))
+        db.many.create_index("k")
+        db.many.create_index(["five", "v"])
+        db.wide.insert_many(row | {f"f{n}": n for n in range(100)} for row in _rows(GROUPS))
     db.large.create_index("k")
     db.large.create_index(["g", "v"])
     db.create_collection("view", viewOn="large", pipeline=[{"$unset": "tags"}])
@@ -114,8 +124,8 @@ def _insert_and_read_oplog(db: Database) -> None:
 
 
 def _update_and_group(db: Database) -> None:
-    db.changed.update_many({"_id": {"$in": list(range(0, 4000, 500))}}, INCREMENT)
-    list(db.changed.aggregate([total("$k", "$g")]))
+    db.many.update_many({"_id": {"$in": list(range(0, MANY_DOCUMENTS, 500))}}, INCREMENT)
+    list(db.many.aggregate([total("$k", "$g")]))
 
 
 def _scan_fields(db: Database) -> None:
@@ -151,16 +161,23 @@ CASES = {
     # Requests and storage
     "bsonBlocks": pipeline("Read a collection after a restart")._replace(cold=True),
     "bulkInsert": Case("Insert 1,000 documents", lambda db: _insert(db, BATCH)),
-    "combinedBatches": pipeline("Group 2 KB documents", total(by="$k"), on="long"),
+    "combinedBatches": pipeline(
+        "20 computed sums of a hundredth of 60,000 documents",
+        match(g=7),
+        {"$group": {"_id": "$k", **{f"s{n}": {"$sum": {"$add": ["$v", n]}} for n in range(20)}}},
+        on="many",
+    ),
     "fastPath": Case("Find by `_id`", lambda db: db.large.find_one(7)),
-    "gatheredColumns": pipeline("Group a third of an index", A_THIRD, total(by="$g")),
+    "gatheredColumns": pipeline("First of each group in a third of an index", A_THIRD, FIRST),
     "oplogShortcuts": Case(
         "Insert 200 documents, and read the time of the last oplog entry", _insert_and_read_oplog
     ),
-    "keptColumns": Case("Update one field, and group by others", _update_and_group),
+    "keptColumns": Case(
+        "Update one field, and group 60,000 documents by others", _update_and_group
+    ),
     "plainMerges": Case(
-        "Sorted `find`",
-        lambda db: list(db.large.find_raw_batches({"g": {"$lt": 20}}, sort={"g": 1})),
+        "Sorted `find` of documents with 40 subdocuments",
+        lambda db: list(db.nested.find_raw_batches({}, sort={"g": 1})),
         routed=True,
     ),
     "preparedStatements": Case("Count by an index", lambda db: db.large.count_documents({"k": 7})),
@@ -195,9 +212,11 @@ CASES = {
         "Join, unwind and sum", join("small", "g", "_id"), UNWIND, total("$j.v"), on="small"
     ),
     "dropSort": pipeline("Sort twice", sort(text0=1), sort(_id=-1), TEN),
-    "limitInSort": pipeline("Top ten of a computed field", LABEL, sort(label=1), TEN),
+    "limitInSort": pipeline(
+        "Top ten of 60,000 by a computed field", LABEL, sort(label=1), TEN, on="many"
+    ),
     "moveTopK": pipeline("Top ten after a join", join("medium", "k", "_id"), sort(v=1), TEN),
-    "limitBeforeSkip": pipeline("Second page of a sort", LABEL, sort(label=1), SKIP, TEN),
+    "limitBeforeSkip": routed("Second page of a sort", sort(v=1), SKIP, TEN),
     "mergeLimits": pipeline("Two limits", {"$limit": 5000}, TEN),
     "mergeSkips": pipeline("Two skips", SKIP, {"$skip": DOCUMENTS - 20}),
     "moveSlice": pipeline("Limit after a join", join("medium", "k", "_id"), TEN),
@@ -205,22 +224,33 @@ CASES = {
         "Five `$set` stages", *({"$set": {name: "$v"}} for name in "abcde"), on="small"
     ),
     "pruneFields": pipeline(
-        "Unwind and group", {"$unwind": "$tags"}, total(by="$tags"), on="small"
+        "Unwind and group documents of 100 fields",
+        {"$unwind": "$tags"},
+        total(by="$tags"),
+        on="wide",
     ),
     # Access rules and the planner
     "storedCount": Case("Count a collection", lambda db: db.large.estimated_document_count()),
     "cachedLookup": pipeline("Read by an index and join", match(k=7), join("small", "g", "_id")),
-    "distinctScan": pipeline("Distinct keys of an index", {"$group": {"_id": "$g"}}),
+    "distinctScan": pipeline(
+        "Five keys of 60,000 documents", {"$group": {"_id": "$five"}}, on="many"
+    ),
     "groupScan": pipeline(
-        "Top of each group",
-        {"$group": {"_id": "$g", "v": {"$top": {"sortBy": {"g": 1, "v": 1}, "output": "$v"}}}},
+        "Top of five groups in 60,000 documents",
+        {
+            "$group": {
+                "_id": "$five",
+                "v": {"$top": {"sortBy": {"five": 1, "v": 1}, "output": "$v"}},
+            }
+        },
+        on="many",
     ),
     "countScan": pipeline("Count a third of an index", A_THIRD, COUNT),
     "laterSortPushdown": pipeline("Top ten of a view by an index", sort(k=1), TEN, on="view"),
     "sortPushdown": pipeline("Top ten by an index", sort(k=1), TEN),
     "slicePushdown": pipeline("Late page of an index range", A_THIRD, {"$skip": 3000}, TEN),
     "filterPushdown": pipeline(
-        "Join an index range", match(k={"$lt": 150}), join("small", "g", "_id")
+        "Join 400 of 60,000 documents", match(k={"$lt": 8}), join("small", "g", "_id"), on="many"
     ),
     "sortedGroupScan": pipeline("First of each sorted group", sort(g=1, v=1), FIRST),
     "deferredFilter": pipeline(
@@ -247,7 +277,11 @@ CASES = {
         "Join ten documents without an index", TEN, join("large", "v", "v")
     ),
     "indexJoin": pipeline("Join ten documents by `_id`", TEN, join("large", "v", "_id")),
-    "expandViews": pipeline("Join ten documents to a view", TEN, join("view", "v", "_id")),
+    "expandViews": pipeline(
+        "Join ten documents to a view by `let` and `$expr`",
+        TEN,
+        subquery("view", {"$match": {"$expr": {"$eq": ["$_id", "$$x"]}}}, x="$v"),
+    ),
     "plannedSubqueries": pipeline(
         "Join the top one of 120 matches",
         TEN,
@@ -278,7 +312,7 @@ CASES = {
         join("medium", "k", "_id"),
         UNWIND,
         total("$j.v", "$g"),
-    ),
+    )._replace(of_router=True),
     "joinByShardKey": routed(
         "Join by the shard key and group",
         join("large", "k", "k"),

@@ -3,7 +3,7 @@
 Each switch has one workload, which `bench/switch_cases.py` names in advance: the best of many
 workloads would measure their noise. It runs with and without the optimization in alternating
 order, on the same servers. The gain is the share of all servers' CPU time that the optimization
-saves, from the medians of the rounds.
+saves, from the medians of the rounds. Its spread is the lowest and highest gain of one round.
 
 An optimization that gains less than 10 % is reported as a candidate for deletion. The exit code is
 1 if a workload did not use its optimization, because its gain then means nothing.
@@ -27,12 +27,13 @@ import deployments
 from pymongo import MongoClient
 from switch_cases import CASES, DOCUMENTS, Case, load
 
+from psdb_base.version import PSDB_VERSION
 from psdb_server.optimizations import DISABLED, SWITCHES
 
 RESULTS = Path(__file__).with_suffix(".json")
 GAIN_MIN = 0.1
-SAMPLE_SECONDS = 0.06
-WARM_UP_SECONDS = 0.03
+SAMPLE_SECONDS = 0.25
+WARM_UP_SECONDS = 0.05
 
 
 class Servers(ExitStack):
@@ -47,6 +48,8 @@ class Servers(ExitStack):
         self._deployment = self.enter_context(deployments.psdb(self._topology, self._directory))
         client = self.enter_context(MongoClient(self._deployment.uri))
         self.db, self._nodes = client.switches, [client]
+        pid = client.admin.command("serverStatus")["pid"]
+        self._router = deployments.Deployment(self._deployment.uri, [pid])
         for shard in client.config.shards.find():
             host = shard["host"].rpartition("/")[2]
             self._nodes.append(self.enter_context(MongoClient(host, directConnection=True)))
@@ -72,9 +75,8 @@ class Servers(ExitStack):
         """Fall back on elapsed time where the platform does not report the servers' CPU time."""
         if not case.cold:
             self._repeat(case, WARM_UP_SECONDS)
-        clock = (
-            self._deployment.cpu_seconds if self._deployment.cpu_seconds() else time.perf_counter
-        )
+        measured = self._router if case.of_router else self._deployment
+        clock = measured.cpu_seconds if measured.cpu_seconds() else time.perf_counter
         began = clock()
         calls = self._repeat(case, 0 if case.cold else SAMPLE_SECONDS)
         return (clock() - began) / calls
@@ -97,12 +99,14 @@ def compare(servers: Servers, switch: str, rounds: int) -> dict[str, Any]:
             is_used |= used
     on, off = statistics.median(costs[True]), statistics.median(costs[False])
     gain = 1 - on / off
+    gains = [1 - ours / plain for ours, plain in zip(costs[True], costs[False], strict=True)]
     return {
         "switch": switch,
         "workload": CASES[switch].name + ", on two shards" * CASES[switch].routed,
         "on_ms": round(on * 1e3, 3),
         "off_ms": round(off * 1e3, 3),
         "gain": round(gain, 3),
+        "spread": [round(min(gains), 3), round(max(gains), 3)],
         "used": is_used,
         "sufficient": gain >= GAIN_MIN,
     }
@@ -146,7 +150,12 @@ def main() -> int:
         figures = f"{row['on_ms']:8.2f} ms on {row['off_ms']:8.2f} ms off {row['gain']:6.0%}"
         print(f"{row['switch']:19}{figures} {remark:8} {row['workload']}", flush=True)
     if options.publish:
-        results = {"documents": DOCUMENTS, "rounds": options.rounds, "rows": rows}
+        results = {
+            "psdbVersion": PSDB_VERSION,
+            "documents": DOCUMENTS,
+            "rounds": options.rounds,
+            "rows": rows,
+        }
         RESULTS.write_text(json.dumps(results, indent=1) + "\n", encoding="utf-8")
     return int(not all(row["used"] for row in rows))
 

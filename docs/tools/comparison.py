@@ -22,7 +22,7 @@ GROUPS: Final = {
     "Large documents": ("large documents", "ratio"),
 }
 """The group of rows and the field behind each summary figure."""
-README_ROWS: Final = {
+SUMMARY_ROWS: Final = {
     "Single requests": "Find, insert or update a few documents",
     "Requests with settings": "The same with validators, timeouts or majority reads",
     "Test setup": "Set up and clean up a test",
@@ -60,17 +60,17 @@ def _milliseconds(value: float | None) -> str:
 
 
 def summary(results: Results, others: dict[str, dict[str, float]]) -> list[str]:
-    """Return the README's method and table. `others` has further rows for one server."""
+    """Return the summary's method and table. `others` has further rows for one server."""
     runs = {run["topology"]: run for run in results["runs"]}
     single, sharded = runs["single"], runs["sharded"]
     method = (
         f"Each figure is PSDB's time divided by that of MongoDB {results['mongodb']}, so below 1 "
         "is faster, for the same PyMongo calls on two cores, without authentication and with every "
-        "write flushed ([details](docs/reference/performance.md)):"
+        "write flushed:"
     )
     rows = [
         [name, *(_spread(_ratios(run)[title]) for run in (single, sharded))]
-        for title, name in README_ROWS.items()
+        for title, name in SUMMARY_ROWS.items()
         if title in _ratios(single)
     ]
     if "order_entry" in single:

@@ -17,16 +17,19 @@ from typing import Any, Final
 
 import cli_reference
 import compatibility
+import headline
 import mongod_options
 import performance
 import probes
 import python_reference
 import versions
+from markup import with_figures
 from pymongo import MongoClient
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 REFERENCE: Final = ROOT / "docs/reference"
 README: Final = ROOT / "README.md"
+BENCH: Final = ROOT / "bench/README.md"
 
 
 def probe_new_server() -> compatibility.Answers:
@@ -56,7 +59,8 @@ def pages(answers: compatibility.Answers) -> dict[Path, str]:
         REFERENCE / "python-api.md": python_reference.page(),
         REFERENCE / "versions.md": versions.page(),
         ROOT / "docs/pictures/versus.svg": performance.chart(),
-        README: performance.with_headline(README.read_text("utf-8"), performance.headline()),
+        README: with_figures(README.read_text("utf-8"), headline.figures()),
+        BENCH: with_figures(BENCH.read_text("utf-8"), performance.switches()),
     }
 
 

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterable, Sequence
+from typing import Final
+
+BEGIN: Final = "<!-- figures:begin"
+END: Final = "<!-- figures:end -->"
 
 
 def join(blocks: Iterable[str]) -> str:
@@ -22,3 +26,13 @@ def table(heading: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     lines = [f"| {' | '.join(row)} |" for row in (heading, *rows)]
     lines.insert(1, "|---|" + "---:|" * (len(heading) - 1))
     return "\n".join(lines)
+
+
+def with_figures(page: str, figures: str) -> str:
+    """Return a page with the text between `BEGIN` and `END` replaced."""
+    head, begin, rest = page.partition(BEGIN)
+    note, _, rest = rest.partition("-->\n")
+    _old, end, tail = rest.partition(END)
+    assert begin, f"the page lacks the marker {BEGIN}"
+    assert end, f"the page lacks the marker {END}"
+    return f"{head}{begin}{note}-->\n{figures}{end}{tail}"

@@ -1,9 +1,8 @@
-"""The performance page and the README's headline figures, generated from `bench/*.json`."""
+"""The performance page and the table of optimizations, generated from `bench/*.json`."""
 
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from statistics import geometric_mean
@@ -13,13 +12,7 @@ import comparison
 from markup import join, table
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-BEGIN: Final = "<!-- figures:begin"
-END: Final = "<!-- figures:end -->"
-_GENERATED: Final = (
-    "PSDB is tuned for the listed workloads. Generated queries cost a median of 1.5 times "
-    "MongoDB's CPU time, and up to 7 times, as measured with PSDB 0.5.0."
-)
-_SUMMARY: Final = (
+SUMMARY: Final = (
     "**PSDB is faster** for small requests, test setup and repeated reports. **It is slower** for "
     "bulk loads, index builds, concurrent transactions, very large documents, and the first reads "
     "after a restart."
@@ -46,11 +39,18 @@ def page() -> str:
         "profile-guided or link-time optimization. An optimized build, such as conda-forge's, is "
         "about 1.2 times as fast."
     )
+    tuning = (
+        "PSDB is tuned for these workloads. `bench/README.md` has the cost of generated queries, "
+        "which is higher, and the results of YCSB and TPC-C."
+    )
     blocks = [
         "# Performance",
         origin,
         machine,
-        f"{_GENERATED} `bench/README.md` has the method.",
+        "## Summary",
+        SUMMARY,
+        *comparison.summary(results, _other_rows()),
+        tuning,
         *comparison.sections(results),
         f"The comparison was measured with PSDB {results.get('psdbVersion', '0.2.0')}.",
         *_measured(_footprint, "footprint"),
@@ -59,7 +59,6 @@ def page() -> str:
         *_measured(_clickbench, "clickbench"),
         *_measured(_large, "large"),
         *_measured(_maintenance, "maintenance"),
-        *_switches(),
     ]
     return join(blocks)
 
@@ -70,9 +69,8 @@ def _measured(section: Callable[[Results], list[str]], name: str) -> list[str]:
     return [*section(results), f"Measured with PSDB {version}."]
 
 
-def _switches() -> list[str]:
-    if not (ROOT / "bench/switches.json").exists():
-        return []
+def switches() -> str:
+    """Return the table of optimizations in `bench/README.md`."""
     results = read("switches")
     rows = [
         [
@@ -81,18 +79,20 @@ def _switches() -> list[str]:
             f"{row['on_ms']:.2f}",
             f"{row['off_ms']:.2f}",
             f"{row['gain']:+.0%}",
+            " to ".join(f"{gain:+.0%}" for gain in row["spread"]),
         ]
         for row in results["rows"]
         if row["used"]
     ]
     method = (
         "`bench/switches.py --publish` turns each optimization off in turn, for one workload that "
-        f"is named in advance, on up to {results['documents']:,} documents. Times are the CPU time "
-        f"of all servers, as medians of {results['rounds']} interleaved rounds. `slicedWrites` "
-        "shows a latency instead."
+        f"is named in advance, on up to {results['documents']:,} documents unless noted. Times are "
+        f"the CPU time of all servers of PSDB {results['psdbVersion']}, as medians of "
+        f"{results['rounds']} interleaved rounds. The spread is the lowest and highest gain of one "
+        "round. `slicedWrites` shows a latency, and `joinOnShard` the CPU time of the router."
     )
-    heading = ("Optimization", "Workload", "On, ms", "Off, ms", "Gain")
-    return ["## Optimizations", method, table(heading, rows)]
+    heading = ("Optimization", "Workload", "On, ms", "Off, ms", "Gain", "Spread")
+    return join([method, table(heading, rows)])
 
 
 def _footprint(results: Results) -> list[str]:
@@ -209,43 +209,14 @@ def _large_times() -> dict[str, float]:
     return {row.rpartition(",")[0].replace("`", ""): ratios[row] for row in timed}
 
 
-def headline() -> str:
-    """Return the README's summary of speed and compatibility."""
-    passed, ran, failed_on_both = _driver_tests()
-    share = "all" if failed_on_both == ran - passed else failed_on_both
-    compatibility = (
-        f"On a replica set, {passed:,} of the {ran:,} applicable tests in PyMongo's own suite "
-        "[pass](docs/reference/driver-tests.md). On the same machine, MongoDB itself fails "
-        f"{share} of the other {ran - passed}."
-    )
-    others = {
+def _other_rows() -> dict[str, dict[str, float]]:
+    return {
         "A million documents, more than the cache holds": _large_times(),
         "Reads after a restart, of 30 MB (CPU time)": _cold_reads(),
         "Load 30 MB of documents, with the checkpoint (CPU time)": read("documents")["Load"],
     }
-    return join([_SUMMARY, *comparison.summary(read("versus"), others), _GENERATED, compatibility])
 
 
 def chart() -> str:
     """Return the performance page's chart, as SVG."""
     return comparison.chart(read("versus"))
-
-
-def _driver_tests() -> tuple[int, int, int]:
-    """Return how many of PyMongo's tests passed and ran on a replica set, and failed on both."""
-    text = (ROOT / "docs/reference/driver-tests.md").read_text(encoding="utf-8")
-    text = text.split("--replset rs0", 1)[1]
-    total = re.search(r"(?s)\*\*(\d+) of (\d+) tests.*?on MongoDB, PSDB fails (\d+)", text)
-    assert total, "driver-tests.md has no total for the replica set"
-    passed, ran, only_psdb = map(int, total.groups())
-    return passed, ran, ran - passed - only_psdb
-
-
-def with_headline(readme: str, figures: str) -> str:
-    """Return the README with the text between its two markers replaced."""
-    head, begin, rest = readme.partition(BEGIN)
-    note, _, rest = rest.partition("-->\n")
-    _old, end, tail = rest.partition(END)
-    assert begin, f"README.md lacks the marker {BEGIN}"
-    assert end, f"README.md lacks the marker {END}"
-    return f"{head}{begin}{note}-->\n{figures}{end}{tail}"

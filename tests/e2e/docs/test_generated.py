@@ -17,8 +17,8 @@ ROOT = Path(__file__).resolve().parents[3]
 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(ROOT / "docs/tools")
-    compatibility, generate, performance, probes = map(
-        importlib.import_module, ("compatibility", "generate", "performance", "probes")
+    compatibility, generate, markup, probes = map(
+        importlib.import_module, ("compatibility", "generate", "markup", "probes")
     )
 
 
@@ -81,10 +81,10 @@ def test_an_unimplemented_operator_is_listed_as_unsupported(
 
 def test_only_the_metrics_of_the_readme_are_replaced() -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    made = performance.with_headline(readme, "- a figure\n")
-    assert f"-->\n- a figure\n{performance.END}" in made
-    assert made.split(performance.BEGIN)[0] == readme.split(performance.BEGIN)[0]
-    assert made.split(performance.END)[1] == readme.split(performance.END)[1]
+    made = markup.with_figures(readme, "- a figure\n")
+    assert f"-->\n- a figure\n{markup.END}" in made
+    assert made.split(markup.BEGIN)[0] == readme.split(markup.BEGIN)[0]
+    assert made.split(markup.END)[1] == readme.split(markup.END)[1]
 
 
 def test_the_comparison_shows_losses_and_every_topology() -> None:

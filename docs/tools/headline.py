@@ -1,0 +1,90 @@
+"""The README's figures, each taken from the page or the results that state its method."""
+
+from __future__ import annotations
+
+import re
+from statistics import geometric_mean
+from typing import Final
+
+from markup import join, table
+from performance import ROOT, SUMMARY, read
+
+_VERSION: Final = r"PSDB\s(\d\.\d+\.\d+(?:\.dev\d+)?)"
+_METHOD: Final = (
+    "Other projects wrote the work in the first five rows. A ratio is PSDB's cost over that of "
+    "MongoDB 7.0 on the same two cores, so below 1 is faster."
+)
+
+
+def figures() -> str:
+    rows = [_server_tests(), _driver_tests(), _clickbench(), _ycsb(), _tpcc(), _loads()]
+    details = "[Performance](docs/reference/performance.md) has those figures."
+    return join([_METHOD, table(("Work", "Result", "PSDB"), rows), f"{SUMMARY} {details}"])
+
+
+def _section(page: str, title: str) -> str:
+    text = (ROOT / page).read_text(encoding="utf-8")
+    return text.split(f"# {title}\n")[1].partition("\n## ")[0]
+
+
+def _find(pattern: str, text: str) -> tuple[str, ...]:
+    found = re.search(pattern, text, re.DOTALL)
+    assert found, f"no page has the figure {pattern}"
+    return found.groups()
+
+
+def _server_tests() -> list[str]:
+    page = "docs/internals/parity.md"
+    text = _section(page, "MongoDB's own tests")
+    cells = _find(r"Total\W+([\d,]+)\W+([\d,]+)", text)
+    passed, gaps = (int(cell.replace(",", "")) for cell in cells)
+    return [
+        f"[MongoDB's server tests]({page}#mongodbs-own-tests) of 2020, the unsharded suites",
+        f"{passed:,} of {passed + gaps:,} pass ({100 * passed / (passed + gaps):.1f} %)",
+        *_find(_VERSION, text),
+    ]
+
+
+def _driver_tests() -> list[str]:
+    page = "docs/reference/driver-tests.md"
+    text = _section(page, "Replica set of three members")
+    passed, ran, only_psdb = map(int, _find(r"(\d+) of (\d+) tests.*?PSDB fails (\d+)", text))
+    return [
+        f"[PyMongo's test suite]({page}), on a replica set",
+        f"{passed:,} of {ran:,} pass; MongoDB also fails {ran - passed - only_psdb} of the others",
+        *_find(_VERSION, _section(page, "Driver test results")),
+    ]
+
+
+def _clickbench() -> list[str]:
+    results = read("clickbench")
+    kinds = results["Without indexes"], results["With indexes"]
+    means = [geometric_mean(ratios) for runs in kinds for ratios in runs.values()]
+    return [
+        "[ClickBench](docs/reference/performance.md#clickbench) on generated rows",
+        f"{min(means):.2f} to {max(means):.1f} times the CPU time, depending on indexes and caches",
+        results["psdbVersion"],
+    ]
+
+
+def _ycsb() -> list[str]:
+    text = _section("bench/README.md", "YCSB")
+    ratios = sorted(re.findall(r"\| (\d+\.\d+)", text), key=float)
+    result = f"{ratios[0]} to {ratios[-1]} times the CPU time"
+    return ["[YCSB](bench/README.md#ycsb) A, B, E and F", result, *_find(_VERSION, text)]
+
+
+def _tpcc() -> list[str]:
+    text = _section("bench/README.md", "TPC-C")
+    (ratio,) = _find(r"([\d.]+)\stimes", text)
+    return ["[TPC-C](bench/README.md#tpc-c)", f"{ratio} times the CPU time", *_find(_VERSION, text)]
+
+
+def _loads() -> list[str]:
+    results = read("documents")
+    ratios = results["Load"].values()
+    return [
+        "[Bulk loads](docs/reference/performance.md#kinds-of-document) of six kinds of document",
+        f"{min(ratios):.1f} to {max(ratios):.1f} times the CPU time",
+        results["psdbVersion"],
+    ]
