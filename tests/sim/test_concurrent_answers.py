@@ -293,6 +293,7 @@ async def test_out_does_not_discard_a_change_to_its_target(db, change):
     await change_during_out(db, change)
 
 
+@pytest.mark.workload
 @racing(sharded=True)
 async def test_out_does_not_discard_a_change_to_a_target_on_another_shard(db):
     await db.run({"enableSharding": "d", "primaryShard": SHARDS[0]}, "admin")

@@ -329,6 +329,7 @@ async def commit(cluster: SimCluster, document: Document) -> None:
     )
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     ("phase", "outcome"),
     [("cloning", None), ("section", None), ("section", "committed"), ("catalogue", None)],

@@ -102,6 +102,7 @@ def test_the_most_recent_survivor_is_the_seed_even_if_it_cannot_be_primary():
     SimReplicas(5).run(script)
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_a_locked_member_moves_its_files_aside_only_after_the_unlock():
     async def script(replicas):

@@ -93,6 +93,7 @@ def test_a_planned_count_reads_no_records(cluster, monkeypatch):
     assert {record.peek()["_id"] for record in read if "kind" in record.peek()} <= {7}
 
 
+@pytest.mark.workload
 def test_columns_follow_the_ownership(cluster):
     def total():
         before = cluster.donor.operations.counters.docs
@@ -110,6 +111,7 @@ def test_columns_follow_the_ownership(cluster):
         assert total()[0] == total()[0] == 2400
 
 
+@pytest.mark.workload
 def test_shards_group_and_join(cluster):
     group = {"$group": {"_id": "$user", "n": {"$sum": "$amount"}}}
     before = cluster.sent()

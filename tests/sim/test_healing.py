@@ -133,7 +133,7 @@ MISTAKES = {
 }
 
 
-@pytest.mark.sweep("entry-paged")
+@pytest.mark.workload
 @pytest.mark.parametrize("options", sample([PAGED, StoreOptions()]), ids=["paged", "small"])
 @pytest.mark.parametrize("mistake", sample(MISTAKES, 2))
 def test_a_member_that_starts_with_damage_waits_for_a_copy(mistake, options):
@@ -209,6 +209,7 @@ def test_an_initial_sync_from_a_damaged_primary_ends_with_a_sound_copy():
     replicas_with(3, replace(PAGED, oplog_bytes=0)).run(script)
 
 
+@pytest.mark.workload
 def test_a_member_takes_no_copy_from_another_damaged_one():
     async def script(replicas):
         await saved(replicas)

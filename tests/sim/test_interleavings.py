@@ -153,6 +153,7 @@ def test_a_write_that_became_a_transaction_is_sent_to_the_next_primary() -> None
     run(script)
 
 
+@pytest.mark.workload
 def test_a_possibly_deposed_primary_does_not_report_absence() -> None:
     """Its successor may have prepared or committed the transaction, or have the collection."""
     session: Document = {"lsid": SESSION.document, "txnNumber": Int64(1), "autocommit": False}
@@ -212,6 +213,7 @@ def test_an_unawaited_entry_does_not_prove_leadership(monkeypatch: pytest.Monkey
     run(script)
 
 
+@pytest.mark.workload
 def test_a_prepare_vote_waits_for_its_commit() -> None:
     async def script(trial: Scripted) -> None:
         client, _, far = await begin(trial)
@@ -231,6 +233,7 @@ def test_a_prepare_vote_waits_for_its_commit() -> None:
     run(script)
 
 
+@pytest.mark.workload
 def test_a_read_on_another_shard_may_be_rolled_back() -> None:
     async def script(trial: Scripted) -> None:
         client, _, far = await begin(trial)
@@ -255,6 +258,7 @@ def test_a_read_on_another_shard_may_be_rolled_back() -> None:
     run(script)
 
 
+@pytest.mark.workload
 def test_a_commit_fails_after_recovery_reported_an_abort() -> None:
     async def script(trial: Scripted) -> None:
         client, *_ = await begin(trial)
@@ -267,6 +271,7 @@ def test_a_commit_fails_after_recovery_reported_an_abort() -> None:
     run(script)
 
 
+@pytest.mark.workload
 def test_a_commit_is_retried_after_its_coordinator_is_gone() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)
@@ -283,6 +288,7 @@ def test_a_commit_is_retried_after_its_coordinator_is_gone() -> None:
     run(script)
 
 
+@pytest.mark.workload
 def test_a_migration_does_not_copy_a_partial_transaction() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)

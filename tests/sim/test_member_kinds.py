@@ -127,6 +127,7 @@ async def test_an_arbiter_joins_a_trimmed_log_without_data(replicas, one, two):
     assert await code_of(command(replicas, arbiter, {"_psdbBackupBegin": 1})) == 13436
 
 
+@pytest.mark.workload
 @play({}, {}, ARBITER)
 async def test_a_member_that_is_added_as_the_other_kind_starts_over(replicas, one, two, third):
     await command(replicas, one, DEFAULT_CONCERN)
@@ -148,6 +149,7 @@ async def test_the_directory_of_an_arbiter_is_no_standalone(replicas, one, two, 
             pass
 
 
+@pytest.mark.workload
 @play({}, {}, {}, {}, ARBITER)
 async def test_a_forced_configuration_keeps_the_entries_of_an_arbiter(replicas, one, *others):
     *lost, behind, arbiter = others

@@ -28,6 +28,7 @@ def test_a_distinct_scan_among_orphans_keeps_the_group_of_a_missing_field():
         assert list(run(sender(deployment), script)) == [[{"_id": None}, {"_id": 1}]]
 
 
+@pytest.mark.workload
 def test_a_router_retries_a_snapshot_read_whose_time_it_chose():
     join = {"$lookup": {"from": "c", "localField": "_id", "foreignField": "_id", "as": "j"}}
     reads = [

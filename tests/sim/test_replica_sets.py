@@ -28,6 +28,7 @@ def test_a_replica_set_keeps_its_guarantees(seed: int) -> None:
     assert result.elections > 1
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_a_seed_repeats_every_step() -> None:

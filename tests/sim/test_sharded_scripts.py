@@ -160,6 +160,7 @@ def test_a_recipient_that_missed_the_outcome_requests_it(monkeypatch: pytest.Mon
     run(script)
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.parametrize("how", sample([{"sort": {"n": 1, "k": -1}}, {}, {"sort": {"k": 1}}]))
 def test_a_secondary_cursor_is_killed_before_its_range_is_deleted(how: Document) -> None:

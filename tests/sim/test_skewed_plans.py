@@ -154,6 +154,7 @@ def test_a_few_cheap_queries_do_not_pay_for_all_large_documents(read):
     assert not cost["uses", "prefixCache"]
 
 
+@pytest.mark.workload
 def test_a_full_read_involves_no_shard_that_the_queries_leave_alone():
     stage = join("e", where(ABOVE), {"$count": "n"}, **BY_K)
     script = [
@@ -190,6 +191,7 @@ def test_a_broad_range_is_counted_instead_of_queried(read):
     assert cost["documents"] == COUNT + LOCAL
 
 
+@pytest.mark.workload
 def test_a_failed_full_read_leaves_the_join_to_its_queries(read):
     found, cost = read("c", join("fragile", where({"$and": [SAME_K, ABOVE]})))
     assert joined_ids(found) == list(map(SAME_AND_ABOVE, range(LOCAL)))

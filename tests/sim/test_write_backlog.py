@@ -52,6 +52,7 @@ def test_the_bounds_follow_the_cache_size(cache, usual, stalled):
     assert (options.backlog_bytes, options.stalled_backlog_bytes) == (usual * MIB, stalled * MIB)
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_a_small_write_gets_its_turn_among_entries_beyond_the_bound():
     async def main(world):

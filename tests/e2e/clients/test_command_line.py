@@ -214,6 +214,7 @@ def test_a_full_log_pipe_does_not_block_the_server(tmp_path: Path) -> None:
     assert process.stdout.read().count("client metadata") < 200, "the pipe was never full"
 
 
+@pytest.mark.workload
 def test_counting_decodes_nothing(server: Server) -> None:
     with MongoClient(server.uri) as client:
         client.counting.c.drop()

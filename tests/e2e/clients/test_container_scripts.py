@@ -22,6 +22,7 @@ def run(directory, *texts):
     run_all(paths, "mongodb://127.0.0.1:5", {**os.environ, "MONGO_INITDB_DATABASE": "test"})
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(("first", "second", "printed"), [
     ("A='x\ny'; B=(1 2); f() { echo $A ${B[1]}; }", "f", "x y 2"),
     ("A=1; exit 0", "echo $A", "1"),
@@ -45,6 +46,7 @@ def test_scripts_share_variables_but_not_their_fate(tmp_path, capfd, first, seco
     assert (said.out.splitlines()[-1], said.err) == (printed, "")
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "text", ["exit 3", "false", "#!/bin/bash -e\nfalse\ntrue", "set -e; false; :"]
 )

@@ -51,6 +51,7 @@ def test_both_routers_serve_load_balanced_drivers(cluster):
     assert "serviceId" not in answer(cluster.routers[0], HELLO)
 
 
+@pytest.mark.workload
 def test_cursors_and_transactions_of_many_threads(cluster):
     def work(who):
         rows = [{"_id": who * 10 + n, "who": who} for n in range(10)]

@@ -94,6 +94,7 @@ def test_only_a_tool_that_may_write_takes_over_a_volume(enter, volume):
     assert owners(volume) == {OWNER}
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_servers_and_tools_leave_their_files_to_the_owner(volume, tmp_path):
     subprocess.run(["chown", "-R", f"{OWNER}:", volume], check=True)

@@ -202,6 +202,7 @@ def test_a_sharded_cluster(mongod: Path, tmp_path: Path) -> None:
             assert shard.shop.items.find_one() == {"_id": 1}
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     ("module", "call"), [("cli", "['shardsvr', *flags]"), ("mongod.program", "'mongod', flags")]
 )

@@ -99,6 +99,7 @@ def test_an_offline_backup_has_the_last_acknowledged_write(tmp_path):
         assert c.shop.o.count_documents({}) == 5
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "flags",
     [

@@ -71,6 +71,7 @@ def test_a_copy_precedes_its_deletion(piped, as_file):
         piped.db.archive.rename("c", dropTarget=True)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("line", [
     'var db = db.getSiblingDB("other");', 'const db = db.getMongo().getDB("other")',
     'let name = "other"\nuse(name);', "try { if (db.c.countDocuments()) quit() } catch {}",

@@ -62,6 +62,7 @@ def test_reads(db, name):
             check(read_slowly(db, cursor), COUNT)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("other", [*PLACEMENTS, "whole_view", "spread_view"])
 @pytest.mark.parametrize("name", PLACEMENTS)
 def test_joins_and_unions(db, name, other):

@@ -297,6 +297,7 @@ def test_a_new_stream_starts_after_writes_of_other_routers():
                 assert next(stream)["documentKey"] == {"_id": number}
 
 
+@pytest.mark.workload
 def test_append_oplog_note_reaches_every_shard():
     with ShardedCluster() as cluster:
         admin = cluster.client().admin

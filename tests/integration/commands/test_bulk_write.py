@@ -134,6 +134,7 @@ def nested(depth):
     return 1 if not depth else {"a": nested(depth - 1)}
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "odd",
     [

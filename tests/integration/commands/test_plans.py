@@ -193,6 +193,7 @@ def test_stages(orders: Any, command: Any, expected: list[str]) -> None:
     assert names(ran["executionStages"])[-len(expected) :] == expected
 
 
+@pytest.mark.workload
 def test_a_sort_beyond_its_memory_goes_to_disk(tmp_path: Path) -> None:
     dbpath = tmp_path / "member"
     member = Server(["shardsvr", "--dbpath", str(dbpath)], dbpath)

@@ -45,7 +45,7 @@ def is_error(answer):
     return any(answer.get(name) for name in ("error", "writeErrors", "nErrors"))
 
 
-@pytest.mark.sweep("catalog", "change-streams", "constraints", "explain", "pipelines", "status")
+@pytest.mark.workload
 @pytest.mark.parametrize("area", recordings.areas())
 def test_a_replica_set(replica_set, area):
     check(replica_set, area)

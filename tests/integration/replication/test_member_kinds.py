@@ -71,6 +71,7 @@ def test_config_servers_have_neither_kind(fields):
         ReplSetConfig.parse({"_id": "rs", "configsvr": True, "members": rows})
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_the_replies_describe_each_kind():
     with ReplicaSet(4, member_config=[{}, {}, ARBITER, {**DELAYED, "votes": 0}]) as servers:

@@ -199,6 +199,7 @@ def apply(entry: dict[str, Any], client: Client) -> None:
         client.admin.command(SON(applyOps=[plain]))
 
 
+@pytest.mark.workload
 def test_an_oplog_applied_elsewhere_makes_the_same_database(source: Client, target: Client) -> None:
     start = newest(source)
     db = source.replayed

@@ -51,7 +51,7 @@ async def test_zones_apply_to_a_collection_that_is_already_sharded(cluster):
     assert await cluster.owned() == {A: 5, B: 5}
 
 
-@pytest.mark.sweep("None-30")
+@pytest.mark.workload
 @pytest.mark.parametrize("frequent", [0, 30, 999])
 @pytest.mark.parametrize("collation", [None, {"locale": "fr"}])
 @scripted
@@ -79,6 +79,7 @@ async def test_a_chunk_that_an_earlier_version_flagged_as_a_whole_is_split(clust
     assert len(await cluster.owned()) == 3
 
 
+@pytest.mark.workload
 @scripted
 async def test_a_drain_continues_past_a_jumbo_chunk(cluster):
     await fill(cluster, [1] * 300 + list(range(2, 50)), [1, 2, 25])
@@ -116,6 +117,7 @@ async def test_a_drain_continues_past_a_chunk_that_fails_and_a_shard_that_is_dow
     assert await cluster.owned() == {A: 16, B: 5}
 
 
+@pytest.mark.workload
 @scripted
 async def test_the_last_shard_of_a_zone_cannot_drain(cluster):
     await cluster.shard()
@@ -128,6 +130,7 @@ async def test_the_last_shard_of_a_zone_cannot_drain(cluster):
     assert reasons(await cluster.balanced()) == [(1, "zoneViolation", "Every shard of zone EU ")]
 
 
+@pytest.mark.workload
 @scripted
 async def test_a_mistyped_window_is_ignored_and_reported(cluster):
     await fill(cluster, range(600))

@@ -84,6 +84,7 @@ async def test_the_first_of_several_faults_is_that_of_mongos(cluster):
         assert (await cluster.reply(DB, None, **command))["code"] == code, command
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("is_sharded", [False, True])
 @scripted
 async def test_each_operation_of_a_bulk_write_has_its_own_cluster_time(cluster, is_sharded):

@@ -77,6 +77,7 @@ async def test_a_new_config_primary_removes_leftovers(cluster):
     await cluster.until(lambda: "t_1" not in cluster.indexes(B))
 
 
+@pytest.mark.workload
 @scripted
 async def test_differences_between_owners_are_reported_and_never_spread(cluster):
     await cluster.shard([{"k": 5, "t": DatetimeMS(0)}], [5, 10])

@@ -59,6 +59,7 @@ async def test_a_foreign_token_fails_at_the_first_event(cluster, is_routed):
     assert [event["documentKey"] for event in (await read(client, last))[0]] == [{"_id": "new"}]
 
 
+@pytest.mark.workload
 @scripted
 async def test_the_last_event_of_a_removed_shard_can_be_resumed(cluster):
     await cluster.shard()
@@ -75,6 +76,7 @@ async def test_the_last_event_of_a_removed_shard_can_be_resumed(cluster):
         assert following["fullDocument"]["k"] == 2
 
 
+@pytest.mark.workload
 @scripted
 async def test_a_token_that_several_shards_share_is_not_returned_again(cluster):
     await cluster.admin(shardCollection=f"{DB}.c", key={"k": "hashed"})

@@ -87,7 +87,7 @@ async def test_a_collection_with_only_such_an_index_splits_and_moves_whole(clust
     assert await reported(cluster) == {"MissingShardKeyIndex": None}
 
 
-@pytest.mark.sweep
+@pytest.mark.workload
 @pytest.mark.parametrize("is_cleaned", [False, True])
 @pytest.mark.parametrize("key", SPARSE[:2])
 @scripted
@@ -115,6 +115,7 @@ async def test_nothing_deletes_stranded_documents(cluster, key, is_cleaned):
     assert (await cluster.admin(removeShard=A))["state"] == "completed"
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("restore", [True, False])
 @scripted
 async def test_recovery_overwrites_nothing(cluster, restore):
@@ -128,6 +129,7 @@ async def test_recovery_overwrites_nothing(cluster, restore):
     assert await contents(cluster, f"c.stranded.{A}") == aside
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("has_earlier_index", [False, True])
 @scripted
 async def test_a_complete_earlier_migration_causes_no_duplicates(cluster, has_earlier_index):
@@ -143,6 +145,7 @@ async def test_a_complete_earlier_migration_causes_no_duplicates(cluster, has_ea
     assert cluster.part(A).count == 0
 
 
+@pytest.mark.workload
 @scripted
 async def test_spared_documents_stay_hidden_after_a_rename(cluster):
     documents = [*DOCUMENTS, {"_id": 6, "k": 6, "x": {"t": "several words"}}]

@@ -199,7 +199,7 @@ async def test_a_commit_completes_after_its_client_has_given_up(cluster, how, co
     await cluster.until(lambda: cluster.part(A).count == cluster.part(B).count == 1)
 
 
-@pytest.mark.sweep("40-0", "5-1")
+@pytest.mark.workload
 @pytest.mark.parametrize(("seconds", "ok"), [(5, 1), (12, 1), (40, 0)])
 @scripted
 async def test_a_slow_member_fails_no_request_within_the_limit(cluster, seconds, ok):

@@ -83,6 +83,7 @@ def update(query, change, name="c", **options):
     return {"update": name, "updates": [{"q": query, "u": {"$set": change}, **options}]}
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("is_routed", [False, True])
 @scripted
 async def test_each_statement_that_would_write_has_its_own_error(cluster, is_routed):
@@ -113,6 +114,7 @@ async def test_each_statement_that_would_write_has_its_own_error(cluster, is_rou
     assert len((await client.command(DB, {"listCollections": 1}))["cursor"]["firstBatch"]) == 1
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("keys", [[1], [1, 21]], ids=["one shard", "two shards"])
 @scripted
 async def test_the_block_waits_for_a_transaction_and_stops_a_running_update(cluster, keys):
@@ -133,6 +135,7 @@ async def test_the_block_waits_for_a_transaction_and_stops_a_running_update(clus
     assert (await waiting)["writeErrors"][0]["code"] == 371
 
 
+@pytest.mark.workload
 @scripted
 async def test_documents_expire_only_after_the_block(cluster):
     index = {"key": {"at": 1}, "name": "at", "expireAfterSeconds": 5}
@@ -146,6 +149,7 @@ async def test_documents_expire_only_after_the_block(cluster):
     await cluster.until(lambda: not cluster.part(A).count)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("is_filled", [False, True])
 @scripted
 async def test_a_running_out_keeps_its_target_and_leaves_nothing_behind(cluster, is_filled):

@@ -58,6 +58,7 @@ def layouts_of(number: int) -> tuple[Layout, Layout]:
     return LAYOUTS[0], LAYOUTS[1 + number // SLICE % 3]
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("number", range(0, len(CASES), SLICE))
 def test_case_on_one_and_three_shards(clusters: dict[int, Cluster], number: int) -> None:
     one = CASES[number]

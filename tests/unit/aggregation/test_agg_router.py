@@ -128,6 +128,7 @@ PARTS_OF_IDS: list[tuple[list[Doc], list[Doc]]] = [
 ]  # fmt: skip
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("index", ["", "_id.day"])
 @pytest.mark.parametrize("kind", ["", "hashed", "ranged"])
 @pytest.mark.parametrize("way", ["collection", "view", "lookup"])

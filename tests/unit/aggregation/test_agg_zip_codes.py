@@ -122,6 +122,7 @@ def test_running_totals_and_ranks(zips: list[Doc]) -> None:
     assert [doc["near"] for doc in found] == [sum(some) / len(some) for some in near]
 
 
+@pytest.mark.workload
 def test_join_with_states(zips: list[Doc]) -> None:
     names = [{"_id": "VT", "name": "Vermont"}, {"_id": "RI", "name": "Rhode Island"}]
     pipeline = [

@@ -233,6 +233,7 @@ def test_intervals_are_a_set_algebra(left: Any, right: Any, value: Any) -> None:
         assert edges == sorted(set(edges))
 
 
+@pytest.mark.workload
 @EXAMPLES
 @given(st.lists(st.tuples(bson_values(), st.booleans()), min_size=1, max_size=4))
 def test_compound_keys_come_apart(parts: list[tuple[Any, bool]]) -> None:

@@ -107,6 +107,7 @@ SHAPES: list[list[dict[str, Any]]] = [
 ]
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.parametrize("stages", SHAPES)
 @pytest.mark.timeout(20)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from bson.code import Code
 from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
@@ -379,6 +380,7 @@ def test_operator(case: tuple[str, dict[str, Any], str]) -> None:
     assert matching(spec) == expected
 
 
+@pytest.mark.workload
 @table(OPERATORS)
 def test_nor_matches_the_complement(case: tuple[str, dict[str, Any], str]) -> None:
     _, spec, expected = case

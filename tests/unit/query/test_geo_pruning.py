@@ -99,6 +99,7 @@ def distance_between(a: Vector, b: Vector, c: Vector, d: Vector) -> float:
     return min(sphere.distance_to_arc(*end) for end in ends)
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", range(30))
 @pytest.mark.parametrize("scanned_edges", [0, 256])
 def test_searches_find_every_touching_edge(
@@ -150,6 +151,7 @@ def random_pair(rng: random.Random) -> tuple[Polygon, Polygon]:
     return shape("Polygon", [ring, *holes]).polygons[0], shape("Polygon", [other]).polygons[0]
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", range(60))
 def test_polygon_relations_agree_with_all_pairs(seed: int) -> None:
     first, second = random_pair(random.Random(seed))

@@ -148,6 +148,7 @@ def run(number: int) -> Statement:
     return one
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_statements_end_in_a_result_or_an_error() -> None:
     for number in range(FIRST, FIRST + COUNT):

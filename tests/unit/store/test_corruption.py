@@ -90,6 +90,7 @@ def flips(request):
     return flipped
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_every_flipped_bit_is_rejected_or_truncated(store, flips):
     """The journal ends with a durability marker, so only damage to that marker is truncated."""

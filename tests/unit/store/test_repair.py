@@ -74,6 +74,7 @@ async def repaired(world):
     return salvage.findings
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("seed", range(60))
 def test_one_or_two_mistakes_give_all_the_data_or_an_error(seed):
     older, files, state = build()
