@@ -87,14 +87,6 @@ def parse_generic(command: Command, body: Document) -> Generic:
     return generic
 
 
-def parse_request_fields(generic: Generic, body: Document) -> None:
-    """Update `generic` for the next subrequest of a router, which differs in `REQUEST_FIELDS`."""
-    if "stmtIds" in body:
-        generic.stmt_ids = parse_statement_ids(body["stmtIds"])
-    if "$attempt" in body and generic.has_routing_versions:
-        generic.routed = _routed(body)
-
-
 def _check_transaction_number(generic: Generic, command: Command, body: Document) -> None:
     if generic.lsid is None:
         raise MongoError(
