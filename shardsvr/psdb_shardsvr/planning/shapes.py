@@ -29,9 +29,9 @@ def shape_of(
 
 
 def shape_of_query(query: Query) -> Shape:
-    return shape_of(
-        query.original_tree or query.filter.tree, query.sort, query.projection, query.collation
-    )
+    """Return the shape of a query as its client wrote it, without a shard's filter of orphans."""
+    node = query.original_tree or query.filter.after_guard.tree
+    return shape_of(node, query.sort, query.projection, query.collation)
 
 
 def filter_shape(node: tree.Node) -> Shape:

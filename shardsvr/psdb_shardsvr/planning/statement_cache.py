@@ -185,4 +185,5 @@ def cache_key(query: Query) -> Shape:
         query.limit is not None,
         query.count,
         query.distinct,
+        query.filter.guard is None,
     )

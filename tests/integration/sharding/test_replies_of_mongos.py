@@ -237,3 +237,14 @@ def test_a_router_counts_the_commands_that_fail_on_a_shard(db, spread):
         assert code_of(db.command, "distinct", name, key="a", query={"$typo": 1}) == 2
         counts.append(db.command("serverStatus")["metrics"]["commands"]["distinct"]["failed"])
     assert [count - counts[0] for count in counts] == [0, 1, 2]
+
+
+@pytest.mark.parametrize("query", [{"g": 1}, {"g": 1, "h": None}])
+def test_an_index_filter_applies_on_every_shard(db, hashed, query):
+    for name in (hashed.create_index("g"), hashed.create_index(["g", "h"])):
+        db.command("planCacheSetFilter", "c", query=query, indexes=[name])
+        for shard in hashed.find(query).explain()["queryPlanner"]["winningPlan"]["shards"]:
+            stage = shard["winningPlan"]
+            while "inputStage" in stage:
+                stage = stage["inputStage"]
+            assert (shard["indexFilterSet"], stage["indexName"]) == (True, name)
