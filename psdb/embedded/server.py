@@ -127,8 +127,6 @@ class _Host:
 
     def _on_use(self, front: Node, is_used: bool) -> None:
         if is_used:
-            if self._opening.is_standalone:  # which `for_application` would refuse
-                raise MongoError(Code.ILLEGAL_OPERATION, "it holds the data of a single server")
             self._before_change(_OWNER)
         front.parameters.set(_EXPIRY, is_used)
 

@@ -14,7 +14,6 @@ import psdb
 from psdb.embedded import lease
 from psdb.embedded.directory import LOG, TOOL, Endpoint
 from psdb_world.files.file_lock import share_lock
-from support.servers import Server
 from support.small_disks import fingerprint
 
 pytestmark = pytest.mark.workload
@@ -98,16 +97,3 @@ def test_a_reader_creates_no_database(tmp_path):
         with pytest.raises(psdb.OpenError, match="not a data directory"):
             psdb.open(path, read_only=True)
     assert not list(tmp_path.iterdir())
-
-
-def test_an_application_does_not_get_a_single_server_through_a_reader(tmp_path):
-    path = tmp_path / "data"
-    server = Server(["shardsvr", "--dbpath", str(path)], tmp_path / "log")
-    with server, MongoClient(server.uri) as client:
-        client.test.command(INSERT)
-    before = fingerprint(path)
-    with psdb.open(path, read_only=True) as reader:
-        with pytest.raises(psdb.OpenError, match="single server"):
-            psdb.open(path)
-        assert reader.test.c.count_documents({}) == 1
-    assert fingerprint(path) == before
