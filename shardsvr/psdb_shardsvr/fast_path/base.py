@@ -217,7 +217,8 @@ class FastPathCommand:
         node = self.context.node
         if isinstance(outcome, bytes):
             return node.success(template.request_id, outcome, op)
-        node.operations.counters.failed[template.name] += 1
+        for counters, _ in self._accounts:
+            counters.failed[template.name] += 1
         message = Message(b"", template.request_id, 0, OP_MSG, 0, b"")
         return node.error_message(labeled(outcome, template.body), message) or b""
 

@@ -196,7 +196,7 @@ class Insert(_Write):
             decoded = bson_codec.decode_many(raws, b"".join(raws), NESTING_STORED_MAX)
             if decoded is None:
                 return None
-        self.statements, self.written, self._skipped = len(raws), (), 0
+        self.statements, self.written = len(raws), ()
         self._ordered = self.in_transaction or template.body.get("ordered", True)
         return raws, decoded
 
@@ -204,7 +204,7 @@ class Insert(_Write):
         target = Target(
             state.collection, self.compiler.command.validators, None, self.scope.ownership
         )
-        count = self.statements
+        count = len(source[0])
         if count == 1:
             if store_one(unit, target, self._batch, source) is None:
                 return None
@@ -216,7 +216,8 @@ class Insert(_Write):
             outcome.raise_error()
         if outcome.done < count and not (self._ordered and outcome.errors):
             return None
-        self.result, self.written, self._skipped = ONE, outcome.stored(0), count - outcome.done
+        # The documents after the error of an ordered batch are not attempted.
+        self.result, self.written, self.statements = ONE, outcome.stored(0), outcome.done
         return document_elements(insert_reply(outcome.modified, outcome.errors))
 
     @pausable
@@ -228,8 +229,6 @@ class Insert(_Write):
 
     def count_documents(self, counters: Counters) -> None:
         counters.inserted(len(self.written))
-        if self._skipped:  # only a router counts the documents after the error of an ordered batch
-            counters.attempted("insert", -self._skipped)
 
 
 class Update(_Write):
