@@ -24,7 +24,7 @@ help:
 	@echo "make quick        run ruff and the fast unit tests"
 	@echo "make test         run the tests, without the workloads"
 	@echo "make test-external run the tests that need a browser, mongosh or other projects' suites"
-	@echo "make test-slice   run the workloads and a quarter of the long tests, selected by SEED=N"
+	@echo "make test-slice   run the workloads and an eighth of the long tests, selected by SEED=N"
 	@echo "make test-all     run all tests with all seeds, examples and recorded cases"
 	@echo "make test-lowest  run make quick and the fixtures' tests with the lowest allowed dependencies"
 	@echo "make test-release compare answers with the latest release, and upgrade from each release"

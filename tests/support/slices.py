@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 WHOLE = "PSDB_WHOLE" in os.environ
-SLICES = 4
+SLICES = 8
 """`--long-slice` divides the tests marked `long` into this many parts."""
 _EXAMPLES_MIN = 20
 
