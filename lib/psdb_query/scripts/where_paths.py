@@ -18,14 +18,19 @@ Selection: TypeAlias = "dict[str, Selection] | None"
 
 _SOURCE_CHARACTERS_MAX: Final = 4096
 _DEPTH_MAX: Final = 20
+_NAME: Final = re.compile(r"[\w$]+")
 _MENTION: Final = re.compile(r"\b(?:this|obj)\b((?:\.[A-Za-z_$][\w$]*)*)", re.ASCII)
 _REFLECTION: Final = re.compile(r"eval|Function|constructor|globalThis|prototype|__|\\u|[^\0-~]")
 """Ways to reach the document without a mention, and names that `_MENTION` would cut short."""
 
 
-def selection_of(source: str) -> Selection:
-    """Return the paths that a `$where` script may read from `this` or `obj`."""
-    if len(source) > _SOURCE_CHARACTERS_MAX or _REFLECTION.search(source):
+def selection_of(script: str, stored: Document | None = None) -> Selection:
+    """Return the paths that a `$where` script may read from `this` or `obj`.
+
+    `stored` has the variables of `system.js`, whose functions can also read `obj`.
+    """
+    source = _with_callees(script, dict(stored or {}))
+    if source is None or _REFLECTION.search(source):
         return None
     root: dict[str, Any] = {}
     for mention in _MENTION.finditer(source):
@@ -38,6 +43,20 @@ def selection_of(source: str) -> Selection:
             parent[name] = None
     selection: Selection = root.get("", {})
     return selection
+
+
+def _with_callees(source: str, unnamed: Document) -> str | None:
+    """Append the stored functions that a source names, directly or through each other."""
+    while len(source) <= _SOURCE_CHARACTERS_MAX:
+        names = unnamed.keys() & _NAME.findall(source)
+        if not names:
+            return source
+        for value in map(unnamed.pop, sorted(names)):
+            if type(value) in (dict, list):  # it may contain functions
+                return None
+            if type(value) is JavaScript:
+                source += f"\n{value}"
+    return None
 
 
 def selected(document: Document, selection: Selection) -> Document:

@@ -71,6 +71,7 @@ class Scripts:
     """
 
     read_stored: Callable[[], list[Document]] = list
+    _variables: Document | None = None
     _stored: list[tuple[str, Any]] | None = None
 
     def __init__(self, host: Callable[[], ScriptHost]) -> None:
@@ -84,15 +85,15 @@ class Scripts:
 
     def load_stored(self, documents: list[Document]) -> None:
         """Define a global variable for each document of `system.js`."""
-        self._stored = list(map(_stored_variable, documents))
+        self._variables = dict(map(_stored_variable, documents))
+        self._stored = [(name, to_script(value)) for name, value in self._variables.items()]
 
     def compile_where(self, source: str) -> Callable[[Document, Env], bool]:
         """Compile `$where`: an expression, a function body, or a function that reads `this`."""
         self.used = True
         if self._stored is None:
             self.load_stored(self.read_stored())
-        # A stored function can read any field, through the global `obj`.
-        selection = None if self._stored else selection_of(source)
+        selection = selection_of(source, self._variables)
 
         def match(document: Document, _env: Env) -> bool:
             answer: bool = self._call_once(
@@ -304,4 +305,4 @@ def _stored_variable(document: Document) -> tuple[str, Any]:
             "BSON type 'CodeWithScope' not supported in system.js scripts. As an alternative use "
             f"'Code'. Script _id value: '{name}'",
         )
-    return name, to_script(value)
+    return name, value

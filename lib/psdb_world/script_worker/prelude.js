@@ -559,17 +559,19 @@
     try { evaluate("throw 0; {\n" + text + "\n}"); } catch (error) { return error === 0; }
   }
 
-  // As in MongoDB, a stored function that does not compile is left undefined.
-  function defineStored(stored) {
-    for (const [name, value] of stored) {
-      try { define(name, revive(value)); } catch (error) {
-        if (!(error instanceof SyntaxError)) throw error;
-      }
-    }
+  // A stored function is compiled at its first use, so that a library costs other scripts little.
+  // As in MongoDB, one that does not compile is undefined, and none replaces `emit`.
+  function defineStored([name, value]) {
+    const set = (replacement) => define(name, replacement);
+    const get = () => {
+      try { set(revive(value)); } catch { set(undefined); }
+      return global[name];
+    };
+    if (name !== "emit") Reflect.defineProperty(global, name, { get, set, configurable: true });
   }
 
   function prepare(source, stored, scope) {
-    if (stored && compiled.size === 0) defineStored(stored);
+    if (stored && compiled.size === 0) stored.forEach(defineStored);
     let made = compiled.get(source);
     if (made === undefined) {
       if (scope) {

@@ -98,7 +98,12 @@ def aggregate(*stages, on="c"):
     return {"aggregate": on, "pipeline": list(stages), "cursor": {}}
 
 
-STORED_VALUE = (Code("function(n) { return n + 1 }"), Code("function() { return obj.i }"), 2)
+STORED_VALUE = (
+    Code("function(n) { return n + 1 }"),
+    Code("function() { return obj.i }"),
+    Code("function() { return db.c }()"),
+    2,
+)
 SCRIPTS = (
     "stored(this._id) == 2",
     "stored == this._id",

@@ -404,6 +404,11 @@ def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts
         "1",
     ]
     terms += ["this.hasOwnProperty('b')", "Object.keys(this.a).length", "this.a.f()", "this .b"]
+    terms += ["outer()", "library.inner()", "twice(this.b)"]
+    inner = JavaScript("function() { return obj.a; }")
+    stored = {"inner": inner, "outer": JavaScript("inner()"), "library": {"inner": inner}}
+    stored["twice"] = JavaScript("function(n) { return 2 * n; }")
+    engine.load_stored([{"_id": name, "value": value} for name, value in stored.items()])
     fields = {"b": 1, "c": {"c": 2}, "f": JavaScript("function() { return this.c; }")}
     documents = [{"a": dict(rng.sample(list(fields.items()), n)), "b": n} for n in (0, 1, 2, 3, 3)]
 
@@ -417,3 +422,5 @@ def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts
         with shrunk({"psdb_query.scripts.where_paths._SOURCE_CHARACTERS_MAX": 0}):
             assert answers(source) == found, source
     assert selected(documents[-1], selection_of("this.a.b > 0")) == {"a": {"b": 1}}
+    assert selection_of("twice(this.b)", stored) == {"b": None}
+    assert selection_of("outer() && this.b", stored) == {"a": None, "b": None}
