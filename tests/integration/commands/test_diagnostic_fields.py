@@ -45,6 +45,11 @@ def test_the_profiler_counts_changed_keys(member_db, parts):
             (4, 2),
         ),
         ({"update": "parts", "updates": [{"q": {"_id": 0}, "u": retag}]}, (None, None)),
+        ({"update": "parts", "updates": [{"q": {}, "u": {"$inc": {"sold": 1}}}]}, (0, 0)),
+        (
+            {"update": "parts", "updates": [{"q": {"_id": -1}, "u": retag, "upsert": True}]},
+            (5, None),
+        ),
         ({"delete": "parts", "deletes": [{"q": {"_id": 5}, "limit": 1}]}, (None, 4)),
         ({"findandmodify": "parts", "query": {"_id": 4}, "update": retag}, (2, 1)),
     ]:
@@ -59,6 +64,8 @@ def test_the_profiler_describes_plans(member_db, parts):
     stages = [{"$unwind": "$tags"}, {"$sort": {"tags": 1}}]
     entry = profiled(member_db, {"aggregate": "parts", "pipeline": stages, "cursor": {}})
     assert (entry["hasSortStage"], "fromMultiPlanner" in entry) == (True, False)
+    entry = profiled(member_db, {"aggregate": "missing", "pipeline": stages, "cursor": {}})
+    assert "hasSortStage" not in entry
 
 
 def test_the_profiler_abbreviates_a_large_command(member_db):

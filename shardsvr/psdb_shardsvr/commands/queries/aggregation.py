@@ -135,8 +135,9 @@ class Aggregation:
         default = self.ports.runner.parameters["allowDiskUseByDefault"]
         run = self.ports.start(self.env, allow_disk_use=self.args.get("allowDiskUse", default))
         plan, op = self.plan(), self.ports.op
-        if op.profiled and any(stage.name == "$sort" for stage in (plan or self.pipeline).stages):
-            op.profile_fields = {"hasSortStage": True}
+        if op.profiled and (plan or self.pipeline.source_stage):
+            if any(stage.name == "$sort" for stage in (plan or self.pipeline).stages):
+                op.profile_fields = {"hasSortStage": True}
         batches = self.ports.run(self.collection, self.pipeline, plan, run, encodes=encodes)
         return _checking_versions(batches, self._joined) if self._joined else batches
 
