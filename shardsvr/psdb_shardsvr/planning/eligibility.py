@@ -93,7 +93,7 @@ def _bounds_element(node: tree.Node, field: IndexField, *, sparse: bool) -> bool
     match node:
         case tree.Compare() | tree.In():
             return True  # an element exists, so even a sparse index has its null
-        case tree.Not(child=tree.Compare(value=None)):
+        case tree.Not(child=tree.Compare(value=None) | tree.In(values=(None,), regexes=())):
             return True
         case tree.GeoIntersects() | tree.GeoWithin():
             return False
