@@ -135,3 +135,6 @@ async def test_a_merge_through_a_separate_router_creates_no_database(cluster):
     await cluster.admin(enableSharding="new")
     await cluster.data(**command, cursor={})
     assert (await cluster.reply("new", count="m"))["n"] == 1
+    literal = [{"$documents": [{}]}, *command["pipeline"]]
+    assert (await cluster.reply("unused", aggregate=1, pipeline=literal, cursor={}))["ok"]
+    assert (await cluster.reply("new", count="m"))["n"] == 2

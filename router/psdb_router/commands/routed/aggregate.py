@@ -42,8 +42,11 @@ async def aggregate(request: Request[Router]) -> Any:
         own_arguments(request)
         return await aggregate_on_shards(request)
     if row_of(pipeline[-1]).writes:
-        for used in (db, *(target for target, _name in foreign_names(pipeline[-1:], db))):
-            await _provide_database(router, used, merges="$merge" in pipeline[-1])
+        merges = "$merge" in pipeline[-1]
+        for target, _name in foreign_names(pipeline[-1:], db):
+            await _provide_database(router, target, merges=merges)
+        # A pipeline that reads no collection needs only the database of its output.
+        await _provide_database(router, db, merges=merges and type(body["aggregate"]) is str)
 
     name = body["aggregate"]
     placement = await router.routing.find(db, name if type(name) is str else "")
