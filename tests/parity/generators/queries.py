@@ -119,7 +119,10 @@ SCORE = {"score": {"$meta": "textScore"}}
 def search(source, _shared):
     also = Weighted((3, {}), (1, "~predicate"))
     near = {"...": GEO_NEAR, "distanceField": "far", "includeLocs?": "at", "query?": "~predicate"}
+    correlated = {"$match": {"$text": TEXT, "$expr": {"$eq": ["$_id", "$$id"]}}}
+    join = {"from": "c", "let": {"id": "$_id"}, "pipeline": [correlated], "as": "found"}
     pipelines = (
+        [{"$lookup": join}, {"$project": {"found._id": 1}}],
         [{"$geoNear": near}, {"$project": {"far": 1, "at": 1}}],
         [{"$match": {"$text": TEXT}}, {"$sort": SCORE | {"_id": 1}}, {"$project": SCORE}],
     )

@@ -548,7 +548,8 @@ class CorrelatedJoin(Join):
     def __init__(self, stage: JoinStage, run: Run, at: int) -> None:
         super().__init__(stage, run)
         self._prefix = list(self._pipeline.spec[:at])
-        self._conditions = _correlated(self._pipeline, stage) if stage.collection else []
+        may_choose_index = stage.collection and not self._pipeline.needs_index
+        self._conditions = _correlated(self._pipeline, stage) if may_choose_index else []
         self._index_keys = equalities(self._conditions, "$eq", self._collation)
         self._compiled_rest: Pipeline | None = None
         self._has_index: bool | None = None
