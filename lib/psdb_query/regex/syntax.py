@@ -113,6 +113,7 @@ _VERBS: Final = re.compile(r"\(\*(UTF8|UTF|UCP|LF|NO_START_OPT|NO_AUTO_POSSESS)\
 _CONTROL_VERB: Final = re.compile(r"\(\*([A-Z]*)(:[^)]+)?\)")
 _COMMIT: Final = r"(?:|(?s:.*+)(*SKIP)(*FAIL))"
 """Backtracking into this skips the remaining start positions."""
+_INITIAL: Final = re.compile(r"(?:\w|\[\w+\]|\Z)(?![?*{])")
 _HEX: Final = re.compile(r"\{([0-9A-Fa-f]{1,8})\}|([0-9A-Fa-f]{0,2})")
 _OCTAL: Final = re.compile(r"\{([0-7]{1,11})\}")
 _REFERENCE: Final = re.compile(r"\{(\w+)\}|<(\w+)>|'(\w+)'")
@@ -215,7 +216,13 @@ class _Translator:
             self.unreachable_end += ")?"
             return "(?:(*FAIL)"
         if verb == "COMMIT":
-            return _COMMIT if self.out else ""  # PCRE first searches for the initial character
+            if self.out:
+                return _COMMIT
+            # PCRE first searches for the initial character, and commits to that position.
+            initial = _INITIAL.match(self.text, self.offset)
+            if initial is None or "|" in self.text:
+                raise _invalid_pattern("PSDB supports a leading (*COMMIT) only before a literal")
+            return f"(?={initial[0]}){_COMMIT}"
         if verb == "THEN" and "|" not in self.text:
             return "(*PRUNE)"
         if label and verb in ("", "MARK"):

@@ -36,6 +36,7 @@ PATTERNS = (
     *("a", "^a", "^ab", "b$", "^A", "a|b", "^$", ".", r"\d+", r"\w\W", "[a-c]+", "(a)(b)?", "é"),
     *(r"^\s", "a.b", "^b", r"\bb", "(?i)ab", "[^a]", "a*", r"(?<x>\w)(,)", r"^a\.b", "(?=a)"),
     *(r"^\p{Xan}+$", r"[\P{Xwd}a]", "(*UCP)^[[:lower:]]", "a(*ACCEPT)z", "a(*COMMIT)b"),
+    "(*COMMIT)ab",
 )
 COLLATIONS = (
     {"locale": "en", "strength": 2},
