@@ -187,7 +187,6 @@ COMMANDS: Final = (
             Field("showRecordId", "bool, not null"),
             Field("tailable", "bool, not null"),
             Field("oplogReplay", "bool, not null"),
-            Field("readOnce", "bool, not null"),  # only tunes the cache of MongoDB's engine
             Field("noCursorTimeout", "bool, not null"),
             Field("awaitData", "bool, not null"),
             Field("allowPartialResults", "bool, not null"),
@@ -208,7 +207,6 @@ COMMANDS: Final = (
             "mirrored",
             "noCursorTimeout",
             "oplogReplay",
-            "readOnce",
             "returnKey",
             "showRecordId",
             "tailable",

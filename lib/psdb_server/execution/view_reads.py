@@ -19,7 +19,6 @@ _NOT_ON_VIEWS: Final = (
     "max",
     "min",
     "noCursorTimeout",
-    "readOnce",
     "returnKey",
     "showRecordId",
     "tailable",

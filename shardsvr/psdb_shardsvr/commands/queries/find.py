@@ -129,11 +129,6 @@ def check_options(args: Document) -> None:
 async def find(request: Request[Member]) -> Reply:
     """Run a query."""
     args = request.args
-    if request.generic.autocommit is not None and args.get("readOnce"):
-        raise MongoError(
-            Code.OPERATION_NOT_SUPPORTED_IN_TRANSACTION,
-            "The 'readOnce' option is not supported within a transaction.",
-        )
     measurements = buckets.time_series_of(request.node.collections, request)
     if measurements is not None:
         source = open_find(request, measurements)
