@@ -105,7 +105,7 @@ def key_values(part: SortPart, documents: Column, env: Env) -> Column:
 
 def _text_bytes(column: Column) -> int:
     strings = column.strings
-    return len(strings) and min(len(strings), len(column)) * len(strings[len(strings) // 2])
+    return len(strings) and min(len(strings), len(column)) * sum(map(len, strings)) // len(strings)
 
 
 def _without_unused_strings(column: Column) -> Column:

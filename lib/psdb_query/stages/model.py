@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
 from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.sizes import check_results, decoded_size_of, size_of, sizes_of
 from psdb_query.stages.batch_sizes import BatchSizer
@@ -74,14 +75,25 @@ class Run(Struct, frozen=True):
             return min(self.memory_bytes, self.spill_bytes)
         return self.memory_bytes
 
-    def size_of(self, documents: Batch) -> int:
-        """Estimate what decoded documents count toward `buffer_bytes`.
+    @property
+    def is_memory_scarce(self) -> bool:
+        """Whether stages spill early, because the machine is small."""
+        return self.allow_disk_use and self.spill_bytes is not None
 
-        They take several times their encoded size. That memory counts only where it is scarce,
+    @property
+    def measure(self) -> Callable[[Any], int]:
+        """The function that estimates what a decoded value counts toward `buffer_bytes`.
+
+        Values take several times their encoded size. That memory counts only where it is scarce,
         because a spill is costly. It never makes a stage fail, which MongoDB would not.
         """
-        is_scarce = self.allow_disk_use and self.spill_bytes is not None
-        return sizes_of(documents, decoded_size_of if is_scarce else size_of)
+        return decoded_size_of if self.is_memory_scarce else size_of
+
+    def size_of(self, documents: Batch) -> int:
+        """Estimate what documents count toward `buffer_bytes`."""
+        if self.is_memory_scarce:  # a sample can miss a few large documents
+            return sum(map(decoded_size_of, paced(documents)))
+        return sizes_of(documents)
 
     def streams(
         self, stage: Stage, start: Callable[[Any, Run], AsyncIterator[Any]], source: Any

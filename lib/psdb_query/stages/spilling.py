@@ -16,6 +16,7 @@ from msgspec import Struct, field
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_query.stages.batch_sizes import BATCH_BYTES
 from psdb_query.stages.model import Run
 from psdb_query.stages.ports import SpillFile
 
@@ -43,6 +44,7 @@ class SortedRuns(Struct):
     run: Run
     file: SpillFile | None = None
     runs: list[list[tuple[int, int]]] = field(default_factory=list)
+    bytes_read: int = 0
 
     def __bool__(self) -> bool:
         return bool(self.runs)
@@ -55,9 +57,8 @@ class SortedRuns(Struct):
         lines: list[bytes] = []
         size, chunk_bytes = 0, max(_CHUNK_BYTES, self.run.buffer_bytes // _CHUNK_DIVISOR)
         for key, doc in records:
-            line = bson_codec.encode({"k": key, "d": doc})
-            lines.append(line)
-            size += len(line)
+            lines.append(bson_codec.encode({"k": key, "d": doc}))
+            size += len(lines[-1])
             if size >= chunk_bytes:
                 chunks.append(await self._append(lines))
                 lines, size = [], 0
@@ -87,6 +88,7 @@ class SortedRuns(Struct):
         for at in range(len(readers)):
             await refill(at)
         out: list[Record] = []
+        began = self.bytes_read
         while heap:
             key, at, position, doc = heap[0]
             out.append((key, doc))
@@ -97,10 +99,10 @@ class SortedRuns(Struct):
             else:
                 heapq.heappop(heap)
                 await refill(at)
-            if len(out) >= _OUT_RECORDS:
+            if len(out) >= _OUT_RECORDS or self.bytes_read - began >= BATCH_BYTES:
                 await self.run.ports.yield_point(len(out))
                 yield out
-                out = []
+                out, began = [], self.bytes_read
         if out:
             yield out
 
@@ -114,6 +116,7 @@ class SortedRuns(Struct):
     async def _read(self, chunks: list[tuple[int, int]]) -> AsyncIterator[list[Record]]:
         assert self.file is not None
         for offset, size in chunks:
+            self.bytes_read += size
             yield _decoded(await self.file.read(offset, size))
 
     async def close(self) -> None:

@@ -533,7 +533,7 @@ async def open_pipeline(
         from psdb_query.columnar.stages.model import as_columns
 
         return columnar.pipeline.ColumnPipeline(split.merger).run(
-            as_columns(_closing(merged, streams)), run
+            as_columns(_closing(merged, streams), run), run
         )
     return split.merger.run(_closing(merged, streams), run)
 

@@ -56,6 +56,30 @@ def test_stages_spill_early_and_those_that_may_not_still_succeed(tmp_path):
 
 
 @pytest.mark.workload
+@pytest.mark.parametrize(
+    ("sizes", "spills"),
+    [([50_000] * 40, True), ([1, 20_000, 1, 1, 1] * 100, True), ([50_000] + [1] * 500, False)],
+    ids=["few large", "scattered large", "one large"],
+)
+def test_stages_spill_by_the_true_size_of_uneven_values(tmp_path, sizes, spills):
+    server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
+    server.program = ("-c", WITH_16_MB)
+    with server, MongoClient(server.uri) as client:
+        c = client.test.c
+        c.insert_many({"g": n, "s": ""} for n in range(len(sizes)))
+        c.insert_many({"g": n, "s": "x" * size} for n, size in enumerate(sizes))
+        for name in ("$last", "$max"):
+            cursor = c.aggregate([{"$group": {"_id": "$g", "s": {name: "$s"}}}], batchSize=1)
+            assert any(tmp_path.glob("db/spill/*")) == spills
+            assert {row["_id"]: len(row["s"]) for row in cursor} == dict(enumerate(sizes))
+        cursor = c.aggregate(
+            [{"$set": {"t": {"$toUpper": "$s"}}}, {"$sort": {"t": -1}}], batchSize=1
+        )
+        assert any(tmp_path.glob("db/spill/*")) == spills
+        assert [len(row["s"]) for row in cursor if row["s"]] == sorted(sizes, reverse=True)
+
+
+@pytest.mark.workload
 def test_with_ample_memory_a_sort_spills_by_the_size_of_its_data(tmp_path):
     server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
     with server, MongoClient(server.uri) as client:

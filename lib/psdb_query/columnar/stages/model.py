@@ -14,7 +14,6 @@ from psdb_query.columnar.column import IN_HEAP, Column, batch_of
 from psdb_query.columnar.fallback import attempt, require
 from psdb_query.columnar.nested import pruned
 from psdb_query.context import Env
-from psdb_query.sizes import sizes_of
 from psdb_query.stages.model import Run, Stage, close
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.ports import Batch
@@ -152,14 +151,14 @@ async def stream_of(batches: list[Column], then: Batches | None = None) -> Batch
             yield batch
 
 
-async def as_columns(source: AsyncIterator[Batch]) -> Batches:
+async def as_columns(source: AsyncIterator[Batch], run: Run) -> Batches:
     """Gather documents into batches that are large enough to repay the fixed costs of kernels."""
     pending: Batch = []
     size = 0
     try:
         async for documents in source:
             pending += documents
-            size += sizes_of(documents[:1]) * len(documents)
+            size += run.size_of(documents)
             if len(pending) >= _GATHERED_ROWS or size >= _GATHERED_BYTES:
                 yield batch_of(pending)
                 pending, size = [], 0
@@ -210,7 +209,7 @@ def _scalar_bytes(batch: Column, paths: frozenset[str]) -> int:
     """Load some paths, and estimate the memory of their columns."""
     columns = pruned(batch, paths)[1]
     require(all(column.kinds.isdisjoint(IN_HEAP) for column in columns))
-    texts = sum([8 * sum(map(len, column.strings[::8])) for column in columns])
+    texts = sum([sum(map(len, column.strings)) for column in columns])
     return texts + 9 * batch.heap.size * (1 + len(columns))
 
 

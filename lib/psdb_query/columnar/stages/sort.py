@@ -56,7 +56,9 @@ class Sort(ColumnStage[SortStage]):
         async for batch in source:
             await run.ports.yield_point(len(batch))
             read += len(batch)
-            rows = attempt(keys.add, batch, run.env)
+            # A computed batch keeps all that it was computed from, whose size is unknown.
+            is_bounded = batch.heap.is_stored or not run.is_memory_scarce
+            rows = attempt(keys.add, batch, run.env) if is_bounded else None
             if rows is None:
                 kept.append(batch)
                 return None

@@ -32,9 +32,10 @@ from psdb_query.accumulators.keys import keys_of, numbered
 from psdb_query.accumulators.table import VECTORIZED
 from psdb_query.context import SCRIPT, SLOT_BASED, CompileContext, Env
 from psdb_query.expressions.core import Expr, compile_expression
-from psdb_query.sizes import size_of, sizes_of
+from psdb_query.sizes import sizes_of
 from psdb_query.sorting import column_of
 from psdb_query.stages.batch_sizes import BATCH_BYTES, BatchSizer, builds_values, memory_of
+from psdb_query.stages.grouping.selected_sizes import SelectedSizes
 from psdb_query.stages.meta import MetaBatch, envs
 from psdb_query.stages.model import (
     BATCH_DOCUMENTS,
@@ -278,6 +279,10 @@ class GroupTable:
         if self.stage.slot_based:
             for column in self.columns:
                 column.emulate_slot_based()
+        # Measuring is worth its cost only if the limit decides the answer, or memory is scarce.
+        self._selected: SelectedSizes | None = None
+        if self.run.is_memory_scarce or not self.run.allow_disk_use:
+            self._selected = SelectedSizes(self.columns, self.run.measure)
 
     async def take(self, batch: Batch) -> None:
         """Add a batch, a few documents at a time if their computed values are large."""
@@ -330,13 +335,18 @@ class GroupTable:
             if not self.ids:
                 self._open([key.constant])
                 self.slots[None] = 0
-            return [0] * len(parts[0])
+            return self._touch([0]) * len(parts[0])
         keys = key.keys(parts)
         if len(parts) > CHUNK:  # hashing even one such key takes long
             keys = paced(keys, len(parts))
         slots = list(numbered(keys, self.slots))
         if len(self.slots) > len(self.ids):
             self._open(key.ids_at(parts, self._first_positions(slots)))
+        return self._touch(slots)
+
+    def _touch(self, slots: list[int]) -> list[int]:
+        if self._selected is not None:
+            self._selected.touched.update(slots)
         return slots
 
     def _add(self, batch: Batch, env: Env) -> None:
@@ -363,7 +373,7 @@ class GroupTable:
 
     def _merge(self, batch: Batch) -> None:
         ids = [doc["_id"] for doc in batch]
-        slots = list(numbered(keys_of(ids, self.stage.collation), self.slots))
+        slots = self._touch(list(numbered(keys_of(ids, self.stage.collation), self.slots)))
         if len(self.slots) > len(self.ids):
             self._open([ids[at] for at in self._first_positions(slots)])
         for field, column in zip(self.stage.accumulators, self.columns, strict=True):
@@ -372,18 +382,20 @@ class GroupTable:
             merging.merge_all(column, slots, [doc[field] for doc in batch])
 
     def is_full(self) -> bool:
-        """Return whether the memory limit is exceeded. The estimate is made only periodically."""
-        return self._since_check >= 256 + len(self.ids) // 8 and self.exceeds_limit()
+        """Return whether the memory limit is exceeded. The states are visited only periodically."""
+        if self._since_check >= len(self.ids) // 8:
+            return self.exceeds_limit()
+        return self._counted_bytes() > self.run.buffer_bytes
+
+    def _counted_bytes(self) -> int:
+        """Return the part of the memory that is known without visiting every state."""
+        selected = 0 if self._selected is None else self._selected.total()
+        return self.ids_bytes + len(self.ids) * _SLOT_BYTES + selected
 
     def exceeds_limit(self) -> bool:
-        count, self._since_check = len(self.ids), 0
-        used = self.ids_bytes + count * _SLOT_BYTES
+        used, self._since_check = self._counted_bytes(), 0
         for column in self.columns:
-            used += count * column.bytes_per_slot + column.bytes_kept()
-            if not self.run.allow_disk_use:  # this costs a pass over all values
-                used += sum(map(size_of, paced(column.selected())))
-            elif self.run.spill_bytes is not None:  # only scarce memory is worth a spill for them
-                used += self.run.size_of(column.selected())
+            used += len(self.ids) * column.bytes_per_slot + column.bytes_kept()
         return used > self.run.buffer_bytes
 
     async def spill(self) -> None:
@@ -417,7 +429,7 @@ class GroupTable:
         async for records in self.runs.merged():
             for key, record in records:
                 if key != last:
-                    if len(self.ids) >= BATCH_DOCUMENTS:
+                    if self.ids and key == records[-1][0]:  # only this group can continue
                         yield await self.finish_slots(range(len(self.ids)))
                         self._reset()
                     self._open([record["_id"]])

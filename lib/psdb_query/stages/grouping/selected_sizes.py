@@ -1,0 +1,38 @@
+"""The memory of the input values that `$first`, `$last`, `$min` and `$max` keep for a `$group`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from psdb_base.scheduling.pausing import paced
+from psdb_query.accumulators.core import Column
+
+
+class SelectedSizes:
+    """A running total. A sample would miss a few large values among many small ones.
+
+    Attributes:
+        touched: The slots that have received input since the last call of `total`.
+    """
+
+    def __init__(self, columns: Sequence[Column], measure: Callable[[Any], int]) -> None:
+        self.touched: set[int] = set()
+        self._measure = measure
+        self._measured: list[tuple[Column, list[Any]]] = [(column, []) for column in columns]
+        self._total = 0
+
+    def total(self) -> int:
+        """Measure the values that have changed, and return the size of all."""
+        slots, self.touched = self.touched, set()
+        for column, measured in self._measured:
+            if not (values := column.selected()):
+                continue
+            opened = values[len(measured) :]
+            measured.extend(opened)
+            self._total += sum(map(self._measure, paced(opened)))
+            for slot in paced(slots):
+                if values[slot] is not measured[slot]:
+                    self._total += self._measure(values[slot]) - self._measure(measured[slot])
+                    measured[slot] = values[slot]
+        return self._total
