@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from psdb_base.documents.values import Document, RawRegex
-from psdb_base.scheduling.pausing import declare_pure
+from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.filters import tree
 from psdb_query.filters.normalization import normalize_filter
 from psdb_query.filters.types import TYPE_NAMES
@@ -66,6 +66,17 @@ def _type(node: tree.Type) -> Document:
     return _field(node, {"$type": names + [TYPE_NAMES[code] for code in node.codes]})
 
 
+def _expression(spec: Any) -> Any:
+    """Mark the constants of an expression. Named arguments stay, since not all are expressions."""
+    if type(spec) is list:
+        return list(map(_expression, paced(spec)))
+    if type(spec) is not dict:
+        return spec if type(spec) is str and spec.startswith("$") else {"$const": spec}
+    if "$literal" in spec or "$const" in spec:
+        return {"$const": next(iter(spec.values()))}
+    return {name: _expression(part) if type(part) is list else part for name, part in spec.items()}
+
+
 def _elem_match_value(node: tree.ElemMatchValue) -> Document:
     conditions: Document = {}
     for child in node.children:
@@ -100,7 +111,7 @@ _SERIALIZERS: Final[dict[type, Callable[[Any], Document]]] = {
     tree.ElemMatchObject: lambda node: _field(node, {"$elemMatch": _serialize(node.child)}),
     tree.ElemMatchValue: _elem_match_value,
     tree.Exists: lambda node: _field(node, {"$exists": True}),
-    tree.ExprNode: lambda node: {"$expr": node.spec},
+    tree.ExprNode: lambda node: {"$expr": _expression(node.spec)},
     tree.GeoIntersects: _geometry("$geoIntersects"),
     tree.GeoWithin: _geometry("$geoWithin"),
     tree.Guard: lambda _node: {},

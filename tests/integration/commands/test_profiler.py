@@ -130,6 +130,13 @@ def test_a_filter_selects_operations(profiled: Any) -> None:
     }
 
 
+def test_the_reported_filter_marks_constants_and_can_be_set_again(profiled: Any) -> None:
+    marked = {"$expr": {"$gt": ["$millis", {"$add": [{"$const": 1}, {"$const": 2}]}]}}
+    for spec in ({"$expr": {"$gt": ["$millis", {"$add": [1, {"$literal": 2}]}]}}, marked):
+        profiled.command("profile", 0, filter=spec)
+        assert profiled.command("profile", 0, filter="unset")["filter"] == marked
+
+
 def test_clients_cannot_write_the_profile(profiled: Any) -> None:
     with pytest.raises(OperationFailure) as caught:
         profiled["system.profile"].insert_one({})

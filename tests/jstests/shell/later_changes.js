@@ -42,6 +42,9 @@
   if (typeof db !== "undefined") db.adminCommand({ setParameter: 1, allowDiskUseByDefault: false });
 
   function withCurrentOptions(command) {
+    if (command.convertToCapped && command.size > 0) { // the server used to round the size up
+      return Object.assign({}, command, { size: Math.ceil(command.size / 256) * 256 });
+    }
     if (command.recordPreImages === undefined) return command;
     const current = Object.assign({}, command, { changeStreamPreAndPostImages: { enabled: command.recordPreImages } });
     delete current.recordPreImages;
@@ -56,6 +59,7 @@
   const runCommand = Mongo.prototype.runCommand;
   Mongo.prototype.runCommand = function (database, command, options) {
     const reply = runCommand.call(this, database, withCurrentOptions(command), options);
+    if (command.dropDatabase && reply.ok) reply.dropped = database;
     const cursor = reply.cursor;
     if (cursor && cursor.postBatchResumeToken) (cursor.firstBatch || cursor.nextBatch).forEach(removeLaterFields);
     return reply;
