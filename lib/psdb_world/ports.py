@@ -166,6 +166,10 @@ class Disk(Protocol):
         """Return whether a file or directory exists."""
         ...
 
+    def is_link(self, path: str) -> bool:
+        """Return whether the last component of a path is a symbolic link."""
+        ...
+
     def modified(self, path: str) -> int:
         """Return a number that is greater for a file that was written later; 0 if it is unknown."""
         ...

@@ -220,6 +220,9 @@ class RealDisk:
     def exists(self, path: str) -> bool:
         return os.path.lexists(path)
 
+    def is_link(self, path: str) -> bool:
+        return os.path.islink(path)  # noqa: PTH114 -- the port uses strings
+
     def modified(self, path: str) -> int:
         try:
             return os.lstat(path).st_mtime_ns

@@ -393,6 +393,9 @@ class SimDisk:
     durable = True
     is_read_only = False
 
+    def is_link(self, path):
+        return False
+
     def modified(self, path):
         return 0
 

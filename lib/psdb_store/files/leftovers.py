@@ -9,6 +9,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Container, Iterator
 from contextlib import closing, suppress
+from pathlib import PurePosixPath
 from typing import Final
 
 from psdb_store.errors import StorageDamagedError
@@ -23,12 +24,15 @@ from psdb_world.ports import Disk
 
 KEPT: Final = "unlisted"
 _LINE_START: Final = b'{"c":"'
+# The command copies each document as text, because `jq` would print the double 1.0 as 1.
 _REMEDY: Final = (
     "The server reads only what it has written itself. To add these documents, run: "
-    """jq -nRc 'reduce (inputs | fromjson?) as $l ({}; if $l.c and $l.rid then """
-    """.[$l.rid | tostring] = ($l.o | if has("$psdbExact") then .readable else . end) """
+    """jq -nRr 'def inner: .[(.[1:] | index("{")) + 1:-1]; """
+    """reduce (inputs | [., fromjson?] | select(.[1])) as [$t, $l] ({}; if $l.c and $l.rid then """
+    """.[$l.rid | tostring] = ($t | inner | """
+    """if $l.o["$psdbExact"] and $l.o.readable then inner else . end) """
     """elif $l.c and $l.gone then del(.[$l.gone | tostring]) elif $l.c and $l.psdb then . """
-    """else .["+" + (input_line_number | tostring)] = $l end) | .[]' FILE """
+    """else .["+" + (input_line_number | tostring)] = $t end) | .[]' FILE """
     "| psdb import -d DATABASE -c COLLECTION"
 )
 _JOURNAL_REMEDY: Final = (
@@ -60,6 +64,8 @@ class Leftovers:
             try:
                 if file is None and path in claimed:
                     remove_data_file(disk, dbpath, path)
+                elif file is None and self._is_behind_link(path):
+                    self._ignore(path, "the file is in a linked directory")
                 elif file is None:
                     self._move(path, namesakes.get(posixpath.basename(path)))
                 elif path not in damaged and has_length(
@@ -69,13 +75,7 @@ class Leftovers:
                         await verify(disk, f"{dbpath}/{path}", file, BLOCK_BYTES)
                     self.cut_excess(path, file["bytes"], is_claimed=path in claimed)
             except (OSError, StorageDamagedError) as error:
-                self._log.warning(
-                    7100071,
-                    "Ignoring data that the manifest does not list",
-                    file=f"{dbpath}/{path}",
-                    error=str(error),
-                    remedy=_REMEDY,
-                )
+                self._ignore(path, str(error))
         for name in inventory.journal.unlisted:
             with suppress(OSError):
                 self._move(f"{JOURNAL}/{name}", None)
@@ -114,6 +114,20 @@ class Leftovers:
         disk.fsync_dir(posixpath.dirname(target))
         self._report(path)
         _finish_removal(disk, self._dbpath, path)
+
+    def _is_behind_link(self, path: str) -> bool:
+        """Return whether a file may be outside the data directory, and belong to another server."""
+        parents = PurePosixPath(path).parents[:-1]
+        return any(self._disk.is_link(f"{self._dbpath}/{parent}") for parent in parents)
+
+    def _ignore(self, path: str, reason: str) -> None:
+        self._log.warning(
+            7100071,
+            "Ignoring data that the manifest does not list",
+            file=f"{self._dbpath}/{path}",
+            error=reason,
+            remedy=_REMEDY,
+        )
 
     def _report(self, path: str) -> None:
         self._log.warning(

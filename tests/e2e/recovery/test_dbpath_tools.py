@@ -11,6 +11,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
+import bson
 import pytest
 from pymongo import MongoClient
 
@@ -196,8 +197,10 @@ def test_documents_expire_only_while_an_application_uses_the_directory(tmp_path,
 
 @pytest.mark.skipif(not shutil.which("jq"), reason="needs jq")
 def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
+    typed = [{"_id": 97, "é{": [1.0, 2**60 + 1]}, {"_id": 98, "f": 2.0, "a": {"$x": "é"}}]
     with psdb.open(tmp_path) as client:
         fill(client)
+        client.test.c.insert_many(typed)
     (file,) = tmp_path.glob("shard0/data/test/c/*.jsonl")
     shutil.copytree(file.parent, file.parent.with_name("c.bak"))
     file.write_text(file.read_text() + '{"_id": 99}\n')
@@ -209,7 +212,20 @@ def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
             words = shlex.split(command.replace("FILE", line["attr"]["file"]))
             text = subprocess.check_output(words, text=True)
             assert tool("import", "--dbpath", tmp_path, "-c", "c", text=text).returncode == 0
-    assert export(tmp_path) == [*CURRENT, {"_id": 99}]
+    with psdb.open(tmp_path) as client:
+        found = list(client.test.c.find({"_id": {"$gt": 90}}).sort("_id"))
+    assert list(map(bson.encode, found)) == list(map(bson.encode, [*typed, {"_id": 99}]))
+    assert export(tmp_path)[: -len(found)] == CURRENT
+
+
+def test_the_files_behind_a_link_to_another_directory_stay_there(tmp_path):
+    for name in ("ours", "theirs"):
+        with psdb.open(tmp_path / name) as client:
+            fill(client)
+    (tmp_path / "ours/shard0/data/other").symlink_to(tmp_path / "theirs/shard0/data/test")
+    for name in ("ours", "theirs"):
+        with psdb.open(tmp_path / name) as client:
+            assert client.test.c.count_documents({}) == len(CURRENT)
 
 
 def test_a_second_name_of_a_directory_does_not_displace_its_files(tmp_path):

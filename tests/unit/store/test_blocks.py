@@ -433,6 +433,23 @@ def test_no_write_depends_on_a_block(in_transaction, deletes):
     run(scenario, SimDisk())
 
 
+def test_a_write_beside_a_damaged_line_survives_the_loss_of_the_derived_files():
+    async def scenario(world):
+        await stopped(world)
+        edit_lines(engine := await open_engine(world, **PAGED), misspelled)
+        record = (c := engine.collection("db", "c")).by_id(key(5))
+        raw = encode(record.peek() | {"m": "new"})
+        with engine.unit() as unit:
+            unit.update(c, record, raw)
+            unit.commit()
+        await engine.close(save=False)
+        for path in [path for path in world.disk.files() if "/derived/" in path]:
+            world.disk.remove(path)
+        assert raw in Salvage(world, DBPATH).records[bytes(c.uuid)].values()
+
+    run(scenario, SimDisk())
+
+
 def test_a_file_that_is_newer_than_the_manifest_is_verified_at_startup():
     async def scenario(world):
         await stopped(world)
