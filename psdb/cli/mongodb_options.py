@@ -212,7 +212,7 @@ REFUSED: Final = [
         "--auditPath= auditLog.path",
     ),
     *_options(
-        "the getLog command returns the filters of slow queries",
+        "PSDB has no log redaction, and logs no filters or documents",
         "--redactClientLogData security.redactClientLogData",
     ),
     *_options("PSDB has no AWS authentication", "--awsIamSessionToken="),

@@ -213,11 +213,11 @@
       const bytes = Array.from({ length: 16 }, () => Math.floor(Math.random() * 256));
       bytes[6] = (bytes[6] & 15) | 64;
       bytes[8] = (bytes[8] & 63) | 128;
-      text = hex(bytes);
+      return HexData(4, hex(bytes));
     }
     if (!/^[0-9a-f]{8}(-?)([0-9a-f]{4}\1){3}[0-9a-f]{12}$/i.test(text))
       fail("Invalid UUID string: " + text, INVALID_UUID);
-    return HexData(4, String(text).replace(/-/g, ""));
+    return HexData(String(text).includes("-") ? 4 : 3, String(text).replace(/-/g, ""));
   }
 
   function DBRef(collection, id, database) {
@@ -571,13 +571,13 @@
   }
 
   function prepare(source, stored, scope) {
-    if (stored && compiled.size === 0) stored.forEach(defineStored);
     let made = compiled.get(source);
     if (made === undefined) {
       if (scope) {
         const values = revive(scope);
         for (const name of Object.keys(values)) define(name, values[name]);
       }
+      if (stored && (scope || compiled.size === 0)) stored.forEach(defineStored); // they override the scope
       made = toFunction(source);
       compiled.set(source, made);
     }
