@@ -76,6 +76,7 @@ class Runner:
             f"TestData.adapters.forEach(path => load(path)); {suite.setup}"
         )
         command = [self.shell, "--quiet", "--norc", "--readMode=commands", f"--port={PORT}"]
+        command += ["--enableJavaScriptJIT"] * suite.has_workloads  # their checks are costly
         command += ["--eval", setup, _WORKLOAD_RUNNER if suite.has_workloads else script.path]
         path = os.pathsep.join([str(self.programs), str(self.shell.parent), os.environ["PATH"]])
         name = script.path.removeprefix("jstests/").removesuffix(".js").replace("/", "-")
