@@ -70,8 +70,11 @@ class Deployment(ExitStack):
         if any(process.poll() is not None for process in self._processes):
             return False
         with suppress(PyMongoError), _connect(PORT) as client, pymongo.timeout(_RESET_SECONDS_MAX):
-            for name in set(client.list_database_names()) - {"admin", "config", "local"}:
+            names = {*client.list_database_names(), *client.config.databases.distinct("_id")}
+            for name in names - {"admin", "config", "local"}:
                 client.drop_database(name)
+            if self._topology.kind == "cluster":
+                _remove_zones(client)
             return True
         return False
 
@@ -112,6 +115,13 @@ class Deployment(ExitStack):
         process = subprocess.Popen(command, stdout=subprocess.DEVNULL, process_group=0)
         self.callback(kill_group, process)
         self._processes.append(process)
+
+
+def _remove_zones(client: pymongo.MongoClient) -> None:
+    client.config.tags.delete_many({})
+    for shard in client.config.shards.find():
+        for zone in shard.get("tags", ()):
+            client.admin.command("removeShardFromZone", shard["_id"], zone=zone)
 
 
 def _connect(port: int) -> pymongo.MongoClient:

@@ -14,8 +14,8 @@ from jstests.deployment import CONFIG_PORT, PORT, ROUTER_PORTS, Deployment, kill
 from jstests.suites import ADAPTERS, Script, Suite
 
 _ALWAYS_LEAVES_STATE = re.compile(
-    r"(?i)removeShard|addShardT|setDefaultRWConcern|failCommand|activeWindow"
-    r"|setFeatureCompatibilityVersion"
+    r"(?i)removeShard\b|setDefaultRWConcern|failCommand|activeWindow"
+    r"|setFeatureCompatibilityVersion|databases\W*(insert|update)"
 )
 _FAILURE_LEAVES_STATE = re.compile(r"(?i)failpoint|setParameter|fsync|profil|transaction")
 _COMMENT = re.compile(r"(?m)^\s*(//|\*).*")

@@ -16,7 +16,8 @@ _NEEDS_OWN_CLUSTER = re.compile(
     r"(?i)failpoint|restart|stopMongo|MongoRunner|new ReplSetTest|keyFile|useBridge|_configsvr"
     r"|_shardsvr|chunk_manipulation_util|ReshardingTest|stepUp|stepDown|getSecondar|stopSet"
     r"|\.stop\([^)]|manualAddShard|binVersion|setShardVersion|shards: (0|[4-9]|\d\d)|mongos: [3-9]"
-    r"|nodes: [2-9]|move_chunk_with_session_helper|noscripting"
+    r"|nodes: [2-9]|move_chunk_with_session_helper|noscripting|oplogSize: o|cursorTimeoutMillis"
+    r"|rs\.add\(|\.commandLine"
 )
 """Tests of `sharding` that control processes or internal state cannot use the runner's cluster."""
 
@@ -64,13 +65,21 @@ def _attached_suite(root: Path, name: str, sources: dict[str, str]) -> Suite:
     """Return a suite whose tests would start a cluster, and attach to the runner's instead."""
     scripts = []
     for path, source in sources.items():
-        if not _NEEDS_OWN_CLUSTER.search(source):
-            asked = re.findall(r"shards: (\d)", source)
+        if not _NEEDS_OWN_CLUSTER.search(settings := _with_counts(source)):
+            asked = re.findall(r"shards: (\d)", settings)
             topology = Topology("cluster", shards=max(map(int, asked), default=2))
             scripts.append(Script(path, source, topology))
     scripts.sort(key=lambda script: script.topology.shards)
     setup = f"load('{ADAPTERS}/attached_cluster.js');"
     return Suite(name, root, scripts, setup, {}, has_workloads=False)
+
+
+def _with_counts(source: str) -> str:
+    """Replace the variables that give the numbers of shards and members with their values."""
+    values = dict(re.findall(r"(\w+) = (\d+);", source))
+    return re.sub(
+        r"""(shards|nodes)['"]?: (\w+)""", lambda it: f"{it[1]}: {values.get(it[2], it[2])}", source
+    )
 
 
 def _select(root: Path, selector: dict) -> dict[str, str]:

@@ -14,9 +14,9 @@
       return Object.assign({}, command, { explain: withoutHints(command.explain, true) });
     }
     if (!Array.isArray(command.pipeline) || !command.pipeline.some(isHint)) return command;
-    const pipeline = isExplained
-      ? command.pipeline.map((stage) => (stage.$_internalInhibitOptimization ? BARRIER : stage))
-      : command.pipeline.filter((stage) => !isHint(stage));
+    const pipeline = command.pipeline
+      .map((stage) => (isExplained && stage.$_internalInhibitOptimization ? BARRIER : stage))
+      .filter((stage) => !isHint(stage));
     return Object.assign({}, command, { pipeline });
   }
 
@@ -30,7 +30,11 @@
 
   // One fail point is only read, to learn that it is off. The others only add to a test's checks.
   const OPTIMIZER_SWITCH = "failpoint.disablePipelineOptimization";
-  const MARKERS = ["mr_killop_test_fp", "failOnPoisonedFieldLookup"];
+  const MARKERS = ["mr_killop_test_fp", "failOnPoisonedFieldLookup", "doNotRefreshRecipientAfterCommit"];
+  // These let mongos retry a transaction's first statement, which only one test depends on.
+  if (typeof TestData === "object" && TestData && TestData.testName !== "transactions_snapshot_errors_first_statement") {
+    MARKERS.push("enableStaleVersionAndSnapshotRetriesWithinTransactions", "dontRemoveTxnCoordinatorOnAbort");
+  }
 
   const runCommand = Mongo.prototype.runCommand;
   Mongo.prototype.runCommand = function (database, command, options) {

@@ -21,12 +21,15 @@
   // These replacements are not general, so they would hide a wrong code in any other test.
   const testName = typeof TestData === "object" && TestData && TestData.testName; // a thread has none
   Object.assign(FORMER_CODES, {
+    count1: { 2: [ErrorCodes.FailedToParse] },
     create_indexes: { 40415: [ErrorCodes.BadValue] },
     explain_find: { 2: [ErrorCodes.FailedToParse] },
     fts_querylang: { 2: [ErrorCodes.NoQueryExecutionPlans] },
     json_schema: { 40415: [ErrorCodes.FailedToParse] },
     mr_bigobject_replace: { 10334: [ErrorCodes.BadValue] },
+    not_allowed_on_sharded_collection_cmd: { 28769: [ErrorCodes.IllegalOperation] },
     regex_error: { 51108: [ErrorCodes.BadValue] },
+    update_zone_key_range: { 2: [ErrorCodes.FailedToParse] },
   }[testName]);
 
   const commandFailedWithCode = assert.commandFailedWithCode;
