@@ -16,6 +16,7 @@ from psdb_router.transactions.sessions import (
     with_recovery_token,
 )
 from psdb_server.dispatch.command import Command, Request
+from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
 from psdb_server.dispatch.middleware import Run
 from psdb_server.sessions.transactions import ENDING
 from psdb_wire.channel import error_of
@@ -43,9 +44,13 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
             cause = request.op.cause_of(canceled)
             transactions.interrupt(transaction, cause)
             raise cause from None
-        # A shard aborts its own part after an error, but the other participants do not know that.
-        if len(transaction.participants) > 1 and (failure := _failure_in(reply)) is not None:
-            await _abort(transactions, transaction, failure)
+        if (failure := _failure_in(reply)) is not None:
+            # A shard aborts its own part, but the other participants do not know that. A shard
+            # can also reject a snapshot before the statement has entered the transaction.
+            if len(transaction.participants) > 1 or failure.code in SNAPSHOT_CODES:
+                await _abort(transactions, transaction, failure)
+            elif not transaction.ended:
+                transaction.progress.aborted(failure)
         return with_recovery_token(reply, transaction)
 
     return part

@@ -241,7 +241,11 @@ class Router(Node):
         ]
 
     def status_sections(self) -> Document:
-        return {"sharding": {"configsvrConnectionString": self.config_host}}
+        busy = {op.lsid for op in self.operations.running.values()}
+        return {
+            "sharding": {"configsvrConnectionString": self.config_host},
+            "transactions": self.transactions.describe(busy),
+        }
 
     @property
     def config_host(self) -> str:

@@ -7,20 +7,13 @@ from typing import Final
 from bson.timestamp import Timestamp
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import MongoError
 from psdb_query.stages.table import row_of
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
 from psdb_world.hybrid_clock import HybridClock
 
 ATTEMPTS_MAX: Final = 20
-_SNAPSHOT_ERRORS: Final = frozenset(
-    {
-        Code.MIGRATION_CONFLICT,
-        Code.SNAPSHOT_TOO_OLD,
-        Code.SNAPSHOT_UNAVAILABLE,
-        Code.STALE_CHUNK_HISTORY,
-    }
-)
 
 
 class SnapshotTime:
@@ -46,7 +39,7 @@ def may_retry(request: Request, error: MongoError) -> bool:
     A shard cannot read before its latest migration, or before its first snapshot read, from which
     it keeps old versions. Its error carries its cluster time, so the next choice is later.
     """
-    if error.code not in _SNAPSHOT_ERRORS:
+    if error.code not in SNAPSHOT_CODES:
         return False
     concern, op = request.generic.read_concern, request.op
     if concern.get("level") != "snapshot" or "atClusterTime" in concern or op.transaction:

@@ -68,7 +68,7 @@ from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.oplog.local_collections import LocalCollections
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding import config_servers
-from psdb_shardsvr.sharding.documents import Records
+from psdb_shardsvr.sharding.documents import DELETIONS, Records
 from psdb_shardsvr.sharding.snapshot_catalog import SnapshotCatalog
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -627,11 +627,15 @@ class Member(Node):
         if self.identity.is_shard:
             sharding = {"sharding": {"configsvrConnectionString": self.config_host}}
             sharding["twoPhaseCommitCoordinator"] = self.commits.describe()
+            tasks = self.engine.collection("config", DELETIONS)
+            sharding["shardingStatistics"] = {
+                "rangeDeleterTasks": 0 if tasks is None else tasks.count
+            }
         return sharding | status.sections(
             self.engine,
             self.ttl,
             self.fsync_lock,
-            self.transactions.metrics,
+            self.transactions.metrics.describe(self.operations.counters),
             repl=repl,
             version=self.parameters.version,
             durability=durability,

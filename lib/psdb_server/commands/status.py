@@ -223,28 +223,6 @@ def _security(node: Node) -> Document:
     }
 
 
-def _transactions(node: Node) -> Document:
-    """Return the retry counters, and zeroed transaction counters that a role overrides."""
-    names = (
-        "currentActive",
-        "currentInactive",
-        "currentOpen",
-        "totalAborted",
-        "totalCommitted",
-        "totalStarted",
-        "totalPrepared",
-        "totalPreparedThenCommitted",
-        "totalPreparedThenAborted",
-        "currentPrepared",
-    )
-    counters = node.operations.counters
-    return {
-        "retriedCommandsCount": Int64(counters.retried_commands),
-        "retriedStatementsCount": Int64(counters.retried_statements),
-        **dict.fromkeys(names, Int64(0)),
-    }
-
-
 _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
     "admission": lambda node: {} if node.server is None else node.server.admission.statistics(),
     "asserts": lambda node: node.operations.counters.asserts(),
@@ -262,7 +240,6 @@ _SECTIONS: Final[dict[str, Callable[[Node], Any]]] = {
     "opLatencies": lambda node: node.operations.counters.latencies(),
     "opcounters": lambda node: node.operations.counters.operations(),
     "security": _security,
-    "transactions": _transactions,
 }
 
 COMMANDS = (bind("getDiagnosticData", diagnostic_data), bind("serverStatus", server_status))

@@ -50,13 +50,20 @@ INJECTED_STATE_CHANGE_CODES: Final = STATE_CHANGE_CODES - {
 
 
 TRANSIENT_TRANSACTION_ERROR: Final = "TransientTransactionError"
+SNAPSHOT_CODES: Final = frozenset(
+    {
+        int(Code.MIGRATION_CONFLICT),
+        int(Code.SNAPSHOT_TOO_OLD),
+        int(Code.SNAPSHOT_UNAVAILABLE),
+        int(Code.STALE_CHUNK_HISTORY),
+    }
+)
 _TRANSIENT_CODES: Final = frozenset(
     {
         int(Code.LOCK_TIMEOUT),
         int(Code.NO_SUCH_TRANSACTION),
         int(Code.PREPARED_TRANSACTION_IN_PROGRESS),
-        int(Code.SNAPSHOT_TOO_OLD),
-        int(Code.SNAPSHOT_UNAVAILABLE),
+        *SNAPSHOT_CODES,
         int(Code.STALE_CONFIG),
         int(Code.STALE_DB_VERSION),
         int(Code.WRITE_CONFLICT),

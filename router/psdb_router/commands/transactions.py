@@ -7,6 +7,8 @@ two-phase commit, with the first of those shards as the coordinator.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
+from functools import partial
 from typing import Any
 
 from psdb_base.documents.values import Document
@@ -18,6 +20,7 @@ from psdb_router.foreign.transactions import ForeignTransaction
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.transactions.commit import confirm_reads
+from psdb_router.transactions.metrics import Progress
 from psdb_router.transactions.sessions import (
     RoutedTransaction,
     abort_outcomes,
@@ -27,6 +30,7 @@ from psdb_router.transactions.sessions import (
     unknown,
 )
 from psdb_server.dispatch.command import Request, bind
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
 from psdb_server.peers.messages import without_times
 
 
@@ -50,6 +54,8 @@ async def abort(request: Request[Router]) -> Any:
         await _recover(request)
     if transaction is None or transaction.committed:
         raise already_committed(request.generic.txn_number)
+    if not transaction.ended:  # otherwise a commit may have succeeded
+        transaction.progress.aborted(None)
     transaction.ended = True
     if len(transaction.participants) == 1:
         return await request.node.forwarder.forward(request, next(iter(transaction.participants)))
@@ -66,26 +72,54 @@ async def commit(request: Request[Router]) -> Any:
             raise MongoError(
                 50940, "Cannot recover the transaction decision without a recoveryToken"
             )
-        return await _recover(request)
+        progress = Progress(request.node.transactions.metrics)
+        progress.committing("recoverWithToken", 0)
+        return await _counted(request, progress, _recover(request))
     transaction.ended = True
-    reply = await _commit_participants(request, transaction)
+    reply = await _counted(
+        request, transaction.progress, _commit_participants(request, transaction)
+    )
     if reply is not None and not code_of(reply):
         transaction.committed = True
     return reply
 
 
+async def _counted(request: Request[Router], progress: Progress, commit: Awaitable[Any]) -> Any:
+    """Count the outcome of a commit, unless it is unknown."""
+
+    def failed(error: MongoError) -> None:
+        if is_transient(error.code) and error.code not in RETRYABLE_CODES:
+            progress.aborted(error)
+
+    try:
+        reply = await commit
+    except MongoError as error:
+        failed(error)
+        raise
+    if code := code_of(reply):
+        failed(MongoError(code, "the commit failed"))
+    else:
+        progress.committed(request.op.elapsed_seconds())
+    return reply
+
+
 async def _commit_participants(request: Request[Router], transaction: RoutedTransaction) -> Any:
     router, participants, writers = request.node, transaction.participants, transaction.writers
+    committing = partial(transaction.progress.committing, participants=len(participants))
     if not participants:
+        committing("noShards")
         return {}
     if len(participants) == 1:
+        committing("singleShard")
         return await router.forwarder.forward(request, next(iter(participants)))
     if writers and Former.READERS_PREPARE.applies(router.parameters.version):
         readers = [one for one in participants.values() if one.begun and not one.writes]
         if readers and writers[0].shard != CONFIG_SHARD:
+            committing("twoPhaseCommit")
             return await _coordinate(
                 request, writers[0].shard, transaction.commit_participants(*readers)
             )
+    committing({0: "readOnly", 1: "singleWriteShard"}.get(len(writers), "twoPhaseCommit"))
     if not transaction.reads_confirmed:
         await confirm_reads(transaction)
     if not writers:

@@ -44,6 +44,7 @@ async def confirm_reads(transaction: RoutedTransaction) -> None:
         if error.code in RETRYABLE_CODES:
             raise  # the client may retry the commit
         transaction.abort_cause = error
+        transaction.progress.aborted(error)
         await abort_participants(transaction)
         raise
     transaction.reads_confirmed = True

@@ -24,6 +24,7 @@ from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
 from psdb_router.housekeeping import Housekeeping
 from psdb_router.transactions.history import ShardHistory
+from psdb_router.transactions.metrics import UNCOUNTED, Progress, TransactionMetrics
 from psdb_server.declarations.model import Kind
 from psdb_server.declarations.table import names_where
 from psdb_server.dispatch.command import RawReply, Request
@@ -103,6 +104,7 @@ class RoutedTransaction:
         self.ended = self.committed = self.reads_confirmed = False
         self.abort_cause: MongoError | None = None
         self.execution: bytes | None = None
+        self.progress = UNCOUNTED
         if self.chooses_time:
             self.choose_time()
 
@@ -120,6 +122,7 @@ class RoutedTransaction:
         if participant is None:
             shard = self.foreign.shard if self.foreign else self._routing.name_of(channel)
             participant = self.participants[channel] = Participant(channel, shard)
+            self.progress.contacted()
         participant.writes = participant.writes or next(iter(body)) in _WRITING
         message = self._message(message, body, participant)
         message.internal = message.internal or self.execution is not None  # no client may send it
@@ -289,7 +292,13 @@ class RoutedTransactions:
         self._routing = routing
         self._clock = clock
         self.latest: dict[SessionId, RoutedTransaction] = {}
+        self.metrics = TransactionMetrics()
         self._tasks = tasks
+
+    def describe(self, busy: set[SessionId | None]) -> Document:
+        """Return the section of `serverStatus`, given the sessions that are running a command."""
+        sessions = {lsid for lsid, one in self.latest.items() if one.progress.is_open}
+        return self.metrics.describe(len(sessions), len(sessions & busy))
 
     def create(self, session: Document, number: int, read_concern: Document) -> RoutedTransaction:
         """Create a transaction without registering it as the session's latest."""
@@ -311,6 +320,7 @@ class RoutedTransactions:
                     "already started",
                 )
             begun = self.create(request.body["lsid"], generic.txn_number, generic.read_concern)
+            begun.progress = Progress(self.metrics)
             earlier = self.latest.get(begun.lsid)
             self.latest[begun.lsid] = begun
             if earlier is not None and not earlier.ended:
@@ -347,12 +357,14 @@ class RoutedTransactions:
         if transaction.ended:
             return
         transaction.ended = True
+        transaction.progress.aborted(transaction.abort_cause)
         await abort_participants(transaction)
 
     def interrupt(self, transaction: RoutedTransaction, cause: MongoError) -> None:
         """Abort the transaction of an interrupted statement, without waiting for a slow shard."""
         if not transaction.ended:
             transaction.abort_cause, transaction.ended = cause, True
+            transaction.progress.aborted(cause)
             self.abort_soon(transaction)
 
     def abort_soon(self, transaction: RoutedTransaction) -> None:

@@ -11,7 +11,6 @@ from psdb_base.mongodb_versions import Version
 from psdb_shardsvr.catalog import compatibility
 from psdb_shardsvr.core.fsync_lock import FsyncLock
 from psdb_shardsvr.maintenance.ttl import TtlMonitor
-from psdb_shardsvr.transactions.metrics import TransactionMetrics
 from psdb_store.engine import Engine
 
 if TYPE_CHECKING:
@@ -24,7 +23,7 @@ def sections(
     engine: Engine,
     monitor: TtlMonitor,
     lock: FsyncLock,
-    transactions: TransactionMetrics,
+    transactions: Document,
     *,
     repl: Document | None,
     durability: str,
@@ -64,7 +63,7 @@ def sections(
             "durability": durability,
             **engine.stats(),
         },
-        "transactions": transactions.describe(),
+        "transactions": transactions,
         "ttl": ttl,
     }
 

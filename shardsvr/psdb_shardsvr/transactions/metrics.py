@@ -6,6 +6,7 @@ from bson.int64 import Int64
 from msgspec import Struct
 
 from psdb_base.documents.values import Document
+from psdb_server.diagnostics.counters import Counters
 
 
 class TransactionMetrics(Struct):
@@ -33,10 +34,12 @@ class TransactionMetrics(Struct):
             self.aborted += 1
             self.prepared_aborted += prepared
 
-    def describe(self) -> Document:
+    def describe(self, counters: Counters) -> Document:
         """Return the `transactions` section."""
         open_now = self.started - self.committed - self.aborted
         return {
+            "retriedCommandsCount": Int64(counters.retried_commands),
+            "retriedStatementsCount": Int64(counters.retried_statements),
             "currentActive": Int64(self.running),
             "currentInactive": Int64(open_now - self.running),
             "currentOpen": Int64(open_now),
