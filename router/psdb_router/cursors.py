@@ -78,6 +78,13 @@ class CursorOwners:
         owner = self._owners.get(cursor_id)
         return None if owner is None else owner.channel
 
+    def by_shard(self) -> dict[Shard, list[Int64]]:
+        """Return the ids of the open cursors of each shard that has any."""
+        ids: dict[Shard, list[Int64]] = {}
+        for cursor_id, owner in self._owners.items():
+            ids.setdefault(owner.channel, []).append(Int64(cursor_id))
+        return ids
+
     def session_of(self, cursor_id: int) -> SessionId | None:
         owner = self._owners.get(cursor_id)
         return None if owner is None else owner.lsid

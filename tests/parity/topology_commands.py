@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from bson.binary import Binary
+
 from psdb.compat.answers import value_at
 from psdb.compat.cases import DATABASE, Case, Collection, Effect, Step
 
@@ -88,6 +90,7 @@ READS = {
     "explain distinct": {"explain": {"distinct": "c", "key": "g"}},
     "explain aggregate": {"explain": aggregate({"$count": "n"})},
     "explain update": {"explain": update({"k": 1})},
+    "explain out": {"explain": aggregate({"$out": "c"}), "verbosity": "queryPlanner"},
     "collStats": {"collStats": "c"},
     "dataSize": {"dataSize": NS},
     "validate": {"validate": "c", "full": True},
@@ -106,6 +109,8 @@ WRITES = {
     "update many": update({"g": 1}, multi=True),
     "update collation": update({"s": "LAMP", "k": {"$gt": 2}}, collation=CASELESS),
     "update sort": update({"g": 1}, sort={"k": -1}),
+    "update unknown option": update({"g": 5}) | {"odrered": True},
+    "update unknown statement option": update({"g": 1}, multi=True, upsrt=True),
     "upsert": update({"_id": 7, "k": 7}, upsert=True),
     "delete many": {"delete": "c", "deletes": [{"q": {"g": 0}, "limit": 0, "hint": "g_1"}]},
     "delete one": {"delete": "c", "deletes": [{"q": {"s": "lamp"}, "limit": 1}]},
@@ -134,6 +139,8 @@ CATALOG_CHANGES = {
     "convertToCapped": {"convertToCapped": "c", "size": 4096},
     "renameCollection": {"renameCollection": NS, "to": f"{DATABASE}.d"},
     "drop": {"drop": "c"},
+    "drop unknown option": {"drop": "c", "dryRun": True},
+    "drop other UUID": {"drop": "c", "collectionUUID": Binary(b"u" * 16, 4)},
 }
 COMMANDS = READS | WRITES | CATALOG_CHANGES | {"filemd5": {"filemd5": 1, "root": "fs"}}
 FIELDS = {

@@ -5,6 +5,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Any
 
+from bson.int64 import Int64
+from bson.max_key import MaxKey
+from bson.min_key import MinKey
+
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
@@ -98,6 +102,17 @@ def full_bound(pattern: KeyPattern, bound: Document) -> Document:
             f"{text_of(pattern.spec)}",
         )
     return {**pattern.lowest, **bound}
+
+
+def check_hashed(pattern: KeyPattern, low: Document, high: Document) -> None:
+    """Raise InvalidOptions (72) unless a zone range bounds the hashed field by hashes."""
+    name = pattern.hashed
+    if name is not None and not {type(low[name]), type(high[name])} <= {Int64, MaxKey, MinKey}:
+        raise MongoError(
+            Code.INVALID_OPTIONS,
+            f"the zone range [{text_of(low)}, {text_of(high)}) must have longs in the hashed "
+            f"field {name}",
+        )
 
 
 def check_overlap(

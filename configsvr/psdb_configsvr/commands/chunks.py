@@ -105,12 +105,8 @@ async def split_chunk(request: Request[ConfigMember]) -> Reply:
     point = args.get("middle")
     if point is not None:
         chunk = chunk_map.at(point)
-        if chunk_map.key(chunk["min"]) == chunk_map.key(point):
-            raise MongoError(
-                Code.BAD_VALUE,
-                f"new split key {text_of(point)} is a boundary key of existing chunk "
-                f"[{text_of(chunk['min'])}, {text_of(chunk['max'])})",
-            )
+        if chunk_map.key(point) in (chunk_map.key(chunk["min"]), chunk_map.key(chunk["max"])):
+            return {}  # the chunks already end there
     else:
         chunk = chunk_by(chunk_map, args)
         reply = await command_on(

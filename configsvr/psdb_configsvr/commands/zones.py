@@ -6,6 +6,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.zones import (
+    check_hashed,
     check_overlap,
     full_bound,
     required_shard,
@@ -83,6 +84,7 @@ async def update_zone_key_range(request: Request[ConfigMember]) -> Reply:
         ]
         cluster.store.write([], [("tags", row["_id"]) for row in matching])
         return {}
+    check_hashed(pattern, low, high)
     if not any(zone in row.get("tags", []) for row in cluster.store.unordered("shards")):
         raise MongoError(Code.ZONE_NOT_FOUND, f"zone {zone} does not exist")
     check_overlap(cluster.store, ns, pattern, low, high, zone)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bson.binary import Binary
 
-from psdb_base.errors import MongoError
+from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import chunks, routing
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
@@ -29,6 +29,10 @@ async def _needs_move(change: Coordinator[ClusterContext]) -> bool:
     row = routing.database_row(change.context.store, change.ns)
     if row["primary"] == change.document["to"]:
         return False
+    if "version" not in row:  # only a direct update of config.databases can have removed it
+        raise MongoError(
+            Code.INTERNAL_ERROR, f"the entry of {change.ns} in config.databases has no version"
+        )
     await change.context.store.note(
         "movePrimary.start", change.ns, {"from": row["primary"], "to": change.document["to"]}
     )

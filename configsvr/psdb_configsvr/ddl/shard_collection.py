@@ -13,7 +13,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
-from psdb_configsvr.catalog import chunks, routing, sharding_catalog, zones
+from psdb_configsvr.catalog import chunks, routing, sharding_catalog
 from psdb_configsvr.catalog.context import ClusterContext
 from psdb_configsvr.catalog.store import COORDINATORS
 from psdb_configsvr.shard_keys import initial_chunks, time_series
@@ -171,7 +171,6 @@ async def _commit(change: Coordinator[ClusterContext]) -> None:
         ],
         shards=shards,
     )
-    zones.split_at_zones(cluster.store, ns)
 
 
 async def _release(change: Coordinator[ClusterContext]) -> None:

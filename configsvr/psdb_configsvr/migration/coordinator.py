@@ -20,6 +20,7 @@ from psdb_configsvr.catalog.store import COORDINATORS, CatalogStore
 from psdb_configsvr.catalog.zones import Zones
 from psdb_configsvr.shards.participants import command_on, receiving_shard
 from psdb_query.describe import text_of
+from psdb_server.arguments.fields import CHECKS
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 
 CHUNKS_MAX: Final = 10_000_000
@@ -128,7 +129,8 @@ def chunk_by(chunk_map: chunks.ChunkMap, args: Document) -> Document:
             raise MongoError(656450, f"no shard key found in chunk query {text_of(by_find)}")
         return chunk_map.at(chunk_map.pattern.bound(_nested(by_find)))
     assert bounds is not None
-    if len(bounds) != 2 or any(type(bound) is not dict for bound in bounds):
+    bounds = CHECKS["objects"](bounds, "bounds")
+    if len(bounds) != 2:
         raise MongoError(Code.INVALID_OPTIONS, "bounds must be two documents")
     _check_key_fields(chunk_map, *bounds)
     chunk = chunk_map.exact(bounds[0], bounds[1])

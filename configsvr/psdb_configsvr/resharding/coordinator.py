@@ -82,6 +82,8 @@ class Resharding(Coordinator[ClusterContext]):
             if not chunks.is_sharded(row) and args.get("shardDistribution", current) == current:
                 return False
         elif row is not None and chunks.is_sharded(row):
+            if "zones" not in args and zones.zones_of(self.context.store, self.ns):
+                raise MongoError(Code.BAD_VALUE, "Must specify value for zones field")
             same = list(row["key"].items()) == list(args["key"].items())
             repeated = args.get("reshardingUUID", False) == row.get("reshardingUUID")
             if same and (repeated or not args.get("forceRedistribution")):
@@ -93,8 +95,6 @@ class Resharding(Coordinator[ClusterContext]):
                     "forceRedistribution option. The forceRedistribution option is meant for "
                     "redistributing the collection to a different set of shards.",
                 )
-            if "zones" not in args and zones.zones_of(self.context.store, self.ns):
-                raise MongoError(Code.BAD_VALUE, "Must specify value for zones field")
         if row is not None:
             chunks.check_may_migrate(row)
         await self.context.store.note(f"{args['provenance']}.start", self.ns, {"key": args["key"]})

@@ -7,7 +7,6 @@ from typing import Final
 
 from bson.binary import Binary
 from bson.int64 import Int64
-from bson.max_key import MaxKey
 from bson.min_key import MinKey
 from bson.timestamp import Timestamp
 
@@ -16,7 +15,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_configsvr.catalog import chunks
 from psdb_configsvr.catalog.store import CatalogStore
-from psdb_configsvr.catalog.zones import zones_of
+from psdb_configsvr.catalog.zones import check_hashed, zones_of
 from psdb_query.describe import text_of
 
 _CHUNKS_MAX: Final = 8192
@@ -137,14 +136,7 @@ def _zones(store: CatalogStore, ns: str, pattern: KeyPattern) -> list[Document]:
                     f"the proposed shard key {text_of(pattern.spec)} does not match the zone range "
                     f"[{text_of(row['min'])}, {text_of(row['max'])})",
                 )
-            hashed = None if pattern.hashed is None else bound[pattern.hashed]
-            if hashed is not None and not isinstance(hashed, Int64 | MinKey | MaxKey):
-                raise MongoError(
-                    Code.INVALID_OPTIONS,
-                    f"the zone range [{text_of(row['min'])}, {text_of(row['max'])}) must have "
-                    "longs in the hashed "
-                    f"field {pattern.hashed}",
-                )
+        check_hashed(pattern, row["min"], row["max"])
     return sorted(rows, key=lambda row: pattern.bound_key(row["min"]))
 
 

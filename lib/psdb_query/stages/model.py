@@ -191,8 +191,12 @@ class Stage:
         raise NotImplementedError
 
     def serialize(self) -> Document:
-        """Return the stage as `explain` shows it."""
+        """Return the stage as one specification, which includes the stages that it has absorbed."""
         raise NotImplementedError
+
+    def explained(self) -> Document:
+        """Return the stage as `explain` shows it."""
+        return self.serialize()
 
     def wire(self) -> list[Document]:
         """Return specifications from which another server can compile the same stage."""

@@ -42,8 +42,8 @@ class MergeKey(Struct, frozen=True):
         value: Any = doc
         for name in field.split("."):
             value = value.get(name, MISSING) if type(value) is dict else MISSING
-        if type(value) is list:
-            raise MongoError(51185, f"$merge write error: 'on' field '{field}' is an array")
+            if type(value) is list:
+                raise MongoError(51185, f"$merge write error: 'on' field '{field}' is an array")
         if value is UNDEFINED or (self.sparse and (value is MISSING or value is None)):
             raise MongoError(
                 51132,

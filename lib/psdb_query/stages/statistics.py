@@ -60,7 +60,7 @@ class Report(dict[object, Work]):
 
     def describe(self, stage: Any) -> Document:
         """Return a stage as `explain` shows it."""
-        shown: Document = stage.serialize()
+        shown: Document = stage.explained()
         if (work := self.get(stage)) is None:
             return shown
         counts = {"nReturned": work.returned, "executionTimeMillisEstimate": work.millis}

@@ -187,10 +187,10 @@ STAGES: Final[dict[str, StageDefinition]] = {
     "$indexStats": _server(on_every_shard=True),
     "$limit": StageDefinition("streaming.slicing", vectorized="selection"),
     "$listClusterCatalog": _OF_CLUSTER,
-    "$listLocalSessions": replace(_OF_SERVERS, module="diagnostics"),
+    "$listLocalSessions": replace(_OF_SERVERS, module="diagnostics", of_cluster=True),
     "$listSampledQueries": _OF_SERVERS,
     "$listSearchIndexes": replace(_server("search"), on_shard=True),
-    "$listSessions": _server("diagnostics", in_view=False),
+    "$listSessions": replace(_server("diagnostics", in_view=False), of_servers=True),
     "$lookup": StageDefinition(
         "joins.lookup", on_shard=False, foreign=True, vectorized="lookup", passes_filters=True,
         pipelines=("pipeline",),

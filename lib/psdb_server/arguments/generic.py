@@ -238,6 +238,12 @@ def _read_preference(generic: Generic, value: Any, _command: Command) -> None:
             "supported.",
         )
     _check_staleness(preference, mode)
+    if (hedge := preference.get("hedge")) is not None:
+        if (
+            CHECKS["object"](hedge, "readPreference.hedge").get("enabled", True)
+            and mode == "primary"
+        ):
+            raise MongoError(Code.INVALID_OPTIONS, "cannot enable hedging for the primary mode")
     generic.read_preference = preference
 
 

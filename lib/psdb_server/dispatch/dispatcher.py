@@ -58,6 +58,7 @@ class CommandNode(NodeBase):
             self.localhost_exception,
             self.check_database,
             enforces_auth=self.enforces_auth,
+            is_mongos=bool(options.get("sharding", {}).get("configDB")),
         )
         self._fail_command = FailCommand(
             self.fail_points, self.role, self.answer, self.error_message

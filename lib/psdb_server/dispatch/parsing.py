@@ -77,6 +77,7 @@ class CommandParser:
     Args:
         localhost: The localhost exception.
         check_database: Raises for a database name that the node does not accept.
+        is_mongos: The node is a separate router, which words CommandNotFound (59) as mongos does.
     """
 
     def __init__(
@@ -87,7 +88,9 @@ class CommandParser:
         check_database: Callable[[str], None],
         *,
         enforces_auth: bool,
+        is_mongos: bool = False,
     ) -> None:
+        self._unknown = "no such cmd: {}" if is_mongos else "no such command: '{}'"
         self._table = table
         self._parameters = parameters
         self._localhost = localhost
@@ -98,7 +101,7 @@ class CommandParser:
         """Look up a command. Raises CommandNotFound (59) or NotImplemented (238)."""
         command = self._table.get(name) or self._table.get(ALIASES.get(name, ""))
         if command is None or (command.test_only and not self._parameters["enableTestCommands"]):
-            raise MongoError(Code.COMMAND_NOT_FOUND, f"no such command: '{name}'")
+            raise MongoError(Code.COMMAND_NOT_FOUND, self._unknown.format(name))
         if command.run is None:
             raise MongoError(
                 Code.NOT_IMPLEMENTED, f"The command '{name}' is not supported by PSDB yet"

@@ -28,6 +28,7 @@ from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import ACCEPTS_FRAGMENTS
 from psdb_query.stages.joins.subqueries import equals_any, may_serve, order_of_index
 from psdb_query.stages.model import Run, empty
+from psdb_query.stages.output_targets import MergeKey
 from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.ports import Batch, ForeignSource, SpillFile
 from psdb_query.stages.search_merge import ShardSearch
@@ -57,7 +58,7 @@ from psdb_server.execution.spill import Spill
 from psdb_server.peers.shards import Shard
 from psdb_server.prepared.compiler import Compiler
 from psdb_server.query_contexts import QueryContext, QueryContexts, as_literals
-from psdb_server.sessions.cursors import BatchSource
+from psdb_server.sessions.cursors import BatchSource, batch_size_of
 from psdb_world.ports import World
 
 T = TypeVar("T")
@@ -151,6 +152,9 @@ class RouterPorts:
 
     async def out(self, target: Any, batches: AsyncIterator[Batch]) -> None:
         await self._output.out(target, batches)
+
+    async def check_output(self, stage: Any) -> MergeKey | None:
+        return await self._output.check(stage.target)
 
     async def merge_key(self, target: Any) -> Any:
         return await self._output.merge_key(target)
@@ -515,6 +519,9 @@ async def open_pipeline(
     command = (
         shard_command(body, split, shape_hash) | ports.passthrough.for_read() | ACCEPTS_FRAGMENTS
     )
+    # An empty first batch evaluates nothing. A `$facet` must run now, for the fallback below.
+    if batch_size_of(body.get("cursor", {})) == 0 and not split.without_facet():
+        command["cursor"] = {"batchSize": 0}
     try:
         streams = await _open_on(ports, placement, shards, body["$db"], command, run.work)
     except MongoError as error:

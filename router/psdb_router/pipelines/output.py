@@ -49,15 +49,31 @@ class PipelineOutput:
         self._writer = writer
         self._indexes = indexes
         self._random = random
+        self._was_unsharded = False
+
+    async def check(self, target: OutTarget | MergeTarget) -> MergeKey | None:
+        """Validate the target of a stage that does not run now; return the key of a `$merge`."""
+        if isinstance(target, MergeTarget):
+            return await self.merge_key(target, create=False)
+        await self._unsharded(target, create=False)
+        self._was_unsharded = True
+        return None
+
+    async def _unsharded(self, target: OutTarget, *, create: bool) -> Target:
+        placement = await self._routing.find_latest(
+            target.database, target.collection, create=create
+        )
+        if isinstance(placement, ChunkMap):
+            raise MongoError(
+                Code.ILLEGAL_OPERATION if self._was_unsharded else 28769,
+                f"namespace '{placement.ns}' is sharded so it can't be used for $out",
+            )
+        return placement
 
     async def out(self, target: OutTarget, batches: AsyncIterator[Batch]) -> None:
         """Fill a temporary collection on the primary shard, then rename it over the target."""
         db = target.database
-        placement = await self._routing.find_latest(db, target.collection, create=True)
-        if isinstance(placement, ChunkMap):
-            raise MongoError(
-                28769, f"namespace '{placement.ns}' is sharded so it can't be used for $out"
-            )
+        placement = await self._unsharded(target, create=True)
         primary = await self._routing.primary_target(db, create=True)
         name = f"{OUT_PREFIX}{self._random.uuid().hex()}"
         grants = self._passthrough.op.grants
@@ -124,10 +140,10 @@ class PipelineOutput:
             options["bypassDocumentValidation"] = passthrough.body["bypassDocumentValidation"]
         return await WriteBatch(self._writer, passthrough, db, name, options).all(writes)
 
-    async def merge_key(self, target: MergeTarget) -> MergeKey:
+    async def merge_key(self, target: MergeTarget, *, create: bool = True) -> MergeKey:
         """Return the fields that identify a document. They must have a unique index."""
         db, name, on = target.database, target.collection, target.on
-        placement = await self._routing.find_latest(db, name, create=True)
+        placement = await self._routing.find_latest(db, name, create=create)
         names = placement.pattern.names if isinstance(placement, ChunkMap) else ()
         default_key = tuple(dict.fromkeys(("_id", *names)))
         specs = await self._indexes.of(db, name)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from bson.int64 import Int64
+
 from psdb_base.documents.values import Document
 from psdb_base.limits import MONGODB_VERSION
 from psdb_server.arguments.numbers import sum_of, with_whole
@@ -57,6 +59,7 @@ def single_shard_explain(document: Document, shard: str, host: str) -> Document:
             "executionStages": {
                 "stage": stage,
                 **totals,
+                "totalChildMillis": Int64(totals["executionTimeMillis"]),
                 "shards": [{"shardName": shard, **statistics}],
             },
             **_all_plans({shard: statistics}),
@@ -151,6 +154,7 @@ def merged(
                 "stage": stage,
                 **totals,
                 **amounts,
+                "totalChildMillis": Int64(totals["executionTimeMillis"]),
                 "shards": [
                     {"shardName": shard, **part["executionStats"]} for shard, part in parts.items()
                 ],

@@ -108,9 +108,9 @@ class ShardCursor:
                 del request  # break the cycle task -> error -> traceback -> this frame
             try:
                 self.cursor_id, batch = read_batch(body)
-            except MongoError:
+            except MongoError as error:
                 self.cursor_id = 0
-                raise
+                raise _located(error, self._channel) from None
             self.batch.extend(batch)
             self._received += len(batch)
             self.passthrough.examined += len(batch)
@@ -196,6 +196,13 @@ async def _reply_or_error(
         return without_traceback(error)
 
 
+def _located(error: BaseException, channel: Shard) -> BaseException:
+    """Return an error whose message names its shard, if that is a replica set."""
+    if isinstance(error, MongoError) and (host := channel.follow()):
+        return error.with_context(f"Error on remote shard {host}")
+    return error
+
+
 def _is_unreachable(error: BaseException) -> bool:
     return isinstance(error, MongoError) and error.code in _UNREACHABLE
 
@@ -218,7 +225,8 @@ def _streams(
                 raise body
             cursor_id, batch = read_batch(body)
         except (MongoError, asyncio.CancelledError) as error:
-            errors.append(without_traceback(error))
+            without_traceback(error)
+            errors.append(_located(error, channel) if "aggregate" in command else error)
             continue
         streams.append(ShardCursor(passthrough, channel, db, collection, cursor_id, batch))
         passthrough.reached.add(channel)

@@ -254,6 +254,9 @@ class WriteBatch:
         spec = write.document.get("q", {})
         if type(spec) is not dict:
             return placement.owners[:1]
+        if write.multi and type(new := write.document.get("u")) is dict:
+            if not next(iter(new), "").startswith("$"):
+                raise MongoError(Code.INVALID_OPTIONS, "a replacement cannot have multi: true")
         collation = write.document.get("collation") or placement.collation
         key = targeting.statement_key(pattern, spec, collation, write.document)
         if write.retarget_upsert:

@@ -4,8 +4,9 @@ Invariant: all shards that own chunks have the same definition. Changes reach on
 the primary shard, so a shard that has lost its last chunk keeps an outdated one. It therefore
 adopts the sender's exactly, before it receives data again.
 
-A shard that owns chunks is never changed by a migration. If two owners differ, only the operator
-knows which is right.
+If two owners differ, only the operator knows which is right, so the migration fails. As in MongoDB,
+an owner without documents first creates the indexes that it lacks. A TTL index is excepted, because
+one that a direct client created on one shard would go on to delete the documents of another.
 """
 
 from __future__ import annotations
@@ -48,7 +49,9 @@ async def make_collection(
         collection = await change(created)
     own = migrations.sharding.ownership(ns)
     if own is not None and own.ranges and bytes(own.row["uuid"]) == bytes(uuid):
-        _check_fit(collection, options, indexes)
+        added = [spec for spec in indexes if _may_add(collection, spec)]
+        _check_fit(collection, options, [spec for spec in indexes if spec not in added])
+        await _add_indexes(migrations, collection, added)
     else:
         await _adopt(migrations, collection, options, indexes)
     if search_indexes is not None:
@@ -66,8 +69,24 @@ async def _adopt(
             await change(engine.drop_index(collection, index.name, "migration"))
     while changed_fields(collection.options, options):
         await change(engine.set_options(collection, options, by="migration"))
+    await _add_indexes(migrations, collection, indexes)
+
+
+async def _add_indexes(
+    migrations: Migrations, collection: Collection, indexes: list[Document]
+) -> None:
     if missing := [spec for spec in indexes if spec["name"] not in collection.indexes]:
-        await change(engine.create_indexes(collection, missing))
+        await migrations.catalog.change(
+            migrations.storage.engine.create_indexes(collection, missing)
+        )
+
+
+def _may_add(collection: Collection, spec: Document) -> bool:
+    """Return whether an owner may create an index of the donor."""
+    if collection.count or collection.building or "expireAfterSeconds" in spec:
+        return False
+    local = secondary_indexes(collection)
+    return all(spec["name"] != other["name"] and spec["key"] != other["key"] for other in local)
 
 
 def _check_fit(collection: Collection, options: Document, indexes: Iterable[Document]) -> None:

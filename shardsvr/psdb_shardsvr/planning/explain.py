@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from psdb_base.documents.values import Document
 from psdb_query.collation.spec import Collation
+from psdb_query.filters.canonical import filter_document
 from psdb_shardsvr.planning.execution import Execution
-from psdb_shardsvr.planning.filter_text import filter_document
 from psdb_shardsvr.planning.index_filters import has_filter
 from psdb_shardsvr.planning.nodes import Count, FastCount, Node, Or
 from psdb_shardsvr.planning.query import Query
@@ -132,6 +132,8 @@ def _with_shard_filter(stage: Document) -> Document:
     if stage["stage"] in ("COLLSCAN", "FETCH"):
         shared = {name: value for name, value in stage.items() if name in _COMMON_FIELDS}
         inner = {name: value for name, value in stage.items() if name != "isCached"}
+        if "nReturned" in stage:
+            shared["chunkSkips"] = inner.pop("chunkSkips", 0)
         return {**shared, "stage": "SHARDING_FILTER", "inputStage": inner}
     if "inputStage" not in stage:
         return stage

@@ -15,7 +15,7 @@ from psdb_query.bounds.index import IndexBounds
 from psdb_query.bounds.intervals import FieldBounds
 from psdb_query.bounds.ranges import KeyRanges
 from psdb_query.filters import Filter, tree
-from psdb_shardsvr.planning.filter_text import filter_document
+from psdb_query.filters.canonical import filter_document
 from psdb_shardsvr.planning.query import Query
 from psdb_shardsvr.planning.scan_report import note_scan
 from psdb_shardsvr.planning.stages import combining, count_distinct, scanning

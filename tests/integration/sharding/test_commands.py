@@ -95,7 +95,7 @@ def test_split_move_merge(db: Any) -> None:
     db.c.insert_many([{"k": k} for k in range(100)])
     client.admin.command("split", ns, middle={"k": 30})
     client.admin.command("split", ns, find={"k": 60})
-    refused(client, 2, "split", ns, middle={"k": 30})
+    client.admin.command("split", ns, middle={"k": 30})  # an existing bound changes nothing
     refused(client, 72, "split", ns)
     bounds = [chunk["min"]["k"] for chunk in chunks_of(client, ns)]
     assert bounds[:2] == [MinKey(), 30]

@@ -7,6 +7,7 @@ import pymongo
 import pytest
 from bson.binary import Binary
 from bson.decimal128 import Decimal128
+from bson.raw_bson import RawBSONDocument
 
 from support.errors import code_of
 from support.wire_kit import build_op_query
@@ -248,3 +249,10 @@ def test_an_index_filter_applies_on_every_shard(db, hashed, query):
             while "inputStage" in stage:
                 stage = stage["inputStage"]
             assert (shard["indexFilterSet"], stage["indexName"]) == (True, name)
+
+
+def test_a_batch_that_the_router_cannot_decode_inserts_nothing(parts):
+    """MongoDB stores binary subtype 2 without its inner length, and PSDB rejects it."""
+    raw = bson.encode({"_id": 5, "z": 9, "b": Binary(b"xy", 128)}).replace(b"\x80xy", b"\x02xy")
+    assert code_of(parts.insert_many, [{"z": 2}, {"z": 8}, RawBSONDocument(raw)]) == 22
+    assert parts.count_documents({}) == 2

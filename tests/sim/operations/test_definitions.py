@@ -199,3 +199,16 @@ async def test_a_migration_fails_if_an_index_appears_after_its_start(cluster, mo
     assert (await cluster.reply("admin", moveChunk=NS, find={"k": 15}, to=B))["code"] == 117
     await cluster.move(15, B)
     assert "t_1" in cluster.indexes(B)
+
+
+@scripted
+async def test_an_owner_without_documents_creates_a_missing_index_unless_it_expires(cluster):
+    await cluster.shard(splits=[10, 20])
+    await cluster.move(15, B)
+    donor = cluster.direct(cluster.primary(A))
+    await donor.command(DB, {"createIndexes": "c", "indexes": [UNIQUE, TTL]})
+    assert (await cluster.reply("admin", moveChunk=NS, find={"k": 25}, to=B))["code"] == 96
+    assert list(cluster.indexes(B)) == ["_id_", "k_1"]
+    await donor.command(DB, {"dropIndexes": "c", "index": "t_1"})
+    await cluster.move(25, B)
+    assert cluster.indexes(B) == cluster.indexes(A)

@@ -77,3 +77,33 @@ async def test_a_shard_key_update_that_a_migration_aborts_is_a_write_conflict(cl
     )
     assert reply["code"] == 112
     assert (await cluster.data(find="c"))["cursor"]["firstBatch"] == [{"_id": 1, "k": 1}]
+
+
+@scripted
+async def test_a_shard_reports_its_orphans(cluster):
+    await cluster.shard([{"k": k} for k in (1, 11, 12, 13)], [10])
+    await cluster.move(15, B)
+    status = await cluster.direct(cluster.primary(A)).command("admin", {"serverStatus": 1})
+    assert status["shardingStatistics"] == {"rangeDeleterTasks": 1}
+    for hint in ({"$natural": 1}, "k_1"):
+        reply = await cluster.data(explain={"find": "c", "hint": hint})
+        merge = reply["executionStats"]["executionStages"]
+        assert [part["executionStages"]["chunkSkips"] for part in merge["shards"]] == [3, 0]
+        assert merge["totalChildMillis"] == sum(
+            row["executionTimeMillis"] for row in merge["shards"]
+        )
+
+
+@scripted
+async def test_a_snapshot_error_aborts_a_transaction_on_one_shard(cluster):
+    await cluster.shard()
+    fields = {"lsid": {"id": Binary(b"s" * 16, 4)}, "txnNumber": Int64(1), "autocommit": False}
+    await cluster.data(insert="c", documents=[{"k": 1}], startTransaction=True, **fields)
+    cluster.primary(A).member.parameters.values["enableTestCommands"] = True
+    data = {"failCommands": ["find"], "errorCode": 272, "failInternalCommands": True}
+    await cluster.direct(cluster.primary(A)).command(
+        "admin", {"configureFailPoint": "failCommand", "mode": {"times": 1}, "data": data}
+    )
+    reply = await cluster.reply(DB, find="c", **fields)
+    assert reply["errorLabels"] == ["TransientTransactionError"]
+    assert (await cluster.reply("admin", commitTransaction=1, **fields))["code"] == 251

@@ -8,6 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.context import Env
 from psdb_query.filters import tree
+from psdb_query.filters.canonical import filter_document
 from psdb_query.filters.filter import Filter, compile_filter, walk
 from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.model import Stage, StageContext, Transform
@@ -44,6 +45,9 @@ class MatchStage(Transform):
 
     def serialize(self) -> Document:
         return {"$match": self.filter.spec}
+
+    def explained(self) -> Document:
+        return {"$match": filter_document(self.filter.tree)}
 
 
 def make_match(spec: Document, context: StageContext) -> MatchStage:

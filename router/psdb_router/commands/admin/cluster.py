@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import Any
 
 from bson.int64 import Int64
@@ -16,7 +17,8 @@ from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.model import collect, rechunk
 from psdb_query.stages.table import row_of
 from psdb_router.catalog.listing import cluster_catalog
-from psdb_router.commands.admin.sharding import data_distribution
+from psdb_router.commands.admin.sharding import config_address, data_distribution
+from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.passthrough import Passthrough
 from psdb_router.reads.explain import router_only_explain
 from psdb_router.server import Router
@@ -29,9 +31,10 @@ from psdb_server.commands.operation_commands import (
     stage_options,
 )
 from psdb_server.commands.session_commands import session_rows
-from psdb_server.dispatch import replies
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
+from psdb_server.dispatch.first_batch import listing
 from psdb_server.dispatch.replies import document_elements
+from psdb_server.sessions.cursors import batch_size_of
 
 
 async def list_databases(request: Request[Router]) -> Reply:
@@ -116,14 +119,10 @@ async def _operations(router: Router, options: Document) -> list[Document]:
     local = bool(options.get("localOps"))
     own = operation_rows(router, options, forwarded=local)
     if local:
-        return own
+        return own + (await _idle_cursors(router, options) if options.get("idleCursors") else [])
     rows = []
     shard_options = {name: value for name, value in options.items() if name != "targetAllNodes"}
-    command: Document = {
-        "aggregate": 1,
-        "pipeline": [{"$currentOp": shard_options}],
-        "cursor": {"batchSize": 100_000},
-    }
+    command = _report({"$currentOp": shard_options})
     for name, reply in await router.routing.broadcast("admin", command):
         for row in reply["cursor"]["firstBatch"]:
             labeled: Document = {"shard": name, **row}
@@ -135,6 +134,38 @@ async def _operations(router: Router, options: Document) -> list[Document]:
     if any(row.get("shard") == "config" for row in rows):  # the config server is also a shard
         return rows + own
     return rows + await _coordinators(router) + own
+
+
+def _report(*stages: Document) -> Document:
+    """Return the command with which a server reports on itself, in a single batch."""
+    return {"aggregate": 1, "pipeline": [*stages], "cursor": {"batchSize": 100_000}}
+
+
+async def _idle_cursors(router: Router, options: Document) -> list[Document]:
+    """Describe this router's idle single-shard cursors, whose state only their shards have.
+
+    A shard that does not answer promptly is omitted, because `localOps` must work in an outage.
+    """
+    stage = {"$currentOp": {"idleCursors": True, "truncateOps": bool(options.get("truncateOps"))}}
+    rows = []
+    for channel, ids in router.owners.by_shard().items():
+        selected = {"$match": {"type": "idleCursor", "cursor.cursorId": {"$in": ids}}}
+        command = _report(stage, selected, {"$unset": "planSummary"})
+        if isinstance(channel, ForeignDatabase):
+            continue
+        if reply := await router.housekeeping.send(channel, "admin", command):
+            rows += [row | {"host": router.host} for row in reply["cursor"]["firstBatch"]]
+    return rows
+
+
+async def _sessions(router: Router, options: Document) -> list[Document]:
+    """Return the sessions that this router, a shard or the config servers know."""
+    command = _report({"$listLocalSessions": options})
+    answers = [reply for _, reply in await router.routing.broadcast("admin", command)]
+    answers.append(await router.routing.config.command("admin", command))
+    rows = [row for reply in answers for row in reply["cursor"]["firstBatch"]]
+    rows = sorted(rows + session_rows(router, options), key=itemgetter("lastUse"))
+    return list({bson_codec.encode(row["_id"]): row for row in rows}.values())
 
 
 async def _coordinators(router: Router) -> list[Document]:
@@ -192,8 +223,14 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
     options = source.spec
     check_read_concern(pipeline, request.generic.read_concern.get("level"))
     rest: Any = compile_pipeline(pipeline[1:], context, database=db, collection="operations")
+    is_local = name == "$listLocalSessions" or (name == "$currentOp" and options.get("localOps"))
+    if is_local and rest.writes is not None and config_address(router):  # mongod does allow it
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            f"{name} must run on the router, and {rest.writes.name} on a shard",
+        )
     if request.body.get("explain"):
-        stages = [stage.serialize() for stage in (source, *rest.stages)]
+        stages = [stage.explained() for stage in (source, *rest.stages)]
         return router_only_explain(stages, router.host, {"aggregate": target, "pipeline": pipeline})
     if name == "$shardedDataDistribution":
         rows = await data_distribution(router)
@@ -207,15 +244,19 @@ async def aggregate_on_shards(request: Request[Router]) -> Reply:
         rows = await router.sampler.saved({} if ns is None else {"ns": ns})
     elif name == "$currentOp":
         rows = await _operations(router, options)
+    elif name == "$listSessions":
+        rows = await _sessions(router, options)
     else:  # $listLocalSessions
         rows = session_rows(router, options)
-    if name in ("$currentOp", "$listLocalSessions"):
+    if name in ("$currentOp", "$listLocalSessions", "$listSessions"):
         all_users = options.get("allUsers") or options.get("users")
         rows = own_rows(request.op.grants, rows, all_users=all_users)
     run = router.pipeline_ports(Passthrough.of(request)).start(rest, env)
     result = await collect(rest.run(rechunk(rows), run)) or []
     raws = [bson_codec.encode(row) for row in result]
-    return RawReply(replies.cursor_elements(0, f"{db}.$cmd.aggregate", raws, b"firstBatch"))
+    ns = f"{db}.{target if type(target) is str else '$cmd.aggregate'}"
+    size = batch_size_of(request.body.get("cursor", {}), default=len(raws) + 1)
+    return RawReply(await listing(request, ns, raws, size))
 
 
 COMMANDS = (

@@ -50,7 +50,11 @@ async def aggregate(request: Request[Router]) -> Any:
 
     name = body["aggregate"]
     placement = await router.routing.find(db, name if type(name) is str else "")
-    if isinstance(placement, Target) and await needs_router(
+    if not isinstance(placement, Target):
+        return NotImplemented
+    # An empty first batch defers the output, which a member would write at once.
+    is_deferred = body.get("cursor") == {"batchSize": 0} and row_of(pipeline[-1]).writes
+    if (is_deferred and not placement.is_foreign) or await needs_router(
         router.routing, db, pipeline, placement
     ):
         return await routed.split_pipelines.aggregate(request, placement)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -21,8 +22,9 @@ from psdb_router.catalog.targeting import shards_for
 from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands import routed
 from psdb_router.commands.admin.cluster import aggregate_on_shards, reports_on_cluster
+from psdb_router.commands.admin.sharding import config_address
 from psdb_router.commands.routed.aggregate import needs_router
-from psdb_router.passthrough import Passthrough
+from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.reads.explain import for_shards, merged, server_info, single_shard_explain
 from psdb_router.server import Router
 from psdb_server.arguments.namespaces import split_namespace
@@ -116,6 +118,10 @@ async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     return {"ns": chunk_map.ns}
 
 
+_STAGED_ACCOUNTS: Final = ("temproles", "tempusers")
+"""`mongorestore` and `psdb sync` stage accounts here, and must not leave credentials behind."""
+
+
 async def drop(request: Request[Router]) -> Any:
     """Drop through the config server unless the collection is cached as sharded.
 
@@ -123,12 +129,19 @@ async def drop(request: Request[Router]) -> Any:
     tracked. Otherwise the command is forwarded to the primary shard.
     """
     router, name, db = request.node, request.target, request.db
-    if db == "config":
+    is_admin = db == "admin" and config_address(router) and name not in _STAGED_ACCOUNTS
+    if db == "config" or is_admin:
         raise MongoError(
-            Code.ILLEGAL_OPERATION, "Cannot drop collection in 'config' database in sharded cluster"
+            Code.ILLEGAL_OPERATION, f"Cannot drop collection in '{db}' database in sharded cluster"
         )
     if type(name) is not str or not name or db in CONFIG_DATABASES:
         return NotImplemented
+    if (uuid := own_arguments(request).get("collectionUUID")) is not None:
+        # The primary shard has every collection of its database, and reports a mismatch.
+        router.routing.forget(db)
+        primary = await router.routing.primary_target(db, create=False)
+        probe = {"find": name, "collectionUUID": uuid, "batchSize": 0, "singleBatch": True}
+        await primary.channel.command(db, probe)
     placement = router.routing.known(db, name)
     if isinstance(placement, ChunkMap):
         return NotImplemented
@@ -146,6 +159,7 @@ async def drop_database(request: Request[Router]) -> Any:
     router, db = request.node, request.db
     if request.target not in (1, 1.0) or db in ("admin", "config", "local"):
         return NotImplemented
+    own_arguments(request)
     await check_write_block(request.node.routing.config, request)
     try:
         await router.run_ddl({"_configsvrDropDatabase": 1, "database": db})
@@ -276,17 +290,27 @@ _SUMMED: Final = (
     "totalIndexSize",
     "totalSize",
 )
+_SIZES: Final = frozenset(_SUMMED) - {"count", "numOrphanDocs"}
 
 
 async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     """Sum the statistics of a collection's shards."""
     parts = await run_on_shards(request, chunk_map)
     first = next(iter(parts.values()))
-    sums: Document = {name: _sum(parts, name) for name in _SUMMED if name in first}
-    indexes: dict[str, int] = {}
-    for part in parts.values():
-        for name, size in part.get("indexSizes", {}).items():
-            indexes[name] = indexes.get(name, 0) + int(size)
+    exact, scale = parts, first.get("scaleFactor", 1)
+    if scale != 1:  # the shards' rounding errors would add up
+        exact = await run_on_shards(request, chunk_map, {"collStats": request.target})
+    sums: Document = {
+        name: shortest(
+            int(sum(part.get(name, 0) for part in exact.values()))
+            // (scale if name in _SIZES else 1)
+        )
+        for name in _SUMMED
+        if name in first
+    }
+    indexes: Counter[str] = Counter()
+    for part in exact.values():
+        indexes.update(part.get("indexSizes", {}))
     result: Document = {
         "sharded": True,
         "capped": False,
@@ -294,8 +318,8 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
         **sums,
         "maxSize": Int64(0),
         "nindexes": first.get("nindexes", 0),
-        "indexSizes": indexes,
-        "scaleFactor": first.get("scaleFactor", 1),
+        "indexSizes": {name: int(size) // scale for name, size in indexes.items()},
+        "scaleFactor": scale,
         "nchunks": len(chunk_map.chunks),
         "shards": _as_replies(parts),
     }
@@ -304,11 +328,6 @@ async def coll_stats_sharded(request: Request[Router], chunk_map: ChunkMap) -> A
         size = sum(part.get("avgObjSize", 0) * part.get("count", 0) for part in parts.values())
         result["avgObjSize"] = size / int(sums["count"])
     return result
-
-
-def _sum(parts: dict[str, Document], name: str) -> Any:
-    total = sum(part.get(name, 0) for part in parts.values())
-    return total if type(total) is float else shortest(total)
 
 
 async def db_stats(request: Request[Router]) -> Any:
@@ -326,7 +345,8 @@ async def db_stats(request: Request[Router]) -> Any:
         *(passthrough.run(channel, db, command) for channel in targets.values())
     )
     parts = {name: without_times(reply) for name, reply in zip(targets, replies, strict=True)}
-    result: Document = {"raw": _as_replies(parts), "db": db}
+    raw = {router.routing.host_of(name): part for name, part in parts.items()}
+    result: Document = {"raw": _as_replies(raw if config_address(router) else parts), "db": db}
     for part in parts.values():
         for name, value in part.items():
             if name in ("db", "scaleFactor", "avgObjSize"):

@@ -33,6 +33,8 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
         return await router.forwarder.forward_to(request, shards[0], chunk_map, opens_cursor=True)
     if body.get("tailable"):
         raise MongoError(Code.BAD_VALUE, "tailable cursor requested on a sharded collection")
+    if len(shards) > 1:
+        _check_window(body.get("skip", 0), body.get("limit", 0))
     passthrough = Passthrough.of(replace(request, body=body))
     key, shape, command = split_find(chunk_map, passthrough)
     streams, missing = await open_shard_cursors(
@@ -65,6 +67,14 @@ async def find(request: Request[Router], chunk_map: ChunkMap) -> Any:
     )
 
 
+def _check_window(skip: int, limit: int) -> None:
+    """Raise Overflow (15), as mongos does, if the limit of each shard would exceed 64 bits."""
+    if sum_of(skip, limit) != skip + limit:
+        raise MongoError(
+            Code.OVERFLOW, f"the sum of skip {skip} and limit {limit} exceeds a 64-bit integer"
+        )
+
+
 def _well_formed(body: Document) -> bool:
     """Return whether the fields that the router uses are valid; a shard reports errors."""
     amounts = body.get("skip", 0), body.get("limit", 0), body.get("batchSize", 0)
@@ -95,6 +105,7 @@ async def count(request: Request[Router], chunk_map: ChunkMap) -> Any:
     passthrough = Passthrough.of(request)
     command = passthrough.command_fields("skip", "limit") | passthrough.for_read()
     if limit:
+        _check_window(skip, limit)
         command["limit"] = sum_of(limit, skip)
     parts = await _on_each(passthrough, request, command, chunk_map, shards)
     counts = {shard: part["n"] for shard, part in zip(shards, parts, strict=True)}

@@ -12,6 +12,7 @@ from psdb_query.available_metadata import check_metadata
 from psdb_query.query_shapes import hash_of, shape_of_command
 from psdb_query.search.synonyms import uses_synonyms
 from psdb_query.stages.output import check_output_read_concern
+from psdb_query.stages.pipeline import Pipeline
 from psdb_query.stages.statistics import Report
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
@@ -39,15 +40,18 @@ from psdb_server.sessions.cursors import batch_size_of
 async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> Any:
     """Run a pipeline on a sharded collection, or one that uses collections on other shards."""
     router, body = request.node, await with_default_collation(request.body, placement)
-    pipeline, request = body["pipeline"], request.rewritten(body)
+    request = request.rewritten(body)
     query = router.contexts.of(request)
     context, env = query.open(body.get("collation"))
     name = body["aggregate"]
     ns = f"{request.db}.{name if type(name) is str else '$cmd.aggregate'}"
     compiled = compile_request(router.contexts, router.routing, context, body)
     shards = target_shards(query, placement, compiled, body)
-    is_local = len(shards) == 1 and not compiled.foreign and not uses_synonyms(pipeline)
-    if isinstance(placement, ChunkMap) and is_local:
+    if (
+        isinstance(placement, ChunkMap)
+        and _is_whole(shards, compiled, body["pipeline"])
+        and body.get("explain") is not True
+    ):
         return await router.forwarder.forward_to(request, shards[0], placement, opens_cursor=True)
     own_arguments(request)
     if isinstance(placement, ChunkMap):  # the shards see only their part of the pipeline
@@ -64,15 +68,20 @@ async def aggregate(request: Request[Router], placement: ChunkMap | Target) -> A
     ports = router.pipeline_ports(passthrough)
     if body.get("collation"):
         await check_view_collations(ports, compiled)
+    if compiled.writes is not None:
+        check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)
+        if not size:  # the first getMore runs it
+            await ports.check_output(compiled.writes)
     split = split_for(placement, compiled)
     run = ports.start(split.merger, env)
     shape_hash = hash_of(shape_of_command(body, body["$db"]))
     batches = await open_pipeline(ports, body, placement, shards, split, run, shape_hash)
-    source = RoutedSource(ports, batches)
-    if compiled.writes is not None:
-        check_output_read_concern(request.generic.read_concern.get("level"), compiled.writes.name)
-        size = max(size, 1)
-    return await first_batch(request, source, ns, size)
+    return await first_batch(request, RoutedSource(ports, batches), ns, size)
+
+
+def _is_whole(shards: list[str], compiled: Pipeline, spec: list[Any]) -> bool:
+    """Return whether one shard runs all of a pipeline on a sharded collection."""
+    return len(shards) == 1 and not compiled.foreign and not uses_synonyms(spec)
 
 
 async def explain(
@@ -88,6 +97,10 @@ async def explain(
     shards = target_shards(query, placement, compiled, body)
     shape_hash = hash_of(shape_of_command(body, body["$db"]))
     inner, report = shard_command(body, split, shape_hash), Report(passthrough.op.elapsed_ms)
+    if is_whole := isinstance(placement, ChunkMap) and _is_whole(
+        shards, compiled, body["pipeline"]
+    ):
+        inner |= {"pipeline": body["pipeline"], "fromRouter": False}
     parts: Document = {}
     for shard in shards:
         routed = placement.routed(shard) if isinstance(placement, ChunkMap) else placement.routed
@@ -98,19 +111,24 @@ async def explain(
             routed,
         )
         parts[shard] = {"host": router.routing.host_of(shard), **without_times(reply)}
+    explained = {
+        "shards": parts,
+        "serverInfo": server_info(router.host),
+        **shared_fields(parts),
+        "command": {name: value for name, value in body.items() if name != "lsid"},
+    }
+    if is_whole:
+        return within_size_limit({"splitPipeline": None, **explained})
     ports = router.pipeline_ports(passthrough)
+    key = None if compiled.writes is None else await ports.check_output(compiled.writes)
     join = await ShardJoin.of(ports, body, split)
     if verbosity != "queryPlanner" and split.merger.stages:
         run = replace(ports.start(split.merger, env), report=report)
         async for _ in await open_pipeline(ports, body, placement, shards, split, run, shape_hash):
             pass
     merging = [*map(report.describe, split.merger.stages)] if join is None else join.explain(report)
-    explained = {
-        "mergeType": "router",
-        "splitPipeline": split.explain(merging),
-        "shards": parts,
-        "serverInfo": server_info(router.host),
-        **shared_fields(parts),
-        "command": {name: value for name, value in body.items() if name != "lsid"},
-    }
-    return within_size_limit(explained)
+    if key is not None and len(key.fields) > 1:  # the default depends on the target's shard key
+        merging[-1]["$merge"]["on"] = list(key.fields)
+    return within_size_limit(
+        {"mergeType": "router", "splitPipeline": split.explain(merging), **explained}
+    )

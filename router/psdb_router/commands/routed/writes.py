@@ -6,6 +6,8 @@ import asyncio
 from itertools import count, repeat
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from psdb_base.documents.repeated_names import as_options
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
@@ -13,17 +15,23 @@ from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.passthrough import Passthrough
+from psdb_router.passthrough import Passthrough, own_arguments
 from psdb_router.server import Router
 from psdb_router.writes.document_moves import MOVED_FIELD, MOVED_FIELD_BYTES
 from psdb_router.writes.sharded_writes import WriteBatch
 from psdb_router.writes.statements import REROUTE_WRITE_CODES, Result, Write, reply_of
 from psdb_server.arguments.fields import CHECKS
-from psdb_server.arguments.writes import check_stages, raw_documents
+from psdb_server.arguments.writes import (
+    DELETE_STATEMENT,
+    UPDATE_STATEMENT,
+    check_stages,
+    raw_documents,
+)
 from psdb_server.dispatch.command import Request
 from psdb_server.peers.messages import STATEMENT_FIELDS
 from psdb_wire.frames import BODY_AT, Message
 
+_FIELDS: Final = {"delete": DELETE_STATEMENT, "update": UPDATE_STATEMENT}
 _STATEMENT_INTERRUPTIONS: Final = frozenset({Code.INTERRUPTED, Code.MAX_TIME_MS_EXPIRED})
 
 
@@ -41,7 +49,8 @@ async def retry_rejected_statements(request: Request[Router], reply: bytes) -> A
         return reply
     kind = request.command.name
     writes = _writes(kind, request.message, request.body)
-    assert writes is not None
+    if writes is None:
+        return reply
     batch = _batch_for(request)
     batch.size = len(writes)
     batch.passthrough.note_write(reply)
@@ -76,7 +85,9 @@ def _writes(kind: str, message: Message, body: Document) -> list[Write] | None:
                 documents[at] = as_options(statement, field)
                 check_stages(statement.get("u"))
     except MongoError as error:
-        if is_interruption(error):
+        # A shard would insert the valid documents of a batch, which the router cannot target.
+        is_batch = any(len(documents) > 1 for _, documents in message.sequences)
+        if is_interruption(error) or (is_batch and error.code == Code.INVALID_BSON):
             raise
         return None
     return list(map(Write, count(), repeat(kind), paced(documents), raw_documents(message, field)))
@@ -95,10 +106,21 @@ async def write_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
     if writes is None or not writes or shard is not None:
         # Any shard can report a malformed command.
         return await router.forwarder.forward_to(request, shard or chunk_map.owners[0], chunk_map)
+    _validate(request, writes)
     batch = _batch_for(request)
     if len(writes) == 1 and not writes[0].multi:
         batch.passthrough.omit_name()
     return await _run(request, batch, writes)
+
+
+@pausable
+def _validate(request: Request[Router], writes: list[Write]) -> None:
+    """Fail a malformed command as a whole, before a shard has applied a part of it."""
+    kind = request.command.name
+    own_arguments(replace(request, body=request.body | {STATEMENT_FIELDS[kind]: []}))
+    if (fields := _FIELDS.get(kind)) is not None:
+        for write in paced(writes, 3):
+            fields.parse(write.document)
 
 
 @pausable

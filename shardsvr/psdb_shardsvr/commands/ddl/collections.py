@@ -209,6 +209,11 @@ async def drop_database(request: Request[Member]) -> Reply:
     """Drop a database with all its collections."""
     if request.target != 1:
         raise MongoError(5255100, "Have to pass 1 as 'drop' parameter")
+    if request.db == "config" and request.node.is_config_server:
+        raise MongoError(
+            Code.ILLEGAL_OPERATION,
+            "Cannot drop 'config' database if mongod started with --configsvr",
+        )
     is_shards_local = request.db == "local" and request.node.identity.is_shard
     if request.db in ("admin", "config") or is_shards_local:
         raise MongoError(

@@ -7,12 +7,12 @@ from typing import Any
 from psdb_base.documents.values import MISSING, Document
 from psdb_base.errors import Code, MongoError
 from psdb_query.filters import compile_filter
+from psdb_query.filters.canonical import filter_document
 from psdb_server.arguments.fields import CHECKS, sample_rate
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import PROFILE
 from psdb_shardsvr.maintenance.profiler import SIZE_BYTES, Level
 from psdb_shardsvr.member import Member
-from psdb_shardsvr.planning.filter_text import filter_document
 
 
 async def profile(request: Request[Member]) -> Reply:

@@ -16,7 +16,7 @@ from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_comma
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_query.stages.output import MergeStage
 from psdb_query.stages.search import SearchStage
-from psdb_query.stages.statistics import Report
+from psdb_query.stages.statistics import Report, Work
 from psdb_server.arguments.numbers import count_limit
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_server.dispatch.nested import explained_request
@@ -247,7 +247,9 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
     run = replace(aggregation.ports.start(aggregation.env), report=report)
     with bypass_plan_cache():
         plan = aggregation.plan()
-    if is_run and not pipeline.is_search and not is_change_stream(args["pipeline"]):
+    if is_run and is_change_stream(args["pipeline"]):  # it never ends, so no event is read
+        report.update((stage, Work()) for stage in pipeline.stages)
+    elif is_run and not pipeline.is_search:
         async for _ in aggregation.ports.run(collection, pipeline, plan, run, encodes=True):
             pass
     if pipeline.source_stage is not None:

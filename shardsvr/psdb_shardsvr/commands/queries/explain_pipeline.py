@@ -14,12 +14,10 @@ from psdb_query.stages.joins.lookup import LookupStage
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.sort import SortStage
 from psdb_query.stages.statistics import Work
-from psdb_query.stages.streaming.match import MatchStage
 from psdb_query.stages.streaming.projection import ProjectionStage
 from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 from psdb_shardsvr.pipelines.ports import Ports
 from psdb_shardsvr.planning.access_paths.index_only import is_simple
-from psdb_shardsvr.planning.filter_text import filter_document
 
 _NOT_IN_PLANS: Final = frozenset({"$accumulator", "$median", "$percentile"})
 _SLOT_BASED_NAMES: Final = {
@@ -79,12 +77,7 @@ def with_stages(cursor: Document, stages: Sequence[Stage], run: Run) -> Document
         first["nReturned"] = Int64(cursor["executionStats"]["nReturned"])
         first["executionTimeMillisEstimate"] = Int64(millis)
         cursor["executionStats"]["executionTimeMillis"] = millis
-    later = [report.describe(stage) | _canonical(stage) for stage in stages]
-    return {"explainVersion": version, "stages": [first, *later]}
-
-
-def _canonical(stage: Stage) -> Document:
-    return {"$match": filter_document(stage.filter.tree)} if type(stage) is MatchStage else {}
+    return {"explainVersion": version, "stages": [first, *map(report.describe, stages)]}
 
 
 def _slot_based(stage: Stage, ports: Ports) -> Document | None:

@@ -150,9 +150,8 @@ class ColumnScan(CollectionScan):
         if found is None:
             self.done = True
             return self.reader.batch_of([])
-        matches = columnar.fallback.attempt(
-            self._column_filter.select, self._visible(found.documents), self._query.env
-        )
+        visible = self._visible(found.documents)
+        matches = columnar.fallback.attempt(self._column_filter.select, visible, self._query.env)
         if matches is None:
             self._rows_until = found.last
             return None
@@ -161,6 +160,8 @@ class ColumnScan(CollectionScan):
         self.works += examined
         self.docs_examined += examined
         self.vectorized += examined
+        if self._filter is not None:
+            self._filter.orphans += examined - len(visible)
         return matches
 
     @pausable

@@ -209,19 +209,30 @@ class CollectionScan(Stage):
         return {
             "direction": "backward" if self._reverse else "forward",
             "docsExamined": self.docs_examined,
+            **_chunk_skips(self._filter),
         }
 
 
-class Selector:
-    """Applies a filter to a query's records: first its guard, and then the rest in batches."""
+def _chunk_skips(*selectors: object) -> Document:
+    count = sum(each.orphans for each in selectors if isinstance(each, Selector))
+    return {"chunkSkips": count} if count else {}
 
-    __slots__ = ("_env", "_filter", "_guard", "_state")
+
+class Selector:
+    """Applies a filter to a query's records: first its guard, and then the rest in batches.
+
+    Attributes:
+        orphans: The number of records that the guard has rejected.
+    """
+
+    __slots__ = ("_env", "_filter", "_guard", "_state", "orphans")
 
     def __init__(self, query: Query, filter_: Filter) -> None:
         self._env = query.env
         self._state = query.state
         self._guard = filter_.guard
         self._filter = filter_.after_guard
+        self.orphans = 0
 
     def flags_of(self, rids: list[int]) -> list[int]:
         """Return what the guard knows of each record without reading it; see `record_mask`."""
@@ -233,7 +244,11 @@ class Selector:
     def candidates(self, rids: list[int]) -> list[int]:
         """Drop the ids of known orphans, whose records then need not be read."""
         flags = None if self._guard is None else self._guard.flags(self._state)
-        return rids if flags is None else list(filter(flags.__getitem__, rids))
+        if flags is None:
+            return rids
+        kept = list(filter(flags.__getitem__, rids))
+        self.orphans += len(rids) - len(kept)
+        return kept
 
     @pausable
     def matches(self, record: Record) -> bool:
@@ -245,7 +260,8 @@ class Selector:
     def select(self, records: list[Record]) -> list[Record]:
         """Return the matching records in order."""
         if self._guard is not None:
-            records = self._guard.visible(self._state, records)
+            count, records = len(records), self._guard.visible(self._state, records)
+            self.orphans += count - len(records)
         return records if self._filter.is_trivial else self._select(records)
 
     @pausable
@@ -655,7 +671,11 @@ class Fetch(Stage):
         return self._residual
 
     def counters(self) -> Document:
-        return {"docsExamined": self.docs_examined, "alreadyHasObj": 0}
+        return {
+            "docsExamined": self.docs_examined,
+            "alreadyHasObj": 0,
+            **_chunk_skips(self._filter, self._residual),
+        }
 
 
 class CountOwned(Fetch):
@@ -676,6 +696,7 @@ class CountOwned(Fetch):
             self.works += len(rids) - len(found)
             self.docs_examined += len(rids) - len(found)
             self.advanced += len(owned)
+            selector.orphans += len(rids) - len(found) - len(owned)
         return owned + [record.rid for record in super()._fetch(found)]
 
 
