@@ -29,6 +29,7 @@ from psdb_base.encoding.extjson import document_line
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.namespaces import check_new_namespace
 from psdb_base.identifiers.session_id import SessionId
+from psdb_store.errors import CollectionReplacedError
 from psdb_store.indexes import builds, specifications
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
@@ -48,6 +49,8 @@ Change: TypeAlias = Coroutine[Any, Any, None]
 """A catalog change that starts when it is awaited."""
 TargetCheck: TypeAlias = Callable[[Collection | None], None]
 """Raises unless a rename may replace this target. Nothing can change it between the two."""
+Precondition: TypeAlias = Callable[[], None] | None
+"""Raises unless the rest of the catalog allows a change. It runs under the change's lock."""
 WaitContext: TypeAlias = Callable[[], AbstractContextManager[None]]
 """Creates a context manager that is entered while an operation is blocked."""
 
@@ -176,12 +179,20 @@ class CatalogChanges:
     # -- collections -----------------------------------------------------------------------------
 
     async def create(
-        self, db: str, name: str, options: Document, uuid: bytes | None = None, by: str = ""
+        self,
+        db: str,
+        name: str,
+        options: Document,
+        uuid: bytes | None = None,
+        by: str = "",
+        check: Precondition = None,
     ) -> Collection:
         """Create a collection or view. Raises NamespaceExists (48) if the name is in use."""
         check_new_namespace(db, name)
         async with self.lock:
             c = await self._new_collection(db, name, options, uuid)
+            if check is not None:
+                check()
             change, others = _create(c, options), self._catalog.by_name.get(db, {}).values()
             if c.is_view and self._writer.entry_format >= WITH_SPANS:
                 if not any(other.is_view for other in others):
@@ -283,7 +294,14 @@ class CatalogChanges:
             await self._log(changes, busy, by=by)
 
     async def set_options(
-        self, c: Collection, ns: str, old: Document, options: Document, requested: Document, by: str
+        self,
+        c: Collection,
+        ns: str,
+        old: Document,
+        options: Document,
+        requested: Document,
+        by: str,
+        check: Precondition,
     ) -> bool:
         """Replace a collection's options; return False if they are no longer `old`.
 
@@ -293,6 +311,8 @@ class CatalogChanges:
             self._check(c, ns)
             if c.options is not old:
                 return False
+            if check is not None:
+                check()
             change: Document = {
                 "collMod": c.name,
                 "options": join_options(options, c.search_indexes),
@@ -511,7 +531,10 @@ class CatalogChanges:
     def _check(self, c: Collection, ns: str) -> None:
         """Raise NamespaceNotFound (26) if the collection was dropped or is no longer named `ns`."""
         if c.dropped or c.ns != ns:
-            raise MongoError(Code.NAMESPACE_NOT_FOUND, f"ns not found: {ns}")
+            db, _, name = ns.partition(".")
+            is_replaced = name in self._catalog.by_name.get(db, {})
+            kind = CollectionReplacedError if is_replaced else MongoError
+            raise kind(Code.NAMESPACE_NOT_FOUND, f"ns not found: {ns}")
 
 
 def _create(c: Collection, options: Document) -> Document:

@@ -31,7 +31,7 @@ from psdb_base.identifiers.session_id import SessionId
 from psdb_store import catalog_changes, statistics
 from psdb_store.blocks.upkeep import BlockUpkeep
 from psdb_store.blocks.verification import Verifier
-from psdb_store.catalog_changes import Change, TargetCheck
+from psdb_store.catalog_changes import Change, Precondition, TargetCheck
 from psdb_store.columns.budget import COLUMN_BUDGET
 from psdb_store.damaged_member import without_data
 from psdb_store.errors import DiskFullError, StorageDamagedError, disk_failure, in_use, is_disk_full
@@ -369,10 +369,16 @@ class Engine:
         return None if of_db is None else of_db.get(name)
 
     async def create_collection(
-        self, db: str, name: str, options: Document, uuid: bytes | None = None, by: str = ""
+        self,
+        db: str,
+        name: str,
+        options: Document,
+        uuid: bytes | None = None,
+        by: str = "",
+        check: Precondition = None,
     ) -> Collection:
         """Create a collection or view. Raises NamespaceExists (48) if the name is in use."""
-        return await self._changes.create(db, name, options, uuid, by)
+        return await self._changes.create(db, name, options, uuid, by, check)
 
     async def create_with_indexes(self, db: str, name: str, specs: list[Document]) -> Collection:
         """Create a collection and its indexes; see `CatalogChanges.create_with_indexes`."""
@@ -417,10 +423,15 @@ class Engine:
         return self._changes.rename(c, c.ns, to_db, to_name, drop_target, by, check, uuid)
 
     def set_options(
-        self, c: Collection, options: Document, requested: Document | None = None, by: str = ""
+        self,
+        c: Collection,
+        options: Document,
+        requested: Document | None = None,
+        by: str = "",
+        check: Precondition = None,
     ) -> Coroutine[Any, Any, bool]:
         """Replace a collection's options (`collMod`); return False if they changed meanwhile."""
-        return self._changes.set_options(c, c.ns, c.options, options, requested or {}, by)
+        return self._changes.set_options(c, c.ns, c.options, options, requested or {}, by, check)
 
     def set_search_indexes(
         self, c: Collection, edit: Callable[[Document | None], Document | None]

@@ -31,6 +31,10 @@ class DiskFullError(MongoError):
         super().__init__(Code.OUT_OF_DISK_SPACE, message)
 
 
+class CollectionReplacedError(MongoError):
+    """Another collection has taken the name of the one for which a catalog change was waiting."""
+
+
 def unreadable(path: str, error: OSError) -> MongoError:
     return MongoError(Code.FILE_STREAM_FAILED, f"{path}: {error.strerror}")
 

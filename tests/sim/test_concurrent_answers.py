@@ -58,7 +58,7 @@ class Race:
 
     async def start(self, body, seconds=0.003):
         """Return the task of a command that has been running for some time."""
-        task = asyncio.ensure_future(self.run(body))
+        task = asyncio.ensure_future(self.run(body, "admin" if "renameCollection" in body else "d"))
         await asyncio.sleep(seconds)
         assert not task.done()
         return task
@@ -354,6 +354,42 @@ async def test_an_interrupted_operation_can_apply_a_committed_entry(db):
     CHECK.set(fail)
     engine.raft_log.advance_commit(index)
     assert applied
+
+
+async def queued(db, *commands):
+    """Let commands wait in order for the catalog's lock, and return their error codes or None."""
+    async with db.deployment.primaries[0].engine._changes.lock:
+        tasks = [await db.start(command, 0.2) for command in commands]
+    results = await asyncio.gather(*tasks, return_exceptions=True)
+    return [None if isinstance(result, dict) else result.code for result in results]
+
+
+@pytest.mark.parametrize("command", ["create", "collMod"])
+@racing()
+async def test_two_changes_of_views_cannot_form_a_cycle(db, command):
+    for name in "uv" if command == "collMod" else "":
+        await db.run({"create": name, "viewOn": "c"})
+    changes = [{command: name, "viewOn": source, "pipeline": []} for name, source in ("uv", "vu")]
+    assert await queued(db, *changes) == [None, 5]
+    assert (await db.run({"find": "u"}))["cursor"]["firstBatch"] == []
+
+
+@pytest.mark.parametrize(
+    ("command", "indexes"),
+    [
+        ({"collMod": "c", "validationAction": "warn"}, 2),
+        ({"collMod": "c", "index": {"name": "a", "hidden": True}}, 2),
+        ({"dropIndexes": "c", "index": "a"}, 1),
+        ({"createIndexes": "c", "indexes": [{"key": {"b": 1}, "name": "b"}]}, 3),
+    ],
+)
+@racing()
+async def test_a_catalog_change_applies_to_the_replacement_of_its_collection(db, command, indexes):
+    for name in ("c", "next"):
+        await db.run({"createIndexes": name, "indexes": [{"key": {"a": 1}, "name": "a"}]})
+    replace = {"renameCollection": "d.next", "to": "d.c", "dropTarget": True}
+    assert await queued(db, replace, command) == [None, None]
+    assert len((await db.run({"listIndexes": "c"}))["cursor"]["firstBatch"]) == indexes
 
 
 @pytest.mark.workload

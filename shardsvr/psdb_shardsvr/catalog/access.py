@@ -32,6 +32,7 @@ from psdb_shardsvr.catalog.derived_collections import STARTUP_LOG, startup_log, 
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.core.storage import Storage
+from psdb_store.catalog_changes import Precondition
 from psdb_store.records.collection import Collection
 from psdb_store.records.states import Committed, State
 from psdb_store.transactions.transaction import Transaction
@@ -170,11 +171,17 @@ class CollectionAccess:
         return self._storage.collections(db)
 
     async def create(
-        self, op: Operation, db: str, name: str, options: Document, uuid: bytes | None = None
+        self,
+        op: Operation,
+        db: str,
+        name: str,
+        options: Document,
+        uuid: bytes | None = None,
+        check: Precondition = None,
     ) -> Collection:
         """Create a collection outside a transaction. Raises NamespaceExists (48) if it exists."""
         self.check_granted(op, db, name, Access.METADATA)
-        return await self._catalog.create(db, name, options, uuid)
+        return await self._catalog.create(db, name, options, uuid, check=check)
 
     async def create_with_indexes(
         self, op: Operation, db: str, name: str, specs: list[Document]

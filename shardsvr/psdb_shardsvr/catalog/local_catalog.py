@@ -19,6 +19,7 @@ from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, not_on_view
 from psdb_shardsvr.catalog.timeseries import first_index
 from psdb_shardsvr.concurrency.write_timeout import cancel_on_timeout, waiting
 from psdb_shardsvr.core.storage import Storage
+from psdb_store.catalog_changes import Precondition
 from psdb_store.indexes import specifications
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import documents_of
@@ -99,13 +100,20 @@ class LocalCatalog:
                 )
 
     async def create(
-        self, db: str, name: str, options: Document, uuid: bytes | None = None
+        self,
+        db: str,
+        name: str,
+        options: Document,
+        uuid: bytes | None = None,
+        check: Precondition = None,
     ) -> Collection:
         """Create a collection, and the default index if it is a time series collection.
 
         Raises NamespaceExists (48) if it exists.
         """
-        made = await self.change(self._storage.engine.create_collection(db, name, options, uuid))
+        made = await self.change(
+            self._storage.engine.create_collection(db, name, options, uuid, check=check)
+        )
         if made.is_timeseries:
             spec = first_index(options)
             if spec is not None:

@@ -22,7 +22,10 @@ def fields(clock: Clock, transaction: SessionTransaction, running_seconds: float
     `running_seconds` is the elapsed time of the transaction's running command, if any.
     """
     open_seconds = clock.monotonic() - transaction.began
-    active_seconds = transaction.active_seconds + running_seconds
+    open_micros = int(open_seconds * 1_000_000)
+    active_micros = min(
+        open_micros, int((transaction.active_seconds + running_seconds) * 1_000_000)
+    )
     began_ms = clock.now_ms() - int(open_seconds * 1000)
     expires_ms = began_ms + transaction.lifetime_seconds * 1000
     return {
@@ -35,9 +38,9 @@ def fields(clock: Clock, transaction: SessionTransaction, running_seconds: float
             },
             "readTimestamp": Timestamp(0, 0),
             "startWallClockTime": _iso(began_ms),
-            "timeOpenMicros": Int64(open_seconds * 1_000_000),
-            "timeActiveMicros": Int64(active_seconds * 1_000_000),
-            "timeInactiveMicros": Int64((open_seconds - active_seconds) * 1_000_000),
+            "timeOpenMicros": Int64(open_micros),
+            "timeActiveMicros": Int64(active_micros),
+            "timeInactiveMicros": Int64(open_micros - active_micros),
             "expiryTime": _iso(expires_ms),
         }
     }

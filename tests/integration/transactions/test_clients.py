@@ -97,6 +97,8 @@ def test_transactions_appear_in_diagnostics(replica_set: Replicas) -> None:
         rows = client.admin.command("currentOp", **{"transaction.parameters.txnNumber": number})
         (row,) = [one for one in rows["inprog"] if one["lsid"]["id"] == session.session_id["id"]]
         assert (row["type"], row["active"]) == ("idleSession", False)
+        times = row["transaction"]
+        assert times["timeActiveMicros"] + times["timeInactiveMicros"] == times["timeOpenMicros"]
         time.sleep(0.11)  # `slowms` is 100
         session.commit_transaction()
         after = client.admin.command("serverStatus")["transactions"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from itertools import starmap
 from typing import Final
 
@@ -36,9 +37,11 @@ from psdb_shardsvr.commands.ddl.collection_options import (
     same_options,
 )
 from psdb_shardsvr.commands.ddl.index_options import modify_index
+from psdb_shardsvr.commands.ddl.replaced import repeated_if_replaced
 from psdb_shardsvr.commands.targets import find_collection, name_of
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.pipelines.out import still_defined_as
+from psdb_store.catalog_changes import Precondition
 from psdb_store.records.collection import Collection
 from psdb_store.statistics import storage_size
 
@@ -57,20 +60,19 @@ async def create(request: Request[Member]) -> Reply:
         return in_transactions.create(request, options)
     if "viewOn" in options:
         options.setdefault("pipeline", [])
-        if member.collections.latest(request.op, request.db, name) is None:
-            _check_view(request, options)
     while True:
         existing = member.collections.latest(request.op, request.db, name)
         if existing is not None:
             if same_options(existing.options, options):
                 return notes(request.args)
             raise MongoError(Code.NAMESPACE_EXISTS, f"Collection {existing.ns} already exists.")
+        check = _check_view(request, options)
         member.catalog.check_database_case(request.db)
         if name != PROFILE:
             request.op.check_write_block(request.db)
         uuid = None if request.message.replayed is REPLAYED_VIEW else request.message.replayed
         try:
-            await member.collections.create(request.op, request.db, name, options, uuid)
+            await member.collections.create(request.op, request.db, name, options, uuid, check)
         except MongoError as error:
             if error.code != Code.NAMESPACE_EXISTS:
                 raise
@@ -78,8 +80,10 @@ async def create(request: Request[Member]) -> Reply:
             return notes(request.args)
 
 
-def _check_view(request: Request[Member], options: Document) -> None:
-    """Validate a view by compiling its pipeline, and reject cycles and conflicting collations."""
+def _check_view(request: Request[Member], options: Document) -> Precondition:
+    """Validate the options if they define a view, and return the check against the other views."""
+    if "viewOn" not in options:
+        return None
     if not options["viewOn"]:
         raise MongoError(Code.BAD_VALUE, "'viewOn' cannot be empty")
     check_new_namespace(request.db, options["viewOn"])
@@ -93,7 +97,12 @@ def _check_view(request: Request[Member], options: Document) -> None:
         place="view",
     )
     if request.message.replayed is REPLAYED_VIEW:
-        return
+        return None
+    return partial(_check_view_graph, request, options)
+
+
+def _check_view_graph(request: Request[Member], options: Document) -> None:
+    """Reject cycles, excessive depth and conflicting collations."""
     own = request.db, name_of(request)
     readers = _readers(request)
     _check_reads(request, options, 1 + _levels_above(own, readers))
@@ -116,6 +125,7 @@ def _levels_above(name: tuple[str, str], readers: dict[tuple[str, str], list[Col
     level = {name}
     for depth in range(VIEW_DEPTH_MAX):
         level = {(view.db, view.name) for source in level for view in readers[source]}
+        level.discard(name)  # an earlier version may have stored a cycle, which `collMod` can end
         if not level:
             return depth
     return VIEW_DEPTH_MAX
@@ -251,6 +261,7 @@ def _split(ns: str, which: str) -> tuple[str, str]:
     return db, name
 
 
+@repeated_if_replaced
 async def rename_collection(request: Request[Member]) -> Reply:
     """Rename a collection, possibly into another database."""
     member = request.node
@@ -310,6 +321,7 @@ async def rename_collection(request: Request[Member]) -> Reply:
     return {}
 
 
+@repeated_if_replaced
 async def coll_mod(request: Request[Member]) -> Reply:
     """Change a collection's options, a view's definition or an index's options."""
     args, member = request.args, request.node
@@ -338,9 +350,8 @@ async def coll_mod(request: Request[Member]) -> Reply:
         return reply
     while True:
         options = changed_options(request, collection)
-        if "viewOn" in options:
-            _check_view(request, options)
-        changed = member.engine.set_options(collection, options, requested)
+        check = _check_view(request, options)
+        changed = member.engine.set_options(collection, options, requested, check=check)
         if await member.catalog.change(changed, request.op):
             return reply
 

@@ -21,6 +21,7 @@ from psdb_shardsvr.commands.ddl import in_transactions
 from psdb_shardsvr.commands.ddl.collection_options import other_clustered_index
 from psdb_shardsvr.commands.ddl.collections import cursor_reply
 from psdb_shardsvr.commands.ddl.index_options import check_hiding
+from psdb_shardsvr.commands.ddl.replaced import repeated_if_replaced
 from psdb_shardsvr.commands.targets import existing_collection, find_collection, name_of
 from psdb_shardsvr.concurrency.write_timeout import waiting
 from psdb_shardsvr.member import Member
@@ -266,6 +267,7 @@ def _progress(request: Request[Member]) -> Callable[[int, int], None]:
     return note
 
 
+@repeated_if_replaced
 async def drop_indexes(request: Request[Member]) -> Reply:
     """Drop indexes by name, names, key pattern, or all but `_id_` (`*`).
 

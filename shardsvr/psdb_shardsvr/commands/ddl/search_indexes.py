@@ -14,6 +14,7 @@ from psdb_query.search.model import search_error
 from psdb_server.dispatch.command import Reply, Request, bind
 from psdb_shardsvr.catalog.collections import not_on_view
 from psdb_shardsvr.commands.ddl.collections import cursor_reply
+from psdb_shardsvr.commands.ddl.replaced import repeated_if_replaced
 from psdb_shardsvr.commands.targets import find_collection
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.search.registry import specs_of
@@ -25,6 +26,7 @@ DEFINITIONS_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 @pausable
+@repeated_if_replaced
 async def create_search_indexes(request: Request[Member]) -> Reply:
     """Create all of the indexes or none, and wait until they are built.
 
@@ -76,6 +78,7 @@ def _new_spec(member: Member, given: Document) -> Document:
 
 
 @pausable
+@repeated_if_replaced
 async def update_search_index(request: Request[Member]) -> Reply:
     """Replace the definition of an index, and wait until it is rebuilt."""
     selector = _selector(request, required=True)
@@ -95,6 +98,7 @@ async def update_search_index(request: Request[Member]) -> Reply:
     return {}
 
 
+@repeated_if_replaced
 async def drop_search_index(request: Request[Member]) -> Reply:
     selector = _selector(request, required=True)
     collection = _collection(request)
