@@ -45,6 +45,7 @@
   if (typeof db !== "undefined") db.adminCommand({ setParameter: 1, allowDiskUseByDefault: false });
 
   function withCurrentOptions(command) {
+    if (command.compact) delete command.paddingFactor;
     if (command.convertToCapped && command.size > 0) { // the server used to round the size up
       return Object.assign({}, command, { size: Math.ceil(command.size / 256) * 256 });
     }

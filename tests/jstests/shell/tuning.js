@@ -10,8 +10,10 @@
     internalQueryExecYieldPeriodMS: 10,
     internalQueryProhibitMergingOnMongoS: false,
   };
+  const SLOWING_FAIL_POINTS = ["authUserCacheBypass", "authLocalGetUser"];
   const runCommand = Mongo.prototype.runCommand;
   Mongo.prototype.runCommand = function (database, command, options) {
+    if (SLOWING_FAIL_POINTS.includes(command.configureFailPoint)) return { ok: 1 };
     const name = command.setParameter && Object.keys(DEFAULTS).find((name) => name in command);
     return name ? { was: DEFAULTS[name], ok: 1 } : runCommand.apply(this, arguments);
   };
