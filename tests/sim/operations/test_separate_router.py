@@ -187,3 +187,12 @@ async def test_zones_bound_hashes_and_are_left_to_the_balancer(cluster):
         "admin", updateZoneKeyRange=NS, min={"k": 5}, max={"k": 7}, zone="z"
     )
     assert reply["code"] == 72
+
+
+@scripted
+async def test_it_lists_the_indexes_of_the_shard_with_the_first_chunk(cluster):
+    await cluster.shard(splits=[10])
+    await cluster.move(1, B)
+    command = {"createIndexes": "c", "indexes": [{"key": {"v": 1}, "name": "v"}]}
+    await cluster.direct(cluster.primary(B)).command(DB, command)
+    assert (await cluster.data(listIndexes="c"))["cursor"]["firstBatch"][-1]["name"] == "v"

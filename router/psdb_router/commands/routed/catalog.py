@@ -97,10 +97,9 @@ def combined(router: Router, parts: dict[str, Document]) -> Document:
 
 
 async def on_any_shard(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Forward a command to one shard, because all would give the same answer."""
-    return await request.node.forwarder.forward_to(
-        request, chunk_map.owners[0], chunk_map, opens_cursor=True
-    )
+    """Forward a command to one shard. In case the shards differ, it is that of the first chunk."""
+    first = chunk_map.shard_of(chunk_map.pattern.bound_key(chunk_map.pattern.lowest))
+    return await request.node.forwarder.forward_to(request, first, chunk_map, opens_cursor=True)
 
 
 async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> Any:
