@@ -1,10 +1,9 @@
-// Tests set these internal parameters only to make MongoDB yield or spill more often, to merge on a
-// shard, or to enable what is now always on. Neither server gets them.
+// Tests set these internal parameters only to make MongoDB yield more often, to merge on a shard,
+// or to enable what is now always on. Neither server gets them.
 (function () {
   "use strict";
   const DEFAULTS = {
     internalDocumentSourceCursorBatchSizeBytes: 4194304,
-    internalDocumentSourceGroupMaxMemoryBytes: 104857600,
     internalQueryAllowShardedLookup: true,
     internalQueryExecYieldIterations: 1000,
     internalQueryExecYieldPeriodMS: 10,
