@@ -22,6 +22,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain, repeat
+from sys import getsizeof
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -89,6 +90,10 @@ class Heap:
     def depth_max(self) -> float:
         """An upper bound on the nesting levels of the values, which may be infinite."""
         return NESTING_STORED_MAX if self.is_stored else math.inf
+
+    def retained(self) -> Iterable[Column | Heap] | None:
+        """Return what the heap keeps in memory, or None if that includes Python values."""
+        return None
 
     def field(self, name: str) -> Column:  # noqa: ARG002 -- this heap has no objects
         """Return a field of each slot. It is missing if the slot is not an object."""
@@ -232,6 +237,23 @@ class Column:
         if OTHER in self.kinds:  # it includes code with a scope
             return math.inf
         return self.heap.depth_max if self.kinds & IN_HEAP else 0
+
+    def retained_bytes(self) -> float:
+        """Estimate the memory of a column and of all that it refers to; infinite if unknown."""
+        total, seen = 0, set[Column | Heap]()
+        pending: list[Column | Heap] = [self]
+        while pending:
+            if (part := pending.pop()) in seen:
+                continue
+            seen.add(part)
+            if isinstance(part, Column):
+                total += part.tags.nbytes + part.data.nbytes + sum(map(getsizeof, part.strings))
+                pending += [part.heap] if part.kinds & IN_HEAP else []
+            elif (retained := part.retained()) is None:
+                return math.inf
+            else:
+                pending += retained
+        return total
 
     def has(self, tags: Iterable[int]) -> Mask:
         """Return which rows have one of these tags."""
@@ -468,6 +490,9 @@ class ConcatHeap(Heap):
     @cached_property
     def depth_max(self) -> float:
         return max(part.depth_max for part in self._parts)
+
+    def retained(self) -> Iterable[Column | Heap]:
+        return *self._parts, *self._fields.values()
 
     def field(self, name: str) -> Column:
         if name not in self._fields:

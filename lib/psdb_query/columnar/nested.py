@@ -39,6 +39,9 @@ class ArrayHeap(Heap):
     def depth_max(self) -> float:
         return 1 + self._elements.depth_max
 
+    def retained(self) -> list[Column]:
+        return [self._elements]
+
     def elements(self) -> tuple[Ints, Column]:
         return self._lengths, self._elements
 
@@ -67,6 +70,9 @@ class ObjectHeap(Heap):
     @cached_property
     def depth_max(self) -> float:
         return max(1, self.base.depth_max, *(1 + field.depth_max for field in self.fields.values()))
+
+    def retained(self) -> list[Column]:
+        return [self.base, *self.fields.values()]
 
     def field(self, name: str) -> Column:
         if name in self.fields:

@@ -248,6 +248,9 @@ class RecordHeap(Heap):
     def has_loaded(self, name: str) -> bool:
         return name in self._children
 
+    def retained(self) -> list[Column]:
+        return list(self._children.values())
+
     def elements(self) -> tuple[Ints, Column]:
         lengths = self._child(Into.LENGTHS, ()).data
         return lengths, self._child(Into.ELEMENTS, (*self._offsets, offsets_of(lengths)))

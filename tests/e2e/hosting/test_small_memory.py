@@ -67,7 +67,7 @@ def test_stages_spill_by_the_true_size_of_uneven_values(tmp_path, sizes, spills)
     with server, MongoClient(server.uri) as client:
         c = client.test.c
         c.insert_many({"g": n, "s": ""} for n in range(len(sizes)))
-        c.insert_many({"g": n, "s": "x" * size} for n, size in enumerate(sizes))
+        c.insert_many({"g": n, "s": str(n).rjust(size, "x")[:size]} for n, size in enumerate(sizes))
         for name in ("$last", "$max"):
             cursor = c.aggregate([{"$group": {"_id": "$g", "s": {name: "$s"}}}], batchSize=1)
             assert any(tmp_path.glob("db/spill/*")) == spills
@@ -77,6 +77,22 @@ def test_stages_spill_by_the_true_size_of_uneven_values(tmp_path, sizes, spills)
         )
         assert any(tmp_path.glob("db/spill/*")) == spills
         assert [len(row["s"]) for row in cursor if row["s"]] == sorted(sizes, reverse=True)
+
+
+@pytest.mark.workload
+def test_a_sort_of_computed_rows_stays_vectorized_unless_they_retain_much(tmp_path):
+    server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
+    server.program = ("-c", WITH_16_MB)
+    with server, MongoClient(server.uri) as client:
+        client.test.c.insert_many({"_id": n, "s": f"{n:04}" * 60} for n in range(5000))
+        number, text = {"$add": ["$_id", 1]}, {"$substrBytes": ["$s", 0, 4]}
+        for key, limit, fits in ((number, 4000, True), (text, 3, True), (text, 4000, False)):
+            stages = [{"$project": {"t": key}}, {"$sort": {"t": -1}}, {"$limit": limit}]
+            found = [row["_id"] for row in client.test.c.aggregate(stages)]
+            assert found == list(range(4999, 4999 - limit, -1))
+            command = {"aggregate": "c", "pipeline": stages, "cursor": {}}
+            sort = client.test.command("explain", command)["vectorizedStages"][1]
+            assert (sort["fallbackDocs"] == 0) == fits, sort
 
 
 @pytest.mark.workload

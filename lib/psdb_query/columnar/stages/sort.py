@@ -52,19 +52,20 @@ class Sort(ColumnStage[SortStage]):
 
     async def _sort(self, source: Batches, kept: list[Column], run: Run) -> Iterator[Ints] | None:
         """Read the input into `kept` and return its order. None means that row code must go on."""
-        keys, size_bytes, read = SortKeys(self.stage.sorter, self.stage.limit), 0, 0
+        keys, size_bytes, read = SortKeys(self.stage.sorter, self.stage.limit), 0.0, 0
         async for batch in source:
             await run.ports.yield_point(len(batch))
             read += len(batch)
-            # A computed batch keeps all that it was computed from, whose size is unknown.
-            is_bounded = batch.heap.is_stored or not run.is_memory_scarce
-            rows = attempt(keys.add, batch, run.env) if is_bounded else None
+            rows = attempt(keys.add, batch, run.env)
             if rows is None:
                 kept.append(batch)
                 return None
             if len(rows):
                 kept.append(batch.take(rows))
                 size_bytes += len(rows) * self._memory_per_row(kept[-1], run)
+                if run.is_memory_scarce and not batch.heap.is_stored:
+                    kept[-1], retained_bytes = self._measured(kept[-1], run)
+                    size_bytes += retained_bytes
                 if size_bytes + run.allow_disk_use * keys.text_bytes > run.buffer_bytes:
                     return None
                 if not self._keeps_few:
@@ -72,6 +73,16 @@ class Sort(ColumnStage[SortStage]):
         order = attempt(keys.order)
         self.vectorized_rows += 0 if order is None else read
         return order
+
+    def _measured(self, batch: Column, run: Run) -> tuple[Column, float]:
+        """Return computed rows with their memory, which includes all that they were computed from.
+
+        The few rows of a top-k sort are decoded, which releases the rest.
+        """
+        if not self._keeps_few or len(batch) * self._document_bytes > run.buffer_bytes:
+            return batch, batch.retained_bytes()
+        documents = self.needs.documents(batch)
+        return batch_of(documents), run.size_of(documents)
 
     def _memory_per_row(self, batch: Column, run: Run) -> int:
         """Estimate it from a sample. Stored documents count only if the limit is an error."""
