@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from psdb_base.documents.repeated_names import from_pairs
 from psdb_base.documents.values import Document, RawRegex
 from psdb_base.scheduling.pausing import declare_pure, paced
 from psdb_query.filters import tree
@@ -77,11 +78,17 @@ def _expression(spec: Any) -> Any:
     return {name: _expression(part) if type(part) is list else part for name, part in spec.items()}
 
 
-def _elem_match_value(node: tree.ElemMatchValue) -> Document:
-    conditions: Document = {}
-    for child in node.children:
-        conditions |= _serialize(child)
-    return _field(node, {"$elemMatch": conditions})
+def _on_element(nodes: Iterable[tree.Node]) -> Document:
+    """Return the conditions on an array element. As in MongoDB, an operator can be repeated."""
+    pairs: list[tuple[str, Any]] = []
+    for node in nodes:
+        if type(node) is tree.Not:
+            pairs.append(("$not", _on_element([node.child])))
+        elif type(node) is tree.And:
+            pairs += _on_element(node.children).items()
+        else:
+            pairs += _serialize(node).items()
+    return from_pairs(pairs)
 
 
 def _text(node: tree.Text) -> Document:
@@ -109,7 +116,7 @@ _SERIALIZERS: Final[dict[type, Callable[[Any], Document]]] = {
     tree.Bits: lambda node: _field(node, {node.op: _positions(node)}),
     tree.Compare: lambda node: _field(node, {node.op: node.value}),
     tree.ElemMatchObject: lambda node: _field(node, {"$elemMatch": _serialize(node.child)}),
-    tree.ElemMatchValue: _elem_match_value,
+    tree.ElemMatchValue: lambda node: _field(node, {"$elemMatch": _on_element(node.children)}),
     tree.Exists: lambda node: _field(node, {"$exists": True}),
     tree.ExprNode: lambda node: {"$expr": _expression(node.spec)},
     tree.GeoIntersects: _geometry("$geoIntersects"),
