@@ -203,7 +203,8 @@ def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
         client.test.c.insert_many(typed)
     (file,) = tmp_path.glob("shard0/data/test/c/*.jsonl")
     shutil.copytree(file.parent, file.parent.with_name("c.bak"))
-    file.write_text(file.read_text() + '{"_id": 99}\n')
+    (file.parent.with_name("c.bak") / file.name).write_text(file.read_text(), newline="\r\n")
+    file.write_text(file.read_text() + '{"_id": 99}\n{"_id": 100}')
     with psdb.open(tmp_path) as client:
         client.test.c.drop()
     for line in map(json.loads, (tmp_path / "embedded.log").read_text().splitlines()):
@@ -214,7 +215,8 @@ def test_the_logged_command_imports_what_startup_has_set_aside(tmp_path):
             assert tool("import", "--dbpath", tmp_path, "-c", "c", text=text).returncode == 0
     with psdb.open(tmp_path) as client:
         found = list(client.test.c.find({"_id": {"$gt": 90}}).sort("_id"))
-    assert list(map(bson.encode, found)) == list(map(bson.encode, [*typed, {"_id": 99}]))
+    added = [{"_id": 99}, {"_id": 100}]
+    assert list(map(bson.encode, found)) == list(map(bson.encode, typed + added))
     assert export(tmp_path)[: -len(found)] == CURRENT
 
 
