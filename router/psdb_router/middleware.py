@@ -8,6 +8,7 @@ from typing import Any
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.version_errors import is_unavailable
+from psdb_router.passthrough import own_arguments
 from psdb_router.pins import Pins
 from psdb_router.transactions.sessions import (
     RoutedTransaction,
@@ -49,11 +50,20 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
             # can also reject a snapshot before the statement has entered the transaction.
             if len(transaction.participants) > 1 or failure.code in SNAPSHOT_CODES:
                 await _abort(transactions, transaction, failure)
-            elif not transaction.ended:
+            elif not transaction.ended and not _is_malformed(request, failure):
                 transaction.progress.aborted(failure)
         return with_recovery_token(reply, transaction)
 
     return part
+
+
+def _is_malformed(request: Request, failure: MongoError) -> bool:
+    """Return whether a shard rejected a statement's fields, which leaves its transaction open."""
+    try:
+        own_arguments(request)
+    except MongoError as error:
+        return error.code == failure.code
+    return False
 
 
 async def _abort(

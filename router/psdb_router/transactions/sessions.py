@@ -373,7 +373,9 @@ class RoutedTransactions:
 
     def forget(self, lsid: SessionId) -> None:
         """Drop the state of an ended session; `endSessions` notifies the shards separately."""
-        self.latest.pop(lsid, None)
+        transaction = self.latest.pop(lsid, None)
+        if transaction is not None and not transaction.ended:
+            transaction.progress.aborted(None)
 
 
 def unknown(request: Request) -> MongoError:

@@ -61,6 +61,19 @@ async def test_it_counts_each_transaction_once(cluster):
 
 
 @scripted
+async def test_it_counts_the_true_outcome_after_a_malformed_statement(cluster):
+    await spread(cluster)
+    for number in range(2):
+        fields = {"lsid": SESSION, "txnNumber": Int64(number), "autocommit": False}
+        await cluster.data(find="u", startTransaction=True, **fields)
+        assert (await cluster.reply(DB, find="u", unknown=1, **fields))["code"] == 40415
+        end = {"endSessions": [SESSION]} if number else {"commitTransaction": 1, **fields}
+        await cluster.admin(**end)
+        counts = (await cluster.admin(serverStatus=1))["transactions"]
+        assert (counts["totalCommitted"], counts["totalAborted"]) == (1, number)
+
+
+@scripted
 async def test_it_lists_its_own_cursors_on_one_shard(cluster):
     await cluster.data(insert="u", documents=[{"n": n} for n in range(9)])
     await cluster.direct(cluster.primary(A)).command(DB, {"find": "u", "batchSize": 1})
