@@ -98,6 +98,9 @@ async def test_it_lists_the_sessions_of_the_cluster(cluster):
     for rows, counts in ((whole, [1, 1, 1]), (local, [1, 1, 0])):
         ids = [row["_id"]["id"] for row in rows]
         assert [ids.count(one["id"]) for one in (SESSION, started, direct)] == counts
+    await cluster.primary(A).stop()
+    rows = await rows_of(cluster, "config", {"$listSessions": {}}, on="system.sessions")
+    assert direct["id"] in [row["_id"]["id"] for row in rows]
 
 
 @scripted

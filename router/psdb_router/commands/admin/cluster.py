@@ -159,11 +159,12 @@ async def _idle_cursors(router: Router, options: Document) -> list[Document]:
 
 
 async def _sessions(router: Router, options: Document) -> list[Document]:
-    """Return the sessions that this router, a shard or the config servers know."""
+    """Return the sessions that this router, a responsive shard or the config servers know."""
     command = _report({"$listLocalSessions": options})
-    answers = [reply for _, reply in await router.routing.broadcast("admin", command)]
+    shards = await router.routing.shards()
+    answers = [await router.housekeeping.send(shard, "admin", command) for _, shard in shards]
     answers.append(await router.routing.config.command("admin", command))
-    rows = [row for reply in answers for row in reply["cursor"]["firstBatch"]]
+    rows = [row for reply in answers if reply for row in reply["cursor"]["firstBatch"]]
     rows = sorted(rows + session_rows(router, options), key=itemgetter("lastUse"))
     return list({bson_codec.encode(row["_id"]): row for row in rows}.values())
 
