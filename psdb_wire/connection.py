@@ -47,7 +47,7 @@ class Connection:
         id: The connection number. It starts at 1 and is never reused within a process.
         peer: The client's address and port; ("", 0) for an in-process connection.
         kind: Whether the peer is a client or a cluster member; see `psdb_wire.states`.
-        cluster_id: The cluster that the peer has named in its handshake, if any.
+        cluster_id, process_id: The cluster and the process that the peer's handshake has named.
         challenge: The nonces of a cluster authentication in progress.
         client: The `client` metadata document from its `hello`.
         compressors: The compressors negotiated by `hello`. Compressed messages are rejected before
@@ -82,6 +82,7 @@ class Connection:
     is_balanced = False
     on_lost: Callable[[], None] | None = None
     cluster_id: ObjectId | None = None
+    process_id: str = ""
     challenge = b""
     own_address = ""
     account: Any = None

@@ -36,6 +36,8 @@ cluster then refuses the connection's commands. This guards against mistakes, an
 for a key. Earlier releases send no id and ignore it. A restored cluster therefore requires
 `checksClusterId: true` in the reply; see `psdb_base.identifiers.cluster_ids`. The sender in turn
 checks that it has reached the right server; see `psdb_wire.identity`.
+
+The optional `processId` lets a shard recognize the connections of one router.
 """
 
 from __future__ import annotations
@@ -89,6 +91,8 @@ def member_handshake(world: World, expected: identity.Expected | None = None) ->
         cluster = None if expected is None else expected.cluster
         if cluster is not None:
             hello["internalClient"]["clusterId"] = cluster
+        if world.process_id:
+            hello["internalClient"]["processId"] = world.process_id
         if keys_of(world):
             hello["clusterKey"] = True
         answer = decode_reply((yield encode_command(1, hello)))

@@ -421,6 +421,8 @@ class World(Struct, frozen=True):
     """None on platforms where freed memory cannot be returned explicitly."""
     secrets: Callable[[int], bytes] = _no_secrets
     """Returns cryptographically secure random bytes, for nonces and salts."""
+    process_id: str = ""
+    """Identifies this process to other servers; empty if it is unknown."""
     cluster_keys: tuple[bytes, ...] = ()
     """The shared secrets for internal authentication; see `psdb_wire.handshake`."""
     time_keys: tuple[bytes, ...] = ()

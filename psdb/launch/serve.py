@@ -128,6 +128,7 @@ def serve(
             stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
             liveness=RealLiveness(tls, world.network.resolver, standby=standby.is_available()),
             spill_bytes=cache_size.spill_bytes(),
+            process_id=world.random.uuid().hex(),
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,
             time_keys=(keys or (world.secrets(32),)) if options.auth else (),

@@ -22,6 +22,8 @@ def challenge_peer(request: Request) -> Document:
     world, connection = request.node.world, request.connection
     claimed = request.args["internalClient"].get("clusterId")
     connection.cluster_id = claimed if type(claimed) is ObjectId else None
+    process_id = request.args["internalClient"].get("processId")
+    connection.process_id = process_id if type(process_id) is str else ""
     if not keys_of(world):
         by_certificate = world.tls is not None and world.tls.accepts_x509
         # With access control on, an unverified claim would bypass all authorization.

@@ -311,7 +311,13 @@ class CollectionCommand(FastPathCommand):
         earlier, elements = transactions.latest.get(lsid), None
         try:
             concern = template.read_concern if starts else None
-            current = transactions.enter(lsid, number, concern, is_routed=self.routed is not None)
+            current = transactions.enter(
+                lsid,
+                number,
+                concern,
+                is_routed=self.routed is not None,
+                router=connection.process_id,
+            )
             work = current.work
             is_restricted = collection.is_capped and work.reads_at_time  # in older versions
             if collection.changed_at <= work.view.at and not (work.made or is_restricted):

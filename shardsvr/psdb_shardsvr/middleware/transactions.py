@@ -130,6 +130,7 @@ class StatementSteps:
                 *session_of(request),
                 generic.read_concern if generic.start_transaction else None,
                 is_routed=(request.message.routed or generic.routed) is not None,
+                router=request.connection.process_id,
                 execution=request.body.get("$execution"),
             )
             metrics, started = self._transactions.metrics, request.op.elapsed_seconds()

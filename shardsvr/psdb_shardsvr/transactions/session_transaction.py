@@ -24,6 +24,7 @@ class SessionTransaction:
         running: One of its commands is running.
         is_routed: Its commands come from a router.
         execution: The `$execution` of its first command, if any.
+        router: The id of the process that sent its first command, if known.
         timer: Aborts the transaction at its time limit.
     """
 
@@ -42,6 +43,7 @@ class SessionTransaction:
         self.active_seconds = 0.0
         self.lifetime_seconds = 0
         self.running = self.is_routed = False
+        self.router = ""
         self.execution: bytes | None = None
         self.timer: asyncio.TimerHandle | None = None
 

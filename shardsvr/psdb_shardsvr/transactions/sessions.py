@@ -79,6 +79,7 @@ class Transactions:
         start: Document | None,
         *,
         is_routed: bool,
+        router: str,
         execution: Any = None,
     ) -> SessionTransaction:
         """Return a command's transaction, and start it if the command does.
@@ -86,12 +87,13 @@ class Transactions:
         Args:
             start: The read concern, if the command has `startTransaction`.
             is_routed: A router has sent the command, and may repeat it after a stale version.
+            router: The id of the sender's process, if known.
             execution: Its `$execution`, if the transaction stands for a retryable write.
 
         Raises:
             MongoError: TransactionTooOld (225) for a stale number, NoSuchTransaction (251) if it is
                 unknown or aborted, TransactionCommitted (256), or ConflictingOperationInProgress
-                (117) if it is started twice.
+                (117) if it is started twice. Location50911 if another router has started it.
         """
         self._check_prepared(lsid, number)
         known = self._current(lsid, number)
@@ -113,10 +115,16 @@ class Transactions:
                 )
             if known is None or not known.is_open:
                 known = self.begin(lsid, number, start)
-                known.execution = execution
+                known.execution, known.router = execution, router
             elif execution != known.execution:
                 # Two executions of one retryable write would commit each other's statements.
                 raise converted_write_retried()
+            elif router != known.router:
+                raise MongoError(
+                    50911,
+                    f"Cannot start a transaction at given transaction number {number}: another "
+                    "router has started it",
+                )
             return known
         if known is None:
             raise self._unknown(lsid, number)
