@@ -39,7 +39,7 @@ def _server_tests() -> list[str]:
     cells = _find(r"Total\W+([\d,]+)\W+([\d,]+)", text)
     passed, gaps = (int(cell.replace(",", "")) for cell in cells)
     return [
-        f"[MongoDB's server tests]({page}#mongodbs-own-tests) of 2020, the unsharded suites",
+        f"[MongoDB's server tests]({page}#mongodbs-own-tests) of 2020, ten suites",
         f"{passed:,} of {passed + gaps:,} pass ({100 * passed / (passed + gaps):.1f} %)",
         *_find(_VERSION, text),
     ]
