@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import wraps
 from typing import Any
 
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.dispatch.command import Handler, Request
 from psdb_shardsvr.member import Member
 from psdb_store.errors import CollectionReplacedError
@@ -14,6 +15,7 @@ def repeated_if_replaced(handler: Handler) -> Handler:
     """Make a command start again on the new collection, because its name was never missing."""
 
     @wraps(handler)
+    @pausable
     async def run(request: Request[Member]) -> Any:
         while True:
             try:

@@ -25,8 +25,8 @@ DEFINITIONS_BYTES_MAX: Final = 4 * 1024 * 1024
 """The limit on all definitions of a collection, which every change logs in full."""
 
 
-@pausable
 @repeated_if_replaced
+@pausable
 async def create_search_indexes(request: Request[Member]) -> Reply:
     """Create all of the indexes or none, and wait until they are built.
 
@@ -77,8 +77,8 @@ def _new_spec(member: Member, given: Document) -> Document:
     }
 
 
-@pausable
 @repeated_if_replaced
+@pausable
 async def update_search_index(request: Request[Member]) -> Reply:
     """Replace the definition of an index, and wait until it is rebuilt."""
     selector = _selector(request, required=True)
