@@ -55,6 +55,7 @@ def scripts(*, sharded):
 
 
 @pytest.mark.parametrize("topology", Topology)
+@pytest.mark.timeout(480)  # a cluster needs over a minute of a core
 def test_the_parser_reads_generated_plans(topology):
     with PSDB(topology) as server:
         check_plans(server.client, next(scripts(sharded=False)))
