@@ -42,7 +42,10 @@
   };
 
   // Sorts and groups used to spill only on request.
-  if (typeof db !== "undefined") db.adminCommand({ setParameter: 1, allowDiskUseByDefault: false });
+  if (typeof db !== "undefined") {
+    const shards = db.getSiblingDB("config").shards.distinct("host").map((host) => new Mongo(host.split("/")[1]));
+    [db, ...shards].forEach((server) => server.adminCommand({ setParameter: 1, allowDiskUseByDefault: false }));
+  }
 
   function withCurrentOptions(command) {
     if (command.compact) delete command.paddingFactor;
