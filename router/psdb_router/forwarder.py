@@ -29,6 +29,7 @@ def deliver(
     op: Operation, connection: Connection, channel: Shard, message: Message
 ) -> Awaitable[bytes | None]:
     """Send a client's message or a subrequest to a shard, in its transaction if it has one."""
+    op.targeted |= {channel}
     transaction: RoutedTransaction | None = op.transaction
     if transaction is None:
         return channel.forward(connection, message)

@@ -31,6 +31,7 @@ from psdb_router.middleware import is_statement, run_in_transaction
 from psdb_router.pins import Pins
 from psdb_router.query_sampler import QuerySampler
 from psdb_router.session_refresh import SessionRefresher
+from psdb_router.targeting_metrics import TargetingMetrics
 from psdb_router.transactions.history import ShardHistory
 from psdb_router.transactions.sessions import RoutedTransactions
 from psdb_router.writes.document_moves import DocumentMover
@@ -105,7 +106,10 @@ class Router(Node):
             world.clock, routing, self.sessions, self._all_cursors, housekeeping
         )
         self._pins = Pins(self._all_cursors, self.transactions, self.services)
-        self._fast_paths = FastPathSelector(routing, TransactionFastPath(self.transactions))
+        self.targeting = TargetingMetrics()
+        self._fast_paths = FastPathSelector(
+            routing, TransactionFastPath(self.transactions), self.targeting
+        )
         in_transaction = partial(run_in_transaction, self.transactions, self._pins)
         fetcher = ClusterTimeFetcher(routing, clock, self.services)
         admissions = (Admission("read time", fetcher.admit),) if self.enforces_auth else ()
@@ -244,6 +248,7 @@ class Router(Node):
         busy = {op.lsid for op in self.operations.running.values()}
         return {
             "sharding": {"configsvrConnectionString": self.config_host},
+            "shardingStatistics": {"numHostsTargeted": self.targeting.describe()},
             "transactions": self.transactions.describe(busy),
         }
 

@@ -131,6 +131,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         snapshot: The transaction or historical snapshot that it reads, or None for the latest
             state.
         transaction: On a router, the enclosing transaction.
+        targeted: On a router, the shards to which it has sent requests.
         forwarded: A router has forwarded the whole command to a shard.
         profiled: Its statements are recorded for the profiler.
         statements: The recorded statements.
@@ -172,6 +173,7 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     committed = False
     snapshot: SnapshotT | None = None
     transaction: TransactionT | None = None
+    targeted: frozenset[object] = frozenset()
     forwarded = False
     spelling = ""
     statements: tuple[Statement, ...] = ()

@@ -115,10 +115,10 @@ async def _answer(request: Request[Router], route: Route, number: int = 1) -> An
     name = request.target if type(request.target) is str and not route.database_level else ""
     if name.startswith(BUCKETS) and reads_statistics(request.body):
         name = await _resolve_buckets(request, name)
-    attempt = partial(_attempt, request, route, name)
+    router, attempt = request.node, partial(_attempt, request, route, name)
     try:
         try:
-            return await retry_on_stale(request.node.routing, f"{request.db}.{name}", attempt)
+            reply = await retry_on_stale(router.routing, f"{request.db}.{name}", attempt)
         except MongoError as error:
             if error.code != Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD:
                 raise
@@ -129,6 +129,10 @@ async def _answer(request: Request[Router], route: Route, number: int = 1) -> An
     except MongoError as error:
         if number == snapshot_reads.ATTEMPTS_MAX or not snapshot_reads.may_retry(request, error):
             raise
+    else:
+        if request.op.targeted and (placement := router.routing.known(request.db, name)):
+            router.targeting.count(route.name, placement, len(request.op.targeted))
+        return reply
     await asyncio.sleep(0.002 * (number - 1))
     return await _answer(request, route, number + 1)
 
@@ -147,7 +151,7 @@ async def _resolve_buckets(request: Request[Router], name: str) -> str:
 
 async def _attempt(request: Request[Router], route: Route, name: str) -> Any:
     """Run a command on the current placement of its collection. Raises if that is stale."""
-    routing = request.node.routing
+    routing, request.op.targeted = request.node.routing, frozenset()
     reply = NotImplemented if route.custom is None else await route.custom(request)
     if reply is NotImplemented:
         placement = routing.known(request.db, name) or await routing.find(

@@ -6,12 +6,17 @@ from functools import partial
 
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.fast_path.transactions import TransactionFastPath
-from psdb_server.dispatch.templates import FastPath, RequestTemplate
+from psdb_router.targeting_metrics import TargetingMetrics
+from psdb_server.dispatch.templates import Answer, FastPath, RequestTemplate
 from psdb_server.peers.shards import LocalShard
+from psdb_wire.connection import Connection
 
 
 class FastPathSelector:
-    def __init__(self, routing: RoutingTable, transactions: TransactionFastPath) -> None:
+    def __init__(
+        self, routing: RoutingTable, transactions: TransactionFastPath, targeting: TargetingMetrics
+    ) -> None:
+        self._targeting = targeting
         self._routing = routing
         self._transactions = transactions
 
@@ -27,6 +32,16 @@ class FastPathSelector:
             return None
         shard = target.channel.node
         shard_path = None if shard is None else shard.open_fast_path(template, target.routed)
-        if shard_path is None or template.generic.autocommit is None:
-            return shard_path
-        return partial(self._transactions.statement, target, shard_path)
+        if shard_path is None:
+            return None
+        if template.generic.autocommit is not None:
+            shard_path = partial(self._transactions.statement, target, shard_path)
+        return partial(self._counted, target, shard_path)
+
+    def _counted(
+        self, target: Target, path: FastPath, template: RequestTemplate, connection: Connection
+    ) -> Answer:
+        answer = path(template, connection)
+        if answer is not None:
+            self._targeting.count(template.name, target, 1)
+        return answer
