@@ -19,7 +19,7 @@ from psdb_router.transactions.sessions import (
 from psdb_server.dispatch.command import Command, Request
 from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
 from psdb_server.dispatch.middleware import Run
-from psdb_server.sessions.transactions import ENDING
+from psdb_server.sessions.transactions import ENDING, check_namespace
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT
 
@@ -33,6 +33,7 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
     """Wrap a handler to run in its transaction; an error on the router aborts the transaction."""
 
     async def part(request: Request) -> Any:
+        check_namespace(request.command, request.db, request.target)
         transaction = request.op.transaction = await transactions.enter(request)
         if request.connection.is_balanced:
             pins.pin_transaction(request.connection, transaction)

@@ -36,7 +36,7 @@ def check_statement(generic: Generic, command: Declaration, body: Document) -> N
     is_statement = command.in_transaction is InTransaction.STATEMENT
     if not is_statement and command.in_transaction is not InTransaction.ENDS:
         raise not_supported(_refusal(command))
-    check_namespace(command, body.get("$db"), next(iter(body.values())))
+    check_namespace(command, body.get("$db"), next(iter(body.values())), may_read_config=True)
     if generic.start_transaction and command.start_refusal:
         raise not_supported(command.start_refusal)
     if generic.read_concern and is_statement:  # see `check_read_concern`
@@ -85,12 +85,17 @@ def _refusal(command: Declaration) -> str:
     return refusal
 
 
-def check_namespace(command: Declaration, db: object, target: object) -> None:
+def check_namespace(
+    command: Declaration, db: object, target: object, *, may_read_config: bool = False
+) -> None:
     """Reject access to internal databases and system collections.
 
     A router checks the first field and `nsInfo`, and a member all of the request's targets.
+    Only a direct client of a shard or a config server may read `config`. The parser does not know
+    the server's role, so the other roles repeat this check.
     """
-    if db == "config":
+    reads_metadata = may_read_config and command.kind is Kind.READ and target != "transactions"
+    if db == "config" and not reads_metadata:
         raise not_supported("Cannot run command against the config database in a transaction.")
     if db == "local":
         raise not_supported("Cannot run command against the 'local' database in a transaction.")

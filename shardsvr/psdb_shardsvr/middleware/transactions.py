@@ -123,6 +123,8 @@ class StatementSteps:
 
         async def part(request: Request) -> Reply:
             generic, command = request.generic, request.command
+            if not self._identity.is_shard:
+                check_namespace(command, request.db, request.target)
             written = written_namespaces(request) if command.kind is Kind.WRITE else ()
             for db, name in written:
                 check_namespace(command, db, name)

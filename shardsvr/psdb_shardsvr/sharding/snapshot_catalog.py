@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from psdb_base.errors import Code
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding.state import ShardingState
@@ -52,8 +53,11 @@ class SnapshotCatalog:
     ) -> Collection | None:
         """Return the collection that a transaction writes, or None if it must create one.
 
-        Raises WriteConflict (112) if the collection has changed since the snapshot.
+        Raises WriteConflict (112) if the collection has changed since the snapshot, and
+        MigrationConflict (272) if its data has moved, which could hide a conflicting write.
         """
+        if latest is not None and transaction.reads_at_time:
+            self._versions.check_snapshot_time(latest, transaction.view.at, Code.MIGRATION_CONFLICT)
         seen = self._seen(transaction, ns, latest)
         if seen is not None and not seen.is_view:
             transaction.check_writable(seen)

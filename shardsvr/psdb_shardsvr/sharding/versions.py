@@ -213,8 +213,10 @@ class ShardVersionCheck:
         in_past = request.op.snapshot is not None
         return Scope(self._state, self, ns, routed, own, in_past=in_past, op=request.op)
 
-    def check_snapshot_time(self, collection: Collection, at: int) -> None:
-        """Raise SnapshotUnavailable (246) if a snapshot predates the last ownership change.
+    def check_snapshot_time(
+        self, collection: Collection, at: int, code: Code = Code.SNAPSHOT_UNAVAILABLE
+    ) -> None:
+        """Raise an error with `code` if a snapshot predates the last ownership change.
 
         Migrated documents carry the time at which they were copied, so the snapshot would miss
         them. The check is skipped if nothing has ever moved.
@@ -228,7 +230,7 @@ class ShardVersionCheck:
             changed = max(changed, records.changed_at(names.DATABASES, db))
         if changed > at:
             raise MongoError(
-                Code.SNAPSHOT_UNAVAILABLE,
+                code,
                 f"the snapshot is older than what this shard owns of {ns}; please retry the "
                 "operation",
             )

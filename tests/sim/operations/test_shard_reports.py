@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 
+import pytest
 from bson.binary import Binary
 from bson.int64 import Int64
 from bson.max_key import MaxKey
 
 from psdb_router.transactions.commit import commit_internal
 from psdb_router.writes import document_moves
-from sim.operations.scripted import DB, NS, A, B, scripted
+from sim.operations.scripted import DB, NS, A, B, C, scripted
 
 
 @scripted
@@ -107,3 +109,67 @@ async def test_a_snapshot_error_aborts_a_transaction_on_one_shard(cluster):
     reply = await cluster.reply(DB, find="c", **fields)
     assert reply["errorLabels"] == ["TransientTransactionError"]
     assert (await cluster.reply("admin", commitTransaction=1, **fields))["code"] == 251
+
+
+def _statement(number):
+    return {"lsid": {"id": Binary(b"t" * 16, 4)}, "txnNumber": Int64(number), "autocommit": False}
+
+
+@scripted
+async def test_a_router_counts_the_shards_that_commands_reach(cluster):
+    await cluster.shard(splits=[10, 20])
+    await cluster.move(15, B)
+    await cluster.move(25, C)
+    await cluster.data(create="v", viewOn="c", pipeline=[])
+    await cluster.data(insert="c", documents=[{"k": 1}, {"k": 21}])
+    await cluster.data(insert="plain", documents=[{}])
+    await cluster.data(delete="c", deletes=[{"q": {"k": 1}, "limit": 0}])
+    await cluster.data(update="c", updates=[{"q": {}, "u": {"$inc": {"n": 1}}, "multi": True}])
+    await cluster.data(find="v", filter={"k": 21})
+    counts = (await cluster.admin(serverStatus=1))["shardingStatistics"]["numHostsTargeted"]
+    assert {name: +Counter(scopes) for name, scopes in counts.items()} == {
+        "find": {},
+        "insert": {"manyShards": 1, "unsharded": 1},
+        "update": {"allShards": 1},
+        "delete": {"oneShard": 1},
+        "aggregate": {"oneShard": 1},
+    }
+
+
+@scripted
+async def test_only_a_direct_transaction_in_a_cluster_reads_config(cluster):
+    shard, config = cluster.direct(cluster.primary(A)), cluster.direct(cluster.primary())
+    outsider = cluster.direct(await cluster.other_set("outsider"))
+    cases = [
+        (config, {"distinct": "shards", "key": "_id"}, {"values": [A, B, C]}),
+        (shard, {"distinct": "rangeDeletions", "key": "nss"}, {"values": []}),
+        (shard, {"find": "transactions"}, {"code": 263}),
+        (shard, {"insert": "notes", "documents": [{}]}, {"code": 263}),
+        (outsider, {"find": "notes"}, {"code": 263}),
+        (cluster.inner, {"find": "shards"}, {"code": 263}),
+    ]
+    for number, (client, command, expected) in enumerate(cases):
+        reply = await cluster.reply(
+            "config", client, **command, **_statement(number), startTransaction=True
+        )
+        assert reply == reply | expected
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        {"insert": "c", "documents": [{"k": 16}]},
+        {"findAndModify": "c", "query": {"k": 15}, "remove": True},
+    ],
+)
+@scripted
+async def test_a_snapshot_transaction_cannot_write_to_a_moved_chunk(cluster, write):
+    await cluster.shard([{"k": 15}], splits=[10, 20])
+    await cluster.move(25, B)
+    snapshot = {"startTransaction": True, "readConcern": {"level": "snapshot"}}
+    await cluster.data(find="other", **_statement(1), **snapshot)
+    await cluster.move(15, B)
+    await cluster.data(find="c")
+    reply = await cluster.reply(DB, **write, **_statement(1))
+    assert (reply["code"], reply["errorLabels"]) == (272, ["TransientTransactionError"])
+    await cluster.data(**write, **_statement(2), **snapshot)
