@@ -8,13 +8,17 @@ from typing import Final
 from psdb_base.errors import Code, MongoError
 from psdb_store.engine import Engine
 from psdb_store.files import relocation
-from psdb_store.files.inventory import all_paths
+from psdb_store.files.durable import make_durable_dirs, replace_file
+from psdb_store.files.inventory import JOURNAL, all_paths, data_paths
 from psdb_store.files.manifest import read_manifest
 from psdb_store.files.snapshot import reopen, switch_manifest
+from psdb_store.log import hard_state
 from psdb_store.log.hard_state import LOCAL_LOG_END
+from psdb_store.log.segments import START, first_segment, header_line
 
 KEPT: Final = "rollback"
 """The subdirectory that keeps the abandoned data directories."""
+_STAGING: Final = "rollback.tmp"
 
 
 async def set_aside(engine: Engine) -> tuple[Engine, str]:
@@ -24,10 +28,28 @@ async def set_aside(engine: Engine) -> tuple[Engine, str]:
 
     def move() -> None:
         engine.member.remove(LOCAL_LOG_END)  # the `local` database stays with the new member
-        moves = [(path, f"{kept}/{path}") for path in all_paths(disk, dbpath)]
-        relocation.move_files(disk, dbpath, moves)
+        paths = all_paths(disk, dbpath)
+        phases = [[(path, f"{kept}/{path}") for path in paths]]
+        # Files behind a link stay, and startup would take them for those of a lost journal.
+        if set(data_paths(disk, dbpath)).difference(paths):
+            phases.append(_stage_empty_member(engine))
+        relocation.move_files(disk, dbpath, *phases)
 
     return await reopen(engine, move), f"{dbpath}/{kept}"
+
+
+def _stage_empty_member(engine: Engine) -> relocation.Moves:
+    world, staging = engine.world, f"{engine.dbpath}/{_STAGING}"
+    member = {"id": world.random.uuid().hex(), "term": 0, "vote": None}
+    segment = first_segment(START, world.clock.now_ms(), 1)
+    files = {
+        hard_state.NAME: hard_state.member_line(member),
+        f"{JOURNAL}/{segment.name}": header_line(segment),
+    }
+    make_durable_dirs(world.disk, f"{staging}/{JOURNAL}")
+    for path, content in files.items():
+        replace_file(world.disk, f"{staging}/{path}", content)
+    return [(f"{_STAGING}/{path}", path) for path in files]
 
 
 async def forget_set(engine: Engine) -> Engine:

@@ -10,6 +10,8 @@ from __future__ import annotations
 import math
 import posixpath
 from collections.abc import Container
+from contextlib import suppress
+from pathlib import PurePosixPath
 from typing import Any, Final
 
 from msgspec import Struct
@@ -23,6 +25,7 @@ from psdb_store.log import hard_state
 from psdb_store.log.entry import membership_in
 from psdb_store.log.history import entry_times
 from psdb_store.log.recovery import JournalContents, read_journal
+from psdb_store.log.segments import NAME as SEGMENT
 from psdb_store.log.segments import entry_format, is_membership
 from psdb_store.pages.roots import has_root
 from psdb_world.hybrid_clock import timestamp_to_int
@@ -128,9 +131,28 @@ def file_number(path: str) -> int:
 
 
 def all_paths(disk: Disk, dbpath: str) -> list[str]:
-    """Return the relative paths of the files that make up a member, without `local`."""
-    metadata = [name for name in METADATA if disk.exists(f"{dbpath}/{name}")]
-    return [*metadata, *_paths(disk, dbpath, JOURNAL, 0), *data_paths(disk, dbpath)]
+    """Return the relative paths of the files that make up a member, without `local`.
+
+    A data file behind a link is included only if the manifest lists it, and only by that path.
+    """
+    listed: set[str] = set()
+    with suppress(StorageDamagedError):
+        manifest = manifests.read_manifest(disk, dbpath)
+        listed = {file["path"] for file in manifests.files_of(manifest)}
+    paths = data_paths(disk, dbpath)
+    linked = {path for path in paths if is_behind_link(disk, dbpath, path)}
+    aliased = set(map(file_number, linked & listed))  # a link may lead back into `data`
+    unproven = {path for path in paths if path in linked or file_number(path) in aliased} - listed
+    return [
+        *(name for name in METADATA if disk.exists(f"{dbpath}/{name}")),
+        *(f"{JOURNAL}/{name}" for name in disk.list(f"{dbpath}/{JOURNAL}") if SEGMENT.match(name)),
+        *(path for path in paths if path not in unproven),
+    ]
+
+
+def is_behind_link(disk: Disk, dbpath: str, path: str) -> bool:
+    """Return whether a file may be outside the data directory, and belong to another server."""
+    return any(disk.is_link(f"{dbpath}/{parent}") for parent in PurePosixPath(path).parents[:-1])
 
 
 def _paths(disk: Disk, dbpath: str, directory: str, depth: int) -> list[str]:

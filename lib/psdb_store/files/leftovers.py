@@ -9,7 +9,6 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Container, Iterator
 from contextlib import closing, suppress
-from pathlib import PurePosixPath
 from typing import Final
 
 from psdb_store.errors import StorageDamagedError
@@ -17,7 +16,7 @@ from psdb_store.files import claims, relocation
 from psdb_store.files.data_file import BLOCK_BYTES, has_length, truncate_excess, verify
 from psdb_store.files.durable import make_durable_dirs, write_file
 from psdb_store.files.free_space import PROBE
-from psdb_store.files.inventory import JOURNAL, METADATA, Inventory, data_paths
+from psdb_store.files.inventory import JOURNAL, METADATA, Inventory, data_paths, is_behind_link
 from psdb_store.files.manifest import files_of
 from psdb_world.log import Logger
 from psdb_world.ports import Disk
@@ -64,7 +63,7 @@ class Leftovers:
             try:
                 if file is None and path in claimed:
                     remove_data_file(disk, dbpath, path)
-                elif file is None and self._is_behind_link(path):
+                elif file is None and is_behind_link(disk, dbpath, path):
                     self._ignore(path, "the file is in a linked directory")
                 elif file is None:
                     self._move(path, namesakes.get(posixpath.basename(path)))
@@ -78,7 +77,8 @@ class Leftovers:
                 self._ignore(path, str(error))
         for name in inventory.journal.unlisted:
             with suppress(OSError):
-                self._move(f"{JOURNAL}/{name}", None)
+                if not is_behind_link(disk, dbpath, path := f"{JOURNAL}/{name}"):
+                    self._move(path, None)
         record.save()
 
     def cut_excess(self, path: str, size: int, *, is_claimed: bool) -> None:
@@ -114,11 +114,6 @@ class Leftovers:
         disk.fsync_dir(posixpath.dirname(target))
         self._report(path)
         _finish_removal(disk, self._dbpath, path)
-
-    def _is_behind_link(self, path: str) -> bool:
-        """Return whether a file may be outside the data directory, and belong to another server."""
-        parents = PurePosixPath(path).parents[:-1]
-        return any(self._disk.is_link(f"{self._dbpath}/{parent}") for parent in parents)
 
     def _ignore(self, path: str, reason: str) -> None:
         self._log.warning(
@@ -159,6 +154,5 @@ def remove_data_file(disk: Disk, dbpath: str, path: str) -> None:
 def _finish_removal(disk: Disk, dbpath: str, path: str) -> None:
     directory = posixpath.dirname(path)
     disk.fsync_dir(f"{dbpath}/{directory}")  # the file must not reappear after its claim has ended
-    while "/" in directory and not disk.list(f"{dbpath}/{directory}"):
-        disk.remove_dir(f"{dbpath}/{directory}")
+    while "/" in directory and relocation.remove_if_empty(disk, f"{dbpath}/{directory}"):
         directory = posixpath.dirname(directory)

@@ -17,7 +17,7 @@ from psdb_store.files import manifest as manifests
 from psdb_store.files.damage import KEPT
 from psdb_store.files.directory_names import directory_name
 from psdb_store.files.durable import write_file
-from psdb_store.files.inventory import JOURNAL, all_paths
+from psdb_store.files.inventory import JOURNAL, all_paths, data_paths, file_number
 from psdb_store.log import hard_state
 from psdb_store.log.lines import line_hash
 from psdb_store.log.segments import FORMAT, Position, first_segment, header_line
@@ -37,15 +37,20 @@ def rebuild(world: World, salvage: Salvage) -> str:
     staging = f"{dbpath}/{_STAGING}"
     for path in all_paths(disk, staging):  # those of an interrupted repair
         disk.remove(f"{staging}/{path}")
+    replaced = all_paths(disk, dbpath)
+    remaining = set(data_paths(disk, dbpath)).difference(replaced)  # these keep their numbers
+    first = max(map(file_number, remaining), default=0) + 1
     rows = [
         _write_collection(disk, staging, number, c, salvage.records[bytes(c.uuid)])
-        for number, c in enumerate(salvage.catalog.all(), 1)
+        for number, c in enumerate(salvage.catalog.all(), first)
     ]
     member = {"id": world.random.uuid().hex(), "term": salvage.term, "vote": None}
     # No other log passes through this position, so no journal can be replayed onto it by mistake.
     position = Position(salvage.index + 1, salvage.term, line_hash(world.random.uuid()))
     time = int_to_timestamp(salvage.at)
-    line = manifests.manifest_line(position, time, len(rows) + 1, rows, [], None, [], FORMAT, [])
+    line = manifests.manifest_line(
+        position, time, first + len(rows), rows, [], None, [], FORMAT, []
+    )
     segment = first_segment(position, world.clock.now_ms(), FORMAT)
     write_file(disk, f"{staging}/{manifests.NAME}", [line])
     write_file(disk, f"{staging}/{hard_state.NAME}", [hard_state.member_line(member)])
@@ -54,7 +59,7 @@ def rebuild(world: World, salvage: Salvage) -> str:
     relocation.move_files(
         disk,
         dbpath,
-        [(path, f"{kept}/{path}") for path in all_paths(disk, dbpath)],
+        [(path, f"{kept}/{path}") for path in replaced],
         [(f"{_STAGING}/{path}", path) for path in all_paths(disk, staging)],
     )
     return f"{dbpath}/{kept}"
