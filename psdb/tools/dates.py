@@ -45,12 +45,13 @@ _ZONE_HOURS: Final = {
     "edt": -4, "est": -5, "cdt": -5, "cst": -6, "mdt": -6, "mst": -7, "pdt": -7, "pst": -8,
 }  # fmt: skip
 _CLOCK: Final = (
-    rf",? +(?P<hour>\d\d?):(?P<minute>[0-5]\d)(?::{_SECONDS})?(?: (?P<half>[AP])M\b)?"
-    rf"(?P<zone> (?P<name>{'|'.join(_ZONE_HOURS)})| ?(?=[-+GUZ])(?:GMT|UTC?|Z)?"
+    r",? +(?P<hour>\d\d?):(?P<minute>[0-5]?\d)(?::(?P<second>[0-5]?\d)(?:\.(?P<fraction>\d+))?)?"
+    r"(?: (?P<half>[AP])M\b)?"
+    rf"(?P<zone> (?P<name>{'|'.join(_ZONE_HOURS)})| *(?=[-+GUZ])(?:GMT|UTC?|Z)?"
     r"(?:(?P<sign>[-+])(?P<hours>[01]?\d)(?::?(?P<minutes>[0-5]\d))?)?)?(?: \([^()]*\))?"
 )
 _INFORMAL: Final = tuple(
-    rf"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? )?{layout}"
+    rf"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*[, ] *)?{layout}"
     for layout in (
         rf"{_MONTH} +(?P<day>\d\d?),? {_YEAR}(?:{_CLOCK})?",
         rf"{_MONTH} +(?P<day>\d\d?){_CLOCK} (?P<year>[1-9]\d\d\d)",
