@@ -105,7 +105,7 @@ class Session:
 
     def format(self, value: Any) -> str:
         """Format a command's result. In a script it is valid JSON, for programs such as `jq`."""
-        return format_value(value) if self.is_interactive else _json(value)
+        return format_value(value) if self.is_interactive else format_json(value)
 
     def confirm(self, question: str) -> bool:
         """Ask a yes-or-no question. In a script, the answer is always yes."""
@@ -183,7 +183,7 @@ def show(session: Session, text: str) -> Iterator[str]:
     elif text in ("roles", "users"):
         options = {"showBuiltinRoles": True} if text == "roles" else {}
         reply = session.client[session.script_db].command({f"{text}Info": 1, **options})
-        yield from map(format_value, reply[text])
+        yield from map(session.format, reply[text])
     else:
         raise UsageError("expected show dbs, show collections, show users or show roles")
 
@@ -311,29 +311,23 @@ def _by_id(session: Session, text: str) -> tuple[Any, Document]:
     raise UsageError(f"{session.documents.full_name} has no document with the _id {text}")
 
 
-def format_value(value: Any, indent: str | None = None) -> str:
-    """Format a value on one line or, given the current indentation, on several.
+def format_value(value: Any) -> str:
+    """Format a value for a terminal, from which it can be pasted into a statement.
 
     The text is relaxed Extended JSON, except that a 64-bit integer keeps its type: `Long("5")`.
     """
-    inner = None if indent is None else f"{indent}  "
     if isinstance(value, Mapping):
-        items = [f"{format_value(name)}: {format_value(one, inner)}" for name, one in value.items()]
-    elif isinstance(value, list):
-        items = [format_value(one, inner) for one in value]
-    elif isinstance(value, Int64):
-        return f'Long("{int(value)}")'
-    else:
-        return _json(value)
-    start, end = "[]" if isinstance(value, list) else "{}"
-    if indent is None or not items:
-        return start + ", ".join(items) + end
-    return f"{start}\n{inner}" + f",\n{inner}".join(items) + f"\n{indent}{end}"
+        items = [f"{format_value(name)}: {format_value(one)}" for name, one in value.items()]
+        return "{" + ", ".join(items) + "}"
+    if isinstance(value, list):
+        return f"[{', '.join(map(format_value, value))}]"
+    return f'Long("{int(value)}")' if isinstance(value, Int64) else format_json(value)
 
 
-def _json(value: Any) -> str:
-    text = json_util.dumps(value, json_options=json_util.RELAXED_JSON_OPTIONS, ensure_ascii=False)
-    return _printable(text)
+def format_json(value: Any, indent: int | None = None) -> str:
+    options = json_util.RELAXED_JSON_OPTIONS
+    text = json_util.dumps(value, json_options=options, ensure_ascii=False, indent=indent)
+    return "\n".join(line if line.isprintable() else _printable(line) for line in text.split("\n"))
 
 
 def _printable(text: str) -> str:

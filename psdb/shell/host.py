@@ -16,7 +16,7 @@ from pymongo.errors import ConnectionFailure, PyMongoError
 from psdb.cli.failures import describe
 from psdb.cli.messages import error_summary
 from psdb.shell import script
-from psdb.shell.commands import COMMANDS, Exit, Session, UsageError, format_value
+from psdb.shell.commands import COMMANDS, Exit, Session, UsageError, format_json
 from psdb.shell.driver import Driver
 from psdb.tools import dates
 from psdb_base.documents.values import Document
@@ -56,8 +56,8 @@ def _write(text: str) -> None:
 
 
 def _write_json(values: list[Any], is_indented: bool) -> None:
-    indent = "" if is_indented else None
-    _write("".join(f"{format_value(value, indent)}\n" for value in values))
+    indent = 2 if is_indented else None
+    _write("".join(f"{format_json(value, indent)}\n" for value in values))
 
 
 def _environment() -> dict[str, str]:

@@ -49,6 +49,11 @@ _BLOCK: Final = re.compile(r"\{|(?:async\s+)?function\b")
 _ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?![=>])")
 _RECEIVER: Final = re.compile(r"(?!db\b)[A-Za-z_$][\w$]*(?=\s*\.)")
 _CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
+_TOKEN: Final = re.compile(
+    r""""(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|(?<=\s)//.*|[\w ,.:]+|\\.|(?s:.)"""
+)
+"""A string or a comment within one line, or else a piece of code that has at most one bracket."""
+_DEPTHS: Final = dict.fromkeys("([{", 1) | dict.fromkeys(")]}", -1)
 _ATTEMPTS_MAX: Final = 50
 
 
@@ -176,14 +181,15 @@ def _statement_end(text: str, start: int) -> int:
 
     A missed end is harmless: two statements then run as one, and the first value is not shown.
     """
-    depth, counted = 0, start
+    depth, counted, previous = 0, start, start
     for attempt, (end, following) in enumerate(_possible_ends(text, start)):
-        # Parsing a long block again for each of its statements would take quadratic time. The count
-        # includes the brackets in strings, so an unindented closing bracket is tried as well.
-        piece, counted = text[counted:end], end
-        depth += sum(map(piece.count, "([{")) - sum(map(piece.count, ")]}"))
-        is_nested = attempt > _ATTEMPTS_MAX and depth > 0 and not _CLOSING_LINE.search(piece)
-        if is_nested and not _COMMAND.match(text, following):
+        # Parsing a long statement again at each of its semicolons would take quadratic time. The
+        # count misreads some regular expressions, so an unindented closing bracket is tried too.
+        while counted < end and (token := _TOKEN.match(text, counted)):
+            depth, counted = depth + _DEPTHS.get(token[0], 0), token.end()
+        piece, previous = text[previous:end], end
+        is_nested = counted > end or (depth > 0 and not _CLOSING_LINE.search(piece))
+        if attempt > _ATTEMPTS_MAX and is_nested and not _COMMAND.match(text, following):
             continue
         if syntax.is_valid(code := text[start:end]) and code.strip() != "let":
             if not _ends_in_comment(code):

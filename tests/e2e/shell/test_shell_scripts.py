@@ -194,7 +194,7 @@ def test_types_are_printed_and_written_back(piped, capsys):
     piped.db.c.insert_one(document)
     piped.run("read 5\nd = db.c.findOne({_id: 5})\nprint(d._id)\ndb.copy.insertOne(d)")
     printed = capsys.readouterr().out.replace("'", '"')
-    assert (printed.count('{"_id": 5, '), printed.count('Long("5")')) == (1, 3)
+    assert (printed.count('{"_id": 5, '), printed.count('Long("5")')) == (2, 1)
     assert piped.db.copy.find_one() == document
 
 
@@ -221,3 +221,14 @@ def test_eval_files_and_exit_codes(server, tmp_path):
     in_ascii = os.environ | {"PYTHONIOENCODING": "ascii"}
     assert shell(server.uri, text="print('Zoë')", env=in_ascii).stdout == "Zoë\n"
     assert '"$numberLong": "5"' in shell(server.uri, "--json", "--eval", "Long(5)").stdout
+
+
+@pytest.mark.parametrize("indent", ["", "  "])
+@pytest.mark.parametrize("text", ['"a) b; c"', "'x; y'", '"a &amp; b :("', "1 // 1) it's; b"])
+def test_the_parsing_of_a_long_statement_is_linear(monkeypatch, text, indent):
+    sizes, problem_in = [], syntax.problem_in
+    monkeypatch.setattr(syntax, "problem_in", lambda c: sizes.append(len(c)) or problem_in(c))
+    documents = f"{indent}{{\n  s: {text}\n{indent}}},\n" * 500
+    source = f"db.c.insertMany([\n{documents}])\ndb.c.count()\n"
+    assert translate("stdin", source).code.count("__shell.value") == 2
+    assert sum(sizes) < 10 * len(source)
