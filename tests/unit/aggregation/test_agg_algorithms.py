@@ -257,6 +257,16 @@ def test_without_disk_one_large_group_exceeds_the_limit(name: str) -> None:
     assert _rejected(stages, [{"_id": 1, "s": "x" * 2000}]) == 292
 
 
+def test_without_disk_only_the_first_and_final_values_are_measured(monkeypatch: Any) -> None:
+    stages = [{"$group": {"_id": None, "s": {"$last": "$s"}}}]
+    docs = [{"_id": n, "s": str(n)} for n in range(5000)]
+    assert _rejected(stages, [*docs, {"_id": -1, "s": "x" * 2000}]) == 292
+    measured: set[str] = set()
+    monkeypatch.setattr("psdb_query.stages.model.size_of", lambda value: measured.add(value) or 8)
+    found = run_case(Case("last", docs, stages, []), allow_disk_use=False)
+    assert (found, len(measured)) == ([{"_id": None, "s": "4999"}], 2)
+
+
 def test_a_window_without_disk_is_bounded() -> None:
     assert _rejected([{"$setWindowFields": {"output": {"n": {"$count": {}}}}}], MANY) == 5643011
 

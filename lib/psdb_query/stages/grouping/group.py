@@ -195,7 +195,7 @@ class GroupStage(Stage):
                 if groups.is_full():
                     await groups.spill()
             # Without disk use, the limit decides the answer, so the last documents count too.
-            if not run.allow_disk_use and groups.exceeds_limit():
+            if not run.allow_disk_use and groups.exceeds_limit(is_final=True):
                 await groups.spill()
             async for result in results(groups):
                 yield result
@@ -385,18 +385,19 @@ class GroupTable:
         """Return whether the memory limit is exceeded. The states are visited only periodically."""
         if self._since_check >= len(self.ids) // 8:
             return self.exceeds_limit()
-        return self._counted_bytes() > self.run.buffer_bytes
+        return self._lacks_room(0)
 
-    def _counted_bytes(self) -> int:
-        """Return the part of the memory that is known without visiting every state."""
-        selected = 0 if self._selected is None else self._selected.total()
-        return self.ids_bytes + len(self.ids) * _SLOT_BYTES + selected
-
-    def exceeds_limit(self) -> bool:
-        used, self._since_check = self._counted_bytes(), 0
+    def exceeds_limit(self, *, is_final: bool = False) -> bool:
+        used = self._since_check = 0
         for column in self.columns:
             used += len(self.ids) * column.bytes_per_slot + column.bytes_kept()
-        return used > self.run.buffer_bytes
+        return self._lacks_room(used, is_final=is_final)
+
+    def _lacks_room(self, state_bytes: int, *, is_final: bool = False) -> bool:
+        room = self.run.buffer_bytes - state_bytes - self.ids_bytes - len(self.ids) * _SLOT_BYTES
+        if self._selected is None:
+            return room < 0
+        return self._selected.exceeds(room, is_exact=is_final or self.run.is_memory_scarce)
 
     async def spill(self) -> None:
         """Write all groups to disk as one run, sorted by `_id`."""
