@@ -114,6 +114,14 @@ def test_similar_indexes_that_do_not_conflict(db: Db, spec: Any) -> None:
     assert len(db.c.index_information()) == 3
 
 
+def test_version_1_matches_an_index_that_has_inherited_a_collation(db: Db) -> None:
+    words = db.create_collection("words", collation={"locale": "de"})
+    words.create_index("a")  # what 0.6.0 stored for the next request
+    words.create_index("a", v=1)
+    words.create_index("b", v=1)
+    assert ["collation" in index for index in words.list_indexes()] == [True, True, False]
+
+
 def test_text_and_2d_do_not_inherit_a_collation(db: Db) -> None:
     db.create_collection("c", collation={"locale": "en", "strength": 2})
     for kind in ("text", "2d"):

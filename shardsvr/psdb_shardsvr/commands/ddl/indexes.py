@@ -153,6 +153,16 @@ def _check_clustered(collection: Collection | None, specs: list[Document]) -> No
         raise other_clustered_index()
 
 
+def _as_stored(spec: Document, collection: Collection) -> Document:
+    """Let a request with `v: 1` match the index that it created on a release up to 0.6.0.
+
+    Those releases ignored the version, so the index has inherited the collection's collation.
+    """
+    if spec.get("v") != 1 or (index := collection.indexes.get(spec["name"])) is None:
+        return spec
+    return spec | {"v": 2} if index.collation is not None else spec
+
+
 async def _create_in(request: Request[Member], collection: Collection, *, existed: bool) -> Reply:
     member, specs = request.node, request.args["indexes"]
     ignore_unknown = request.args.get("ignoreUnknownIndexOptions", False)
@@ -160,7 +170,7 @@ async def _create_in(request: Request[Member], collection: Collection, *, existe
     _check_inherited(collection, specs)
     checked = [
         specifications.check(
-            spec,
+            _as_stored(spec, collection),
             collection.options.get("collation"),
             ignore_unknown=ignore_unknown,
             time_series=collection.is_timeseries,
