@@ -11,6 +11,7 @@ from parity.simulated import simulated
 pytestmark = pytest.mark.slow
 COUNT, LOCAL = 5000, 100
 EVENTS = [{"_id": n, "k": n % 20, "u": n % 500, "rare": n % 499 == 0} for n in range(COUNT)]
+TIMED = [{"_id": n, "t": n, "k": n % 20, "m": n % 5, "a": [n]} for n in range(COUNT)]
 RARE = {"$match": {"rare": True}}
 VIEWS = {
     "totals": [{"$group": {"_id": "$k", "s": {"$sum": 1}}}],
@@ -33,6 +34,8 @@ def read(request):
     commands = [
         {"insert": "e", "documents": EVENTS},
         {"createIndexes": "e", "indexes": [{"key": {name: 1}, "name": name} for name in "ku"]},
+        {"insert": "timed", "documents": TIMED},
+        {"createIndexes": "timed", "indexes": [{"key": {name: 1}, "name": name} for name in "akt"]},
         {"createIndexes": "wide", "indexes": [{"key": {"k": 1, "_id": -1}, "name": "k"}]},
         {"insert": "wide", "documents": [each | {"s": "x" * 20_000} for each in EVENTS[:1000]]},
         {"insert": "c", "documents": [{"_id": n, "k": n % 19} for n in range(LOCAL)]},
@@ -261,3 +264,23 @@ def test_a_page_walks_no_index_for_an_unindexed_filter(read):
     found, cost = read("e", RARE, {"$project": {"k": 1}}, {"$sort": {"_id": -1}}, {"$limit": 2})
     assert [each["_id"] for each in found] == [4990, 4491]
     assert not cost["uses", "sortPushdown"] + cost["uses", "laterSortPushdown"]
+
+
+@pytest.mark.parametrize("spec", [{"k": {"$lt": 19}}, {"m": 1}])
+def test_a_page_without_ties_follows_the_index_of_its_sort(read, spec):
+    stages = {"$match": spec}, {"$unset": "k"}, {"$sort": {"t": 1}}, {"$skip": 1}, {"$limit": 2}
+    found, cost = read("timed", *stages)
+    assert [each["t"] for each in found] == ([1, 2] if "k" in spec else [6, 11])
+    assert cost["documents"] < 200
+
+
+def test_the_filtered_pages_of_a_projection_have_each_document_once(read):
+    stages = {"$match": {"k": {"$gt": 0}}}, {"$project": {"u": 1}}, {"$sort": {"u": -1}}
+    pages = [read("e", *stages, {"$skip": at}, {"$limit": 19})[0] for at in range(0, 190, 19)]
+    assert len({each["_id"] for page in pages for each in page}) == 190
+
+
+@pytest.mark.parametrize("other", [{"$bitsAllClear": 8}, {"$not": {"$type": "string"}}])
+def test_one_condition_of_an_element_selects_an_index(read, other):
+    found, cost = read("timed", {"$match": {"a": {"$elemMatch": {"$lt": 2, **other}}}})
+    assert ([each["t"] for each in found], cost["documents"]) == ([0, 1], 2)

@@ -3,6 +3,9 @@
 PSDB can compute bounds for more predicates than MongoDB, such as bit tests and a negated `$type`.
 Using an index for them would let a test conclude that a query is indexed when MongoDB scans the
 collection. The bounds are still applied if another predicate makes the index eligible.
+
+An `$elemMatch` on values is the exception. MongoDB requires all its conditions to be indexable, and
+PSDB only one, because existing programs depend on the index there.
 """
 
 from __future__ import annotations
@@ -68,7 +71,7 @@ def _is_indexable(node: tree.Node | ExprComparison, field: IndexField, *, sparse
         case tree.ElemMatchValue() if field.points_only:
             return False
         case tree.ElemMatchValue(children=children):
-            return all(_bounds_element(child, field, sparse=sparse) for child in paced(children, 4))
+            return any(_bounds_element(child, field, sparse=sparse) for child in paced(children, 4))
         case tree.And(children=children):
             return any(_is_indexable(child, field, sparse=sparse) for child in paced(children, 4))
         case tree.Or(children=children):
@@ -89,7 +92,7 @@ def _is_indexable(node: tree.Node | ExprComparison, field: IndexField, *, sparse
 
 
 def _bounds_element(node: tree.Node, field: IndexField, *, sparse: bool) -> bool:
-    """Return whether a condition within `$elemMatch` is indexable. All of them must be."""
+    """Return whether a condition within `$elemMatch` is indexable."""
     match node:
         case tree.Compare() | tree.In():
             return True  # an element exists, so even a sparse index has its null

@@ -151,6 +151,10 @@ class Execution:
         """The number of buffered rows."""
         return len(self._buffer)
 
+    def peek(self) -> list[Record]:
+        """Return the buffered rows, and keep them for `next_batch`."""
+        return list(self._buffer)
+
     def refreshed(self, record: Record) -> Record | None:
         """Return the version to deliver of a record that was read before a yield, if any.
 

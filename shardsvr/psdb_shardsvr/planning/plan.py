@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_shardsvr.planning import cardinality, explain
 from psdb_shardsvr.planning.execution import Execution
-from psdb_shardsvr.planning.multi_planner import Outcome
+from psdb_shardsvr.planning.multi_planner import Outcome, Trial
 from psdb_shardsvr.planning.nodes import CollectionScan, Node
 from psdb_shardsvr.planning.query import Query
+from psdb_store.records.record import Record
 
 
 class Plan:
@@ -55,6 +57,14 @@ class Plan:
         if execution is None or execution.failed is not None:
             return False
         return execution.found > 0 or execution.root.done
+
+    @pausable
+    def preview(self, work: int) -> list[Record] | None:
+        """Continue the trial up to some work, and return all results if it has found them."""
+        execution = self._trial_execution = self.resume()
+        Trial(self.winner, execution).run_until(work, self.query)
+        is_complete = execution.root.done or execution.found == self.query.limit
+        return execution.peek() if is_complete and execution.failed is None else None
 
     def open(self) -> Execution:
         """Start an execution, and count it for `$indexStats`."""

@@ -19,6 +19,7 @@ from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
 from psdb_shardsvr.planning.indexes import ready_indexes
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, sort_order
+from psdb_shardsvr.planning.multi_planner import RESULTS_WANTED
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.reads import group_scans
 from psdb_shardsvr.reads.geo_near import plan_nearest_first
@@ -31,6 +32,8 @@ _SOURCE_BYTES_MAX: Final = 64 * 1024
 """Larger inputs of a pipeline are cheaper as columns, or as stored BSON, than from a lookup."""
 _SAMPLE: Final = 32
 """A page follows an index if a quarter of this many first documents match its unindexed filter."""
+_PREVIEW_DIVISOR: Final = 64
+"""Work of this fraction of a collection's size costs less than a scan of its columns."""
 _OF_RECORDS: Final = frozenset(("indexKey", "recordId"))
 _WITH_TEXT: Final = _OF_RECORDS | {"score", "textScore"}
 
@@ -140,15 +143,51 @@ def _push_later_sort(source: Source, read: Read) -> ReadPlan | None:
     An index must serve the order, so that the plan does not hold the removed fields. The stages
     then sort the selected documents again.
     """
+    page = _later_page(read)
+    if page is None or page.sort is None or not _suits_index(source, read, page.sort):
+        return None
+    may_look_up = "cachedLookup" not in read.context.disabled
+    return (may_look_up and _cached_lookup(source, page)) or _push_sort(source, page)
+
+
+@pausable
+def _push_untied_sort(source: Source, read: Read) -> ReadPlan | None:
+    """Like `_push_later_sort`, by whichever plan finds the page quickly.
+
+    Another page may get another plan. That is harmless if neither this page nor the document after
+    it has a tie, because every plan then has the same result.
+    """
+    page = _later_page(read)
+    if page is None or (sort := page.sort) is None or not page.limit:
+        return None
+    if page.limit >= RESULTS_WANTED or not _may_try_order(source, read, sort):
+        return None
+    plan = _push_sort(source, replace(page, limit=page.limit + 1))
+    work = source.state.collection.count // _PREVIEW_DIVISOR
+    if plan is None or (records := plan.planned.preview(work)) is None:
+        return None
+    keys = {sort.key(record.peek(), read.env) for record in records}
+    return plan if len(keys) == len(records) else None
+
+
+def _later_page(read: Read) -> Read | None:
+    """Return the read that selects the documents of a top-k sort behind projections, if any."""
     later = next((stage for stage in read.stages if not stage.one_to_one), None)
     if not isinstance(later, SortStage) or (sort := later.stored_order) is None:
         return None
-    if not _suits_index(source, read, sort):
-        return None
     needed = read.needed and read.needed.union(sort.spec)
-    page = replace(read, sort=sort, limit=later.limit, needed=needed)
-    may_look_up = "cachedLookup" not in read.context.disabled
-    return (may_look_up and _cached_lookup(source, page)) or _push_sort(source, page)
+    return replace(read, sort=sort, limit=later.limit, needed=needed)
+
+
+@pausable
+def _may_try_order(source: Source, read: Read, sort: Sorter) -> bool:
+    """Return whether an index has an order, and an abandoned scan of it has no visible effect."""
+    fields, indexes = list(sort.spec), ready_indexes(source.state.collection)
+    if read.filter is None or all([*each.key_pattern][: len(fields)] != fields for each in indexes):
+        return False
+    if read.filter.text or read.filter.is_costly or can_fail(read.filter.tree, read.env):
+        return False
+    return read.hint is None and read.context.table_scans and not read.context.report_scan
 
 
 @pausable
@@ -166,9 +205,7 @@ def _suits_index(source: Source, read: Read, sort: Sorter) -> bool:
         return False
     if any(each[0] in filtered for each in patterns):
         return "_id" in fields  # the winner of the trial depends on the limit
-    if read.filter.text or read.filter.is_costly or can_fail(read.filter.tree, read.env):
-        return False
-    if read.hint is not None or not read.context.table_scans or read.context.report_scan:
+    if not _may_try_order(source, read, sort):
         return False
     first = source.plan(replace(read, spec={}, filter=None), sort=sort, limit=_SAMPLE)
     if not first.sorted_by_index:
@@ -212,6 +249,7 @@ _RULES: Final[tuple[tuple[str, Callable[[Source, Read], ReadPlan | None], bool],
     ("storedCount", _stored_count, False),
     ("laterSortPushdown", _push_later_sort, True),
     ("cachedLookup", _cached_lookup, False),
+    ("laterSortPushdown", _push_untied_sort, True),
     ("distinctScan", group_scans.plan_distinct_scan, True),
     ("groupScan", group_scans.plan_unsorted_group, True),
     ("countScan", _count_scan, True),

@@ -28,7 +28,7 @@ def explain(source, shared):
         (3, "~condition"),
         (1, "~textCondition"),
         (1, ({"$elemMatch": comparison("~int")}, {"$all": ["~int"]}, {"$size": 1})),
-        (0.3, {"$elemMatch": {"$gte": "~int", "$ne?": "~int", "$nin?": [None], "$bitsAnySet?": 3}}),
+        (0.3, {"$elemMatch": {"$gte": "~int", "$nin?": [None]}}),
     )
     predicate = {paths: condition}
     query = Weighted(
