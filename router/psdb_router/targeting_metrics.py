@@ -10,8 +10,9 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import Target
+from psdb_server.declarations.table import names_where
 
-_REPORTED_COMMANDS: Final = ("find", "insert", "update", "delete", "aggregate")
+_REPORTED_COMMANDS: Final = sorted(names_where(lambda row: row.counts_targets))
 _SCOPES: Final = ("allShards", "manyShards", "oneShard", "unsharded")
 
 

@@ -131,6 +131,8 @@ class Declaration(_Named, frozen=True, kw_only=True):
     """MongoDB's name for the first field in errors, if the handler validates that field."""
     alias_of: str | None = None
     """The current name of a command that is declared again under a former one."""
+    counts_targets: bool = False
+    """A router's `serverStatus` counts it by the number of shards that it reaches."""
     counts_updates: bool = False
     """`serverStatus` counts its pipeline updates and array filters."""
     strict: bool = True
