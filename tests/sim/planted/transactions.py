@@ -151,8 +151,8 @@ FAULTS: tuple[Fault, ...] = (
     _by_seeds(
         "a snapshot may be older than a move",
         "psdb_shardsvr.sharding.versions",
-        "            raise MongoError(\n                Code.SNAPSHOT_UNAVAILABLE,",
-        "            MongoError(\n                Code.SNAPSHOT_UNAVAILABLE,",
+        "            raise MongoError(\n                code,",
+        "            MongoError(\n                code,",
     ),
     _by_seeds(
         "a new primary loses the list of participants",
