@@ -7,6 +7,7 @@ import os
 import random
 import re
 import sys
+from collections import defaultdict
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from unittest import mock
@@ -44,6 +45,10 @@ GROUP_ORDER = ("sim", "unit/query", "unit/aggregation", "e2e", "integration", "u
 
 Short files run last: a long one would keep its worker busy after the others finish.
 """
+
+WHOLE_TABLE_CASES_MAX = 30
+TABLE_STRIDE = 5
+"""`make test` runs every fifth case of a larger table."""
 
 _MODULE_MARKS = re.compile(r"^pytestmark = (?:\[[^\]]*|.*)", re.MULTILINE)
 
@@ -115,6 +120,18 @@ def mark_sweeps(items: list[pytest.Item]) -> None:
             seen.add(test)
 
 
+def mark_large_tables(items: list[pytest.Item]) -> None:
+    """Mark the cases of each large table as workloads, except an evenly spaced sample."""
+    tables = defaultdict(list)
+    for item in items:
+        if not (item.get_closest_marker("long") or item.get_closest_marker("workload")):
+            tables[item.nodeid.partition("[")[0]].append(item)
+    for cases in tables.values():
+        for number, item in enumerate(cases if len(cases) > WHOLE_TABLE_CASES_MAX else ()):
+            if number % TABLE_STRIDE:
+                item.add_marker("workload")
+
+
 def is_selected(item: pytest.Item) -> bool:
     options = item.config.option
     is_long = item.get_closest_marker("long") is not None
@@ -136,6 +153,8 @@ def is_selected(item: pytest.Item) -> bool:
 @pytest.hookimpl(tryfirst=True)  # before pytest-random-order shuffles the result
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     mark_sweeps(items)
+    if not config.option.quick:  # it has time for the whole tables of the unit tests
+        mark_large_tables(items)
     selected: list[pytest.Item] = []
     deselected: list[pytest.Item] = []
     for item in items:

@@ -134,6 +134,7 @@ BUSY: dict[str, tuple[Callable[[Trio], list[SimNode]], float]] = {
 }
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("who", BUSY)
 def test_event_loop_stalls_cause_no_election(who: str) -> None:
     who_is, turn_seconds = BUSY[who]

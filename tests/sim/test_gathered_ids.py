@@ -28,6 +28,7 @@ PIPELINES = [
 ]
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_ids_give_the_answers_and_counts_of_records(monkeypatch):
     batches, batch_of = [], gathering.GatheringReader.gather_ids

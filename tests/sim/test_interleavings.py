@@ -116,6 +116,7 @@ def cut_off(trial: Scripted, node: SimNode, name: str) -> None:
             trial.fabric.cut(node.name, other.name)
 
 
+@pytest.mark.workload
 def test_a_read_view_waits_for_earlier_prepared_transactions() -> None:
     async def script(trial: Scripted) -> None:
         client, near, _ = await begin(trial)

@@ -100,6 +100,7 @@ async def test_a_full_arbiter_stops_acknowledging_until_the_member_returns(
     assert await concern_error(replicas, one, "majority") is None
 
 
+@pytest.mark.workload
 @play({}, {}, ARBITER)
 async def test_removing_the_lost_member_frees_a_full_arbiter(replicas, one, two, arbiter):
     await command(replicas, one, DEFAULT_CONCERN)

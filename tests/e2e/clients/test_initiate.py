@@ -21,6 +21,7 @@ def member(role: str, name: str, directory: Path) -> Server:
     return Server([role, "--replSet", name, "--dbpath", str(directory / name)], directory / name)
 
 
+@pytest.mark.workload
 def test_it_forms_a_cluster_and_can_be_repeated(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -142,6 +142,7 @@ def test_writes_reach_all_members(members: Members) -> None:
             assert info.value.details["code"] == 10107
 
 
+@pytest.mark.workload
 def test_a_second_initiate_is_refused(members: Members) -> None:
     for server in members.servers:
         with members.direct(server) as client, pytest.raises(OperationFailure) as info:

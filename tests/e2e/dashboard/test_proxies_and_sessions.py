@@ -121,6 +121,7 @@ def test_sessions_have_an_idle_timeout_and_a_lifetime(timed: Fixture) -> None:
         sessions.find(active)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("change", [{"dropUser": "bob"}, {"updateUser": "eve", "pwd": "new"}])
 def test_a_session_ends_with_its_credentials(
     protected: Server, timed: Fixture, change: dict

@@ -40,6 +40,7 @@ def test_subcommands_and_their_arguments(released: dict[str, Any]) -> None:
     assert not refused, "\n".join(refused)
 
 
+@pytest.mark.sweep
 def test_options_of_configuration_files(released: dict[str, Any], tmp_path: Path) -> None:
     refused = [row for row in released["files"] if not accepts_file(*row, str(tmp_path))]
     assert not refused

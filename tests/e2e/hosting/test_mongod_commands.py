@@ -44,6 +44,7 @@ def test_the_shard_has_an_address_that_accepts_connections(client, server):
         assert direct.admin.command("ping")["ok"] == 1
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     "read",
     [

@@ -202,6 +202,7 @@ def test_a_lost_member_is_named_and_the_rest_recovered(
         assert found == {}
 
 
+@pytest.mark.workload
 def test_an_interrupted_repair_of_a_cluster_is_refused_and_resumed(prepared, tmp_path, monkeypatch):
     source = prepared("one process")
     data = source.copy(tmp_path / "data")

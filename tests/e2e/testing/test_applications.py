@@ -59,6 +59,7 @@ def untidy_tests(seed):
     )
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize(
     "flags",
     [

@@ -91,6 +91,7 @@ def test_count_and_distinct_on_a_time_series_have_the_system_variables(root, com
     shifts.drop()
 
 
+@pytest.mark.sweep
 def test_a_view_reads_sources_that_its_user_cannot(guarded, company):
     with logged_in(guarded, "intern") as intern:
         rows = intern.hr.joined.find(batch_size=1).sort("_id").to_list()

@@ -52,6 +52,7 @@ def check(rows, count):
     assert all(row["seen"] == seen and row.get("let", let) == let for row in rows)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("name", PLACEMENTS)
 def test_reads(db, name):
     for source, fields in (db[name], SEEN), (db[f"{name}_view"], SEEN | {"seen": 1}):
@@ -93,6 +94,7 @@ def test_writes(db, name):
     c.update_many({}, {"$unset": dict.fromkeys(SEEN)})
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("name", PLACEMENTS)
 def test_repeated_writes_have_their_own_time_and_user(db, name):
     for keys in [1], [1, 2, 3]:

@@ -114,6 +114,7 @@ def test_logout(user):
     assert code_of(user.x.things.find_one) == 13
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("change", [revoke, recreate])
 @pytest.mark.parametrize("earlier", [0, 12], ids=["first", "on the fast path"])
 def test_commit_needs_the_privileges_of_its_statements(root, user, change, earlier):

@@ -207,6 +207,7 @@ def test_tools_connect_and_log_in(secure: Server, authority: Authority, tmp_path
     assert saved.returncode == 0, saved.stderr
 
 
+@pytest.mark.workload
 def test_servers_authenticate_each_other_by_certificate(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -192,6 +192,7 @@ SEARCHES = [
 ]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(("search", "ids"), SEARCHES)
 def test_text(articles: Any, search: Any, ids: list[int]) -> None:
     assert sorted(d["_id"] for d in articles.find({"$text": search})) == sorted(ids)

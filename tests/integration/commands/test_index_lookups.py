@@ -164,6 +164,7 @@ def test_a_pipeline_of_a_new_shape(things, value, is_fast):
     assert fast_requests(things) - before == 3 * is_fast
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     "condition",
     [

@@ -42,6 +42,7 @@ def test_join_values_are_not_operators(db):
     assert joined(db, localField="v", foreignField="v") == [[each] for each in documents]
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_a_slow_script_in_a_sub_pipeline_is_not_interrupted(db):
     db.c.insert_one({"_id": 1})

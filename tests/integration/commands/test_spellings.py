@@ -53,6 +53,7 @@ def summary(reply):
     return {name: reply[name] for name in names if name in reply}
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("in_sequence", [False, True], ids=["body", "sequence"])
 @pytest.mark.parametrize("name", SECTIONS)
 def test_session(client, name, in_sequence):

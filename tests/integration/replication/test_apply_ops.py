@@ -37,6 +37,7 @@ def compare(client, kind, column):
         assert actual == wanted, one
 
 
+@pytest.mark.sweep
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_generated_entries(client, kind):

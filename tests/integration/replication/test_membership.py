@@ -87,6 +87,7 @@ def test_invalid_configurations_do_not_initiate_a_set(tmp_path: Path) -> None:
         replicas.initiate()
 
 
+@pytest.mark.workload
 def test_a_standalone_becomes_a_set_and_stays_one(tmp_path: Path) -> None:
     replicas = Replicas(tmp_path, 2)
     member = replicas.members[0]

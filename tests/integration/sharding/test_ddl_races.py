@@ -62,6 +62,7 @@ def test_race(race: str, db: Any) -> None:
         db.client.drop_database(db.name)
 
 
+@pytest.mark.workload
 def test_failed_builds_keep_an_acknowledged_index(db: Any) -> None:
     for _ in range(ROUNDS):
         shard(db)

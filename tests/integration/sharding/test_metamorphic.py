@@ -193,6 +193,7 @@ def keep_the_balancer_busy(client: pymongo.MongoClient, ns: str, stop: threading
             return
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [20, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(21, 41))]

@@ -263,6 +263,7 @@ def test_another_router_recovers_the_outcome_of_a_transaction(mixed, committed):
     assert mixed.one[name].c.count_documents({}) == committed
 
 
+@pytest.mark.workload
 def test_transactions_take_effect_once_across_moves(mixed):
     needs_replica_set(mixed)
     db, commits, is_done = mixed.other.bank, [], False
@@ -338,6 +339,7 @@ def test_a_merged_change_stream_returns_all_events_before_a_move(engine):
         client.drop_database("merged")
 
 
+@pytest.mark.workload
 def test_a_writing_client_survives_both_moves_in_a_single_process(engine, tmp_path):
     with Server.up(tmp_path) as server, MongoClient(server.uri) as client:
         client.admin.command("addShard", engine, name="far", foreign=True)

@@ -67,6 +67,7 @@ def test_every_stage_with_input_has_an_example():
     assert left == {"$_internalRank", "$_internalUnwrapScore", "$changeStreamSplitLargeEvent"}
 
 
+@pytest.mark.workload
 @pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=pytest.mark.workload)])
 def test_every_argument(db, is_sharded):
     wanted = json.loads(RECORDED.read_text()) | DIFFERENCES

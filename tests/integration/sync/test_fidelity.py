@@ -174,6 +174,7 @@ def test_a_capped_collection_is_followed_in_order(pair):
     wait_until(lambda: [row["_id"] for row in pair.target.capped.find()] == [2, 1, 5])
 
 
+@pytest.mark.workload
 def test_verify_compares_order_views_and_stored_functions(make_pair):
     pair = make_pair("psdb-psdb")
     db, copy = pair.source, pair.target

@@ -40,6 +40,7 @@ def test_commit_names_the_users_who_bypass_the_block(make_pair):
         assert f"after the commit, which the target does not have: 1 to {db.name}.c" in output
 
 
+@pytest.mark.workload
 def test_a_write_during_or_after_the_commit_is_detected(make_pair):
     pair = make_pair("psdb-psdb")
     db, admin = pair.source, pair.source.client.admin

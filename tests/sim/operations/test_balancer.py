@@ -29,6 +29,7 @@ def reasons(status):
     return [(row["min"]["k"], row["violation"], row["reason"][:23]) for row in status["blocked"]]
 
 
+@pytest.mark.workload
 @scripted
 async def test_zones_apply_to_a_collection_that_is_already_sharded(cluster):
     await cluster.admin(shardCollection=NS, key={"country": 1, "u": 1})

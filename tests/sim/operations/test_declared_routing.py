@@ -28,6 +28,7 @@ ARGUMENTS = {
 RESULT = "ok", "code", "n", "cursor", "value", "values"
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("place", ["member", "unsharded", "sharded"])
 @scripted
 async def test_a_symbol_names_a_collection_as_a_string_does(cluster, place):

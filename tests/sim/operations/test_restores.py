@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from psdb_world.hybrid_clock import timestamp_to_int
 from sim.backups import RestoredCluster, sources_of, take_backup
 from sim.operations.scripted import DB, A, scripted
 from sim.replica_scenario import PORT
 
 
+@pytest.mark.workload
 @scripted
 async def test_a_new_shard_and_a_new_configuration_are_restored(cluster):
     await cluster.shard([{"_id": 1, "k": 1}])

@@ -29,6 +29,7 @@ async def read(client, token=None, stages=(), **options):
     return events, cursor["postBatchResumeToken"]["_data"]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("is_routed", [False, True])
 @scripted
 async def test_a_foreign_token_fails_at_the_first_event(cluster, is_routed):

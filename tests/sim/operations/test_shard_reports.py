@@ -155,6 +155,7 @@ async def test_only_a_direct_transaction_in_a_cluster_reads_config(cluster):
         assert reply == reply | expected
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize(
     "write",
     [

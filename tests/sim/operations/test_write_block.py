@@ -54,6 +54,7 @@ ALLOWED = [
 ]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("is_routed", [False, True])
 @scripted
 async def test_every_way_to_write(cluster, is_routed):

@@ -50,6 +50,7 @@ JOINS: list[Doc] = [
 ]  # fmt: skip
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("kind", ["", "hashed"])
 @pytest.mark.parametrize("indexed", ["", "binary", "own"])
 @pytest.mark.parametrize("join", JOINS, ids=["lookup", "graph", "pipeline"])

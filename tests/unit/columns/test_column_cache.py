@@ -106,6 +106,7 @@ def test_columns_follow_writes_their_undoing_and_snapshots(options):
     run(scenario, SimDisk(1))
 
 
+@pytest.mark.sweep
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"eager_documents": 0, "unpaged_ratio": 0}])
 def test_gathered_columns_are_those_of_the_given_versions(options):

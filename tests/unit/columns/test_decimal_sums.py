@@ -55,6 +55,7 @@ def test_sums_have_the_digits_of_row_execution(others):
         assert vectorized == expected
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("operator", ["$add", "$multiply", "$subtract"])
 def test_arithmetic_has_the_digits_and_signs_of_row_execution(operator):
     rng = random.Random(3)

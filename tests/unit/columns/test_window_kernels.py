@@ -84,6 +84,7 @@ def test_generated_windows_agree():
     asyncio.run(scenario())
 
 
+@pytest.mark.workload
 def test_windows_with_a_collation_agree():
     async def scenario():
         rng, texts, vectorized = random.Random(3), ["a", "A", "á", "b", "B", "c"], 0

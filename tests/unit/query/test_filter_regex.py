@@ -278,6 +278,7 @@ def test_the_quick_engine_agrees_with_the_limited_one(
         assert compiled.test(text) == (other is not None)
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_plain_patterns_with_groups_agree_with_the_limited_engine() -> None:
     rng = random.Random(1)

@@ -293,6 +293,7 @@ def test_a_search_sees_the_documents_at_its_start(seed: int) -> None:
         assert query.combine([summary]) == naive_meta([documents[key] for key in expected])
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pages_and_facets_merge_across_shards(seed: int) -> None:

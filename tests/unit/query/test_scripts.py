@@ -391,6 +391,7 @@ def test_a_fold_equals_one_call_for_each_value(engine: Scripts) -> None:
     assert same(engine.compile_fold(source)(initial, calls), state)
 
 
+@pytest.mark.workload
 def test_where_gives_the_same_answers_with_only_the_named_fields(engine: Scripts) -> None:
     rng = random.Random(3)
     terms = [

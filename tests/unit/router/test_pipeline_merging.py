@@ -32,6 +32,7 @@ PIPELINES = [
 ]
 
 
+@pytest.mark.workload
 def test_large_results_are_merged_like_those_of_one_collection():
     documents = [
         {"_id": key, "n": key % 7, "o": {"g": key % 5}, "tags": ["a", "b", "c"][: key % 4]}

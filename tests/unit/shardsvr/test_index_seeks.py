@@ -190,6 +190,7 @@ def test_a_wildcard_index_ignores_changes_outside_its_subtree():
     assert [kit.ids({"a.x": x}, hint="w") for x in (1, 3)] == [[], [1]]
 
 
+@pytest.mark.workload
 def test_a_long_or_has_the_matches_of_its_branches_with_any_index():
     rng = random.Random(5)
     for _ in range(25):

@@ -233,6 +233,7 @@ def test_counting_counts_what_is_found(
     assert total == len(matching(kit, query))
 
 
+@pytest.mark.workload
 @EXAMPLES
 @given(st.lists(DOCUMENTS, max_size=12), st.lists(indexes(), min_size=1, max_size=3), filters(),
        st.dictionaries(st.sampled_from(["a", "b", "a.x", "c"]), st.sampled_from([1, -1]),

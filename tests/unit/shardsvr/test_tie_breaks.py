@@ -20,6 +20,7 @@ CASES = [
 ]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("count", [5, 300])
 @pytest.mark.parametrize(("query", "winner", "loser"), CASES)
 def test_the_winner_does_not_depend_on_the_order_of_the_indexes(query, winner, loser, count):

@@ -51,6 +51,7 @@ def test_a_batch_of_entries_cancels_single_keys():
     assert list(filter(checksums.is_suspect, rids)) == [rids[-1]]
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("groups", [1, 7, 65536])
 @pytest.mark.parametrize("is_paged", [False, True])
 def test_missing_extra_and_duplicate_keys_are_reported(monkeypatch, is_paged, groups):

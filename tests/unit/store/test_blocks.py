@@ -172,6 +172,7 @@ def test_a_cold_scan_reads_a_run_of_large_documents_once(seed, monkeypatch):
     run(scenario, SimDisk())
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", sample(range(4), 1))
 def test_an_index_build_holds_few_of_a_run_of_large_documents(seed, monkeypatch):

@@ -18,6 +18,7 @@ FIRST = int(os.environ.get("PSDB_CRASH_FIRST", "0"))
 """Seed of the first run."""
 
 
+@pytest.mark.sweep
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + POINTS // POINTS_PER_RUN))
 def test_power_cuts(seed: int) -> None:

@@ -120,6 +120,7 @@ def test_views_see_one_snapshot_despite_writes(seed: int) -> None:
     run(main, SimDisk())
 
 
+@pytest.mark.workload
 @pytest.mark.slow
 def test_a_recent_view_skips_the_history_and_an_earlier_one_still_reads_it() -> None:
     async def main(world: World) -> None:

@@ -46,6 +46,7 @@ def compare(rng, tree, model):
     assert list(tree.irange(low, high, (False, True), reverse=True)) == within
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("seed", range(size(12, 200)))
 def test_a_tree_and_its_snapshots_behave_like_sets(seed):
     rng, disk = random.Random(seed), SimDisk()

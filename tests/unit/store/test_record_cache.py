@@ -107,6 +107,7 @@ def test_startup_creates_records_lazily():
     run(scenario, SimDisk())
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("saved", [False, True], ids=["from the log", "from the file"])
 def test_extreme_values_round_trip_bit_for_bit(saved):
     deep = 1

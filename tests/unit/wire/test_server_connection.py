@@ -70,6 +70,7 @@ def test_replies_come_in_order(world, attach, ping, handler, pieces, via):
     asyncio.run(run())
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("via", ["loop", "task"])
 @pytest.mark.parametrize("kinds", [[echo, echo_later, echo_at_once], [echo_at_once], [echo]])
 def test_thousands_of_messages_in_one_piece(world, attach, ping, via, kinds):

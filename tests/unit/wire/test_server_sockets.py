@@ -103,6 +103,7 @@ def play(request, world, tls):
     return start
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("size", [5, 70_000])
 def test_unacknowledged_writes_survive_a_close_while_reading_is_paused(play, ping, size):
     async def script(rig):
@@ -119,6 +120,7 @@ def test_unacknowledged_writes_survive_a_close_while_reading_is_paused(play, pin
     play(script)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("how", ["close", "abort"])
 @pytest.mark.parametrize("size", [5, 300_000])
 def test_a_disconnect_ends_a_read_but_not_a_write(play, ping, how, size):
