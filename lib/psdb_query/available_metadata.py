@@ -27,7 +27,7 @@ def check_metadata(pipeline: Pipeline) -> None:
         check_text_score(pipeline)
     if "$geoNear" not in names:
         check_distance(wanted)
-    if "sortKey" in wanted and names.isdisjoint(("$sample", "$sort")):
+    if "sortKey" in wanted and names.isdisjoint(("$geoNear", "$sample", "$sort")):
         raise MongoError(Code.BAD_VALUE, "cannot use sortKey $meta projection without a sort")
 
 

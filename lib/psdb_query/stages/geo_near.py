@@ -153,11 +153,18 @@ class GeoNearStage(Stage):
         result = MetaBatch()
         for record in records:
             distance = record["distance"]
-            doc = set_at(record["doc"], self.distance_parts, distance * self.multiplier)
+            scaled = distance * self.multiplier
+            doc = set_at(record["doc"], self.distance_parts, scaled)
             if self.location_parts is not None:
                 doc = set_at(doc, self.location_parts, record["location"])
             result.append(doc)
-            result.meta.append({"geoNearDistance": distance, "geoNearPoint": record["location"]})
+            result.meta.append(
+                {
+                    "geoNearDistance": distance,
+                    "geoNearPoint": record["location"],
+                    "sortKey": [scaled],
+                }
+            )
         return result
 
     def split_for_shards(self, metadata: frozenset[str]) -> tuple[GeoNearStage, list[Stage]]:
@@ -168,7 +175,7 @@ class GeoNearStage(Stage):
         """
         locations = {self.spec["includeLocs"]} if self.location_parts else set()
         is_erased = not self.multiplier or paths.overlaps(self.spec["distanceField"], locations)
-        if not is_erased and metadata.isdisjoint(("geoNearDistance", "geoNearPoint")):
+        if not is_erased and metadata.isdisjoint(("geoNearDistance", "geoNearPoint", "sortKey")):
             return self, []
         fields = {"distanceField": _DISTANCE, "includeLocs": _LOCATION, "distanceMultiplier": 1}
         return GeoNearStage(self.spec | fields, self.near, self.context), [_MergeStage(self)]

@@ -55,6 +55,8 @@ def test_a_multiplier_changes_neither_metadata_nor_order(places: Any, multiplier
     assert [d["_id"] for d in places.aggregate([scaled])] == [d["_id"] for d in plain]
     found = places.aggregate([scaled, {"$set": {"m": {"$meta": "geoNearDistance"}}}])
     assert [(d["m"], d["d"]) for d in found] == [(d["d"], d["d"] * multiplier) for d in plain]
+    found = places.aggregate([scaled, {"$project": {"key": {"$meta": "sortKey"}}}])
+    assert [d["key"] for d in found] == [[d["d"] * multiplier] for d in plain]
 
 
 def test_scores_come_from_the_shards(places: Any) -> None:
