@@ -12,6 +12,9 @@ advance, so there can be several attempts:
 2. At the cost of decoding every document.
 3. If the documents were too large for the work spent, whenever that has quadrupled.
 
+A read with an unindexed join also decodes the whole joined collection, whereas a lookup of a few
+documents only scans one column of it. That cost postpones the read while lookups fetch few.
+
 A router reads only from shards that the queries have needed, because another may be down.
 The join continues with queries if the result does not fit in memory, or if the read fails: it may
 have met a document that no query needs. But an error on a shard aborts a
@@ -43,6 +46,8 @@ QUERY_WORK: Final = 128
 """Planning and starting a query costs about as much as a full read of this many documents."""
 COLUMN_SPEEDUP: Final = 16
 """The number of documents that vectorized stages handle for the cost of decoding one."""
+FILTERED_VALUES_MAX: Final = 100
+"""The most join values for a filtered scan."""
 _DOCUMENT_BYTES: Final = 1024
 """Reading this many bytes of a large document costs about as much as a small document."""
 
@@ -66,7 +71,8 @@ class FullRead:
         self._query_work = QUERY_WORK * foreign.query_cost
         self._spent = self._served = 0
         self._expected = self._least = 0.0
-        self._size = 0
+        self._size = self._waiting = self._hashing_work = 0
+        self._fetched: int | None = None
         self._is_first = True
         # A client that forbids or reports scans wants to learn whether its indexes suffice.
         self._is_open = context.table_scans and context.report_scan is None
@@ -87,6 +93,11 @@ class FullRead:
     def count_query(self) -> None:
         """Count the fixed cost of a query."""
         self._spent += self._query_work
+        self._fetched = None  # unlike a lookup, it may run the joins of a whole view
+
+    def count_lookup(self, found: Batch) -> None:
+        """Count the results of an index lookup."""
+        self._fetched = (self._fetched or 0) + len(found)
 
     def is_cheaper(self, work: float) -> bool:
         """Return whether this much work on the result costs less than another query."""
@@ -96,7 +107,8 @@ class FullRead:
         """Return whether to call `attempt`. The expected work of `waiting` documents counts too."""
         # The read is a query itself, and so is a router's request for the size.
         self._expected = self._spent + waiting * self.mean - 2 * self._query_work
-        if not self._is_open or self._expected <= self._least:
+        self._waiting = waiting
+        if not self._is_open or self._expected <= self._least or self._prefers_filtered_scans:
             return False
         if not self._size:
             with self._optional():
@@ -105,6 +117,26 @@ class FullRead:
                 self._size = max(1, size)
         speedup = COLUMN_SPEEDUP if self._is_first else 1
         return self._is_open and self._expected * speedup >= self._size
+
+    @property
+    def _prefers_filtered_scans(self) -> bool:
+        """Whether the next lookup should spare the read's unindexed joins their hash tables."""
+        if self._fetched is None or self._expected >= self._hashing_work:
+            return False
+        matches = self._waiting * max(1, self._fetched / max(self._served, 1))
+        return matches <= FILTERED_VALUES_MAX < self._size
+
+    async def _work_of_hashing(self, stages: tuple[Stage, ...]) -> int:
+        """Return the cost of the hash tables of unindexed joins, in rows of a column scan."""
+        work = 0
+        for stage in stages:
+            if stage.foreign and (equality := getattr(stage, "equality", None)):
+                joined = self._run.ports.foreign(*stage.foreign[0])
+                # Every kind of index that can serve an equality finds a number.
+                is_indexed = await joined.is_indexed(equality[1], [0], self._context.collation)
+                if not is_indexed and await joined.view() is None:
+                    work += (await joined.size() or 0) * COLUMN_SPEEDUP * joined.query_cost
+        return work
 
     async def attempt(
         self,
@@ -127,7 +159,10 @@ class FullRead:
         if joined and not is_last:
             return None
         self._is_open = self._foreign.survives_errors or not any(map(_can_fail, stages))
-        if not self._is_open or not self._context.uses("fullRead"):
+        if self._is_open and "filteredHashJoin" not in self._context.disabled:
+            with self._optional():
+                self._hashing_work = await self._work_of_hashing(stages)
+        if not self._is_open or self._prefers_filtered_scans or not self._context.uses("fullRead"):
             return None
         self._least = 4 * self._expected if is_last else 0
         bytes_max = min(self._run.memory_bytes, int(self._expected * _DOCUMENT_BYTES))

@@ -48,7 +48,12 @@ from psdb_query.expressions.core import Expr
 from psdb_query.filters.conditions import Comparison, Condition, Junction, required_conditions
 from psdb_query.sizes import sizes_of
 from psdb_query.stages.joins.cached_input import CachedInput, EqualityKey, equalities, run_over
-from psdb_query.stages.joins.full_read import COLUMN_SPEEDUP, QUERY_WORK, FullRead
+from psdb_query.stages.joins.full_read import (
+    COLUMN_SPEEDUP,
+    FILTERED_VALUES_MAX,
+    QUERY_WORK,
+    FullRead,
+)
 from psdb_query.stages.joins.hash_join import (
     HashTable,
     keys_by_position,
@@ -73,8 +78,6 @@ _CACHE_BYTES: Final = 8 * 1024 * 1024
 """The limit on the results of index lookups that are kept for later local documents."""
 _SCAN_BLOCK: Final = 8192
 """The number of local documents per scan of a foreign collection that does not fit in memory."""
-_FILTERED_VALUES_MAX: Final = 100
-"""The most join values for a filtered scan."""
 _SUBQUERY_WORK: Final = 32
 """Planning a subquery counts as this many documents toward a yield."""
 
@@ -381,6 +384,7 @@ class EqualityJoin(Join):
             if found is None:
                 self._mode, self.builds_results = "hash", False
                 return False
+            self._full_read.count_lookup(found)
             self._cache_bytes += sizes_of(found)
             fetched: dict[Any, Batch] = {key: [] for key in keys}
             for at, key in keys_by_position(
@@ -401,6 +405,7 @@ class EqualityJoin(Join):
         if found is None:
             self._mode, self.builds_results = "hash", False
             return None
+        self._full_read.count_lookup(found)
         return await self._new_table().load(rechunk(found), self._run, None, inf)
 
     def _cached_matches(self, values: list[Any], keys: list[Any]) -> Batch:
@@ -424,10 +429,10 @@ class EqualityJoin(Join):
             return []
         if "filteredHashJoin" in context.disabled:
             return []
-        documents = await self.local.remaining(_FILTERED_VALUES_MAX) or []
+        documents = await self.local.remaining(FILTERED_VALUES_MAX) or []
         values = [value for doc in documents for value in paced(local_values(doc, self._parts))]
         if (
-            0 < len(values) <= _FILTERED_VALUES_MAX
+            0 < len(values) <= FILTERED_VALUES_MAX
             and all(value is None or type(value) in SCALAR_TYPES for value in values)
             and context.uses("filteredHashJoin")
         ):
@@ -684,6 +689,7 @@ class CorrelatedJoin(Join):
             found = await foreign.lookup(key.path, distinct, self._context, self._run)
         if found is None:
             return None
+        self._full_read.count_lookup(found)
         fetched = CachedInput(found, key, pipeline, self._run.env)
         return [await self._over(fetched, fetched.candidates(env), env) for env in envs]
 
