@@ -197,7 +197,11 @@ _BY_MODULE = {
         "_UNWOUND_ROWS_MIN": FEW,
     },
     "psdb_shardsvr.pipelines.merge": {"_TEMPLATE_FIELDS_MAX": FEW},
-    "psdb_shardsvr.reads.access_rules": {"_SOURCE_BYTES_MAX": SIZES},
+    "psdb_shardsvr.reads.access_rules": {
+        "_ENTRIES_PER_MATCH": FEW,
+        "_PROBED_MATCHES": (1, 2),
+        "_SOURCE_BYTES_MAX": SIZES,
+    },
     "psdb_shardsvr.planning.access_paths.enumeration": {
         "MERGED_SCANS_MAX": FEW,
         "OR_BRANCHES_MAX": FEW,

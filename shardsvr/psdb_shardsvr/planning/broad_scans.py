@@ -54,10 +54,10 @@ def _is_broad(query: Query, plan: nodes.Node) -> bool:
     """Apply the cheapest test first, because nearly all plans are narrow."""
     if query.count and _counts_keys(plan):
         return False
-    if (most := _entries(query, plan, probes=False)) < _ENTRIES_MIN:
+    if (most := entries_of(query, plan, probes=False)) < _ENTRIES_MIN:
         return False
     least = max(_ENTRIES_MIN, _scan_cost(query))
-    return most >= least and _entries(query, plan, probes=True) >= least
+    return most >= least and entries_of(query, plan, probes=True) >= least
 
 
 def _counts_keys(node: nodes.Node) -> bool:
@@ -91,14 +91,14 @@ def _scan_cost(query: Query) -> float:
 
 
 @pausable
-def _entries(query: Query, node: nodes.Node, *, probes: bool) -> float:
+def entries_of(query: Query, node: nodes.Node, *, probes: bool) -> float:
     """Estimate the entries that a plan fetches. Without `probes`, it may be far too high."""
     if isinstance(node, nodes.DistinctScan):
         return _SEEK_FETCHES * (_probed(query, node) if probes else query.collection.count)
     if isinstance(node, GroupScan):
-        return _probed(query, node) if probes else _entries(query, node.scan, probes=False)
+        return _probed(query, node) if probes else entries_of(query, node.scan, probes=False)
     if not isinstance(node, nodes.IndexScan):
-        return sum([_entries(query, child, probes=probes) for child in paced(node.children, 20)])
+        return sum([entries_of(query, child, probes=probes) for child in paced(node.children, 20)])
     index, ranges = node.index, node.ranges.ranges
     if probes and (node.ranges.check or (isinstance(index, IdIndex) and not index.is_built)):
         return _probed(query, node)

@@ -8,6 +8,7 @@ without rules the collection is scanned. A command has no stages: the planner ge
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,6 +18,8 @@ from psdb_query.filters.conditions import can_fail
 from psdb_query.sorting import Sorter
 from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
+from psdb_shardsvr.planning import Plan
+from psdb_shardsvr.planning.broad_scans import entries_of
 from psdb_shardsvr.planning.indexes import ready_indexes
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, sort_order
 from psdb_shardsvr.planning.multi_planner import RESULTS_WANTED
@@ -26,12 +29,13 @@ from psdb_shardsvr.reads.geo_near import plan_nearest_first
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
-from psdb_store.records.record import documents_of
+from psdb_store.indexes.index import Index
 
 _SOURCE_BYTES_MAX: Final = 64 * 1024
 """Larger inputs of a pipeline are cheaper as columns, or as stored BSON, than from a lookup."""
-_SAMPLE: Final = 32
-"""A page follows an index if a quarter of this many first documents match its unindexed filter."""
+_PROBED_MATCHES: Final = 8
+_ENTRIES_PER_MATCH: Final = 16
+"""A page follows the index of its sort if one in this many of the first entries matches."""
 _PREVIEW_DIVISOR: Final = 64
 """Work of this fraction of a collection's size costs less than a scan of its columns."""
 _OF_RECORDS: Final = frozenset(("indexKey", "recordId"))
@@ -160,7 +164,7 @@ def _push_untied_sort(source: Source, read: Read) -> ReadPlan | None:
     page = _later_page(read)
     if page is None or (sort := page.sort) is None or not page.limit:
         return None
-    if page.limit >= RESULTS_WANTED or not _may_try_order(source, read, sort):
+    if page.limit >= RESULTS_WANTED or not _indexes_to_try(source, read, sort):
         return None
     plan = _push_sort(source, replace(page, limit=page.limit + 1))
     work = source.state.collection.count // _PREVIEW_DIVISOR
@@ -168,6 +172,43 @@ def _push_untied_sort(source: Source, read: Read) -> ReadPlan | None:
         return None
     keys = {sort.key(record.peek(), read.env) for record in records}
     return plan if len(keys) == len(records) else None
+
+
+@pausable
+def _push_probed_sort(source: Source, read: Read) -> ReadPlan | None:
+    """Like `_push_later_sort`, by an index among whose first entries the matches are frequent.
+
+    A trial could give each page another plan, and so another order of ties. This probe ignores the
+    limit, and a hint enforces its result. The matches may end after the probe, so the plan of the
+    filter alone must not be far shorter than the whole scan.
+    """
+    page = _later_page(read)
+    if page is None or page.sort is None or "indexScans" in read.context.disabled:
+        return None
+    if not (indexes := _indexes_to_try(source, read, page.sort)):
+        return None
+    unsorted, probed = source.plan(read), _PROBED_MATCHES * _ENTRIES_PER_MATCH
+    if unsorted.query.allowed is not None or (rival := _most_examined(unsorted)) <= probed:
+        return None
+    for index in filter(_has_all_documents, indexes):
+        hinted = replace(page, hint=index.name)
+        probe = source.plan(hinted, sort=page.sort, limit=_PROBED_MATCHES)
+        if probe.sorted_by_index and _most_examined(probe) <= rival * _ENTRIES_PER_MATCH:
+            if probe.preview(2 * probed) is not None:  # a key and its document count separately
+                return _push_sort(source, hinted)
+    return None
+
+
+@pausable
+def _most_examined(plan: Plan) -> float:
+    if plan.scans_collection:
+        return plan.query.collection.count
+    return entries_of(plan.query, plan.winner, probes=False)
+
+
+def _has_all_documents(index: Index) -> bool:
+    is_ordinary = all(type(way) is not str for way in index.key_pattern.values())
+    return is_ordinary and index.kind != "wildcard" and not index.sparse and index.partial is None
 
 
 def _later_page(read: Read) -> Read | None:
@@ -180,14 +221,22 @@ def _later_page(read: Read) -> Read | None:
 
 
 @pausable
-def _may_try_order(source: Source, read: Read, sort: Sorter) -> bool:
-    """Return whether an index has an order, and an abandoned scan of it has no visible effect."""
-    fields, indexes = list(sort.spec), ready_indexes(source.state.collection)
-    if read.filter is None or all([*each.key_pattern][: len(fields)] != fields for each in indexes):
-        return False
-    if read.filter.text or read.filter.is_costly or can_fail(read.filter.tree, read.env):
-        return False
-    return read.hint is None and read.context.table_scans and not read.context.report_scan
+def _indexes_to_try(source: Source, read: Read, sort: Sorter) -> list[Index]:
+    """Return the indexes that may have an order, unless an abandoned scan has a visible effect.
+
+    The fields of the sort may follow fields of the filter. An index with more of those comes first.
+    """
+    chosen, context, fields = read.filter, read.context, list(sort.spec)
+    if chosen is None or chosen.text or chosen.is_costly or can_fail(chosen.tree, read.env):
+        return []
+    if read.hint is not None or not context.table_scans or context.report_scan:
+        return []
+    filtered, prefixes = chosen.paths.difference(fields), {}
+    for index in ready_indexes(source.state.collection):
+        count = len(list(takewhile(filtered.__contains__, index.key_pattern)))
+        if [*index.key_pattern][count : count + len(fields)] == fields:
+            prefixes[index] = count
+    return sorted(prefixes, key=lambda index: (-prefixes[index], index.name))
 
 
 @pausable
@@ -203,15 +252,8 @@ def _suits_index(source: Source, read: Read, sort: Sorter) -> bool:
         return True
     if read.filter is None or not any(each[: len(fields)] == fields for each in patterns):
         return False
-    if any(each[0] in filtered for each in patterns):
-        return "_id" in fields  # the winner of the trial depends on the limit
-    if not _may_try_order(source, read, sort):
-        return False
-    first = source.plan(replace(read, spec={}, filter=None), sort=sort, limit=_SAMPLE)
-    if not first.sorted_by_index:
-        return False
-    sample = documents_of(first.resume().next_batch(_SAMPLE))
-    return 4 * sum([read.filter.matches(doc, read.env) for doc in sample]) >= _SAMPLE
+    # The winner of a trial depends on the limit, which is harmless only without ties.
+    return "_id" in fields and any(each[0] in filtered for each in patterns)
 
 
 @pausable
@@ -250,6 +292,7 @@ _RULES: Final[tuple[tuple[str, Callable[[Source, Read], ReadPlan | None], bool],
     ("laterSortPushdown", _push_later_sort, True),
     ("cachedLookup", _cached_lookup, False),
     ("laterSortPushdown", _push_untied_sort, True),
+    ("laterSortPushdown", _push_probed_sort, True),
     ("distinctScan", group_scans.plan_distinct_scan, True),
     ("groupScan", group_scans.plan_unsorted_group, True),
     ("countScan", _count_scan, True),
