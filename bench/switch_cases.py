@@ -208,6 +208,11 @@ CASES = {
     "mergeMatches": pipeline("Two filters, the second indexed", match(v={"$gt": 5}), match(k=7)),
     "matchIntoUnion": pipeline("Filter a union", {"$unionWith": "large"}, match(k=7)),
     "moveMatch": pipeline("Filter after `$set`", LABEL, match(k=7)),
+    "prefilterJoins": routed(
+        "Join, then filter by both sides",
+        join("small", "g", "_id"),
+        {"$match": {"j.tags": 1, "$expr": {"$lt": [{"$add": ["$v", 1]}, 50]}}},
+    ),
     "unwindInLookup": pipeline(
         "Join, unwind and sum", join("small", "g", "_id"), UNWIND, total("$j.v"), on="small"
     ),

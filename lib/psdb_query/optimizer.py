@@ -8,7 +8,8 @@ Only errors and the order of ties in a sort may differ. A condition that can fai
 another condition, which may be what protects it: `{t: "number"}` before a `$toInt`, for example.
 As in MongoDB, it does pass `$unwind`, and is then also evaluated on the documents that `$unwind`
 drops. A comparison with a computed variable, such as a week before `$$NOW`, fails for all documents
-or for none, so only a condition on variables protects it.
+or for none, so only a condition on variables protects it. A protected condition still reduces the
+input of a join, by a copy that raises no error; see `PrefilterStage`.
 
 `_RULES` lists the rules, and `psdb_query.switches` describes each.
 """
@@ -52,7 +53,7 @@ from psdb_query.stages.model import ModifiedPaths, Stage, StageContext
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 from psdb_query.stages.sort import SortStage
-from psdb_query.stages.streaming.match import MatchStage, make_match
+from psdb_query.stages.streaming.match import MatchStage, PrefilterStage, make_match
 from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
 from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 from psdb_query.stages.streaming.unwind import UnwindStage
@@ -68,7 +69,7 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
     result = _apply_rules([stage for stage in stages if not _is_trivial(stage)], context)
     if moved := _sort_before_joins(result, context):
         result = _apply_rules(moved, context)
-    result = _drop_tie_breaker(result, context)
+    result = _prefilter_joins(_drop_tie_breaker(result, context), context)
     _note_stored_order(result, context)
     return _mark_limited_joins(_prune_fields(result, context))
 
@@ -365,6 +366,50 @@ def _match_into_union(
 
 
 # Joins
+
+
+def _prefilter_joins(stages: list[Stage], context: StageContext) -> list[Stage]:
+    """Copy each condition that can fail ahead of the earliest join that does not affect it."""
+    start = next((at for at, stage in enumerate(stages) if stage.foreign), len(stages))
+    copies: dict[int, list[Document]] = {}
+    for end, stage in enumerate(stages[start:], start):
+        if isinstance(stage, MatchStage) and can_fail(stage.filter.tree):
+            for condition in _fallible_conditions(stage, context):
+                if found := _earliest_join(stages[start:end], condition, context):
+                    copies.setdefault(start + found[0], []).append(found[1])
+    result = list(stages)
+    if copies and context.expressions.uses("prefilterJoins"):
+        for at in sorted(copies, reverse=True):
+            copy = compile_filter(_conjunction(copies[at]), context.expressions)
+            result.insert(at, PrefilterStage(copy))
+    return result
+
+
+def _fallible_conditions(match: MatchStage, context: StageContext) -> list[Filter]:
+    """Return the conjuncts, also those within an `$expr`, that can fail and read no metadata."""
+    specs = [{"$expr": each.node.spec} for each in required_conditions(match.filter.tree)]
+    specs += [each for each in paced(conjuncts(match.spec)) if "$expr" not in each]
+    filters = [compile_filter(each, context.expressions) for each in paced(specs, 50)]
+    return [f for f in paced(filters, 5) if can_fail(f.tree) and not f.dependencies.metadata]
+
+
+def _earliest_join(
+    stages: list[Stage], condition: Filter, context: StageContext
+) -> tuple[int, Document] | None:
+    """Return the position of the first join that a later condition can pass, and its form there."""
+    found = None
+    for at, stage in paced(list(enumerate(stages))[::-1], 50):
+        if isinstance(stage, MatchStage):
+            continue
+        inputs = _InputPaths(stage.modified())
+        spec = _rewrite_for_input(stage, inputs, condition, context, may_fail=True)
+        if spec is None or not _allows_pushdown(stage):
+            break
+        if spec is not condition.spec:
+            condition = compile_filter(spec, context.expressions)
+        if stage.foreign:
+            found = at, spec
+    return found
 
 
 def _unwind_in_lookup(

@@ -7,6 +7,7 @@ from bson import Binary, Int64
 
 from parity.reads import scripts
 from parity.simulated import simulated
+from psdb_base.errors import Code
 
 pytestmark = pytest.mark.slow
 COUNT, LOCAL = 5000, 100
@@ -22,6 +23,7 @@ VIEWS = {
         {"$lookup": {"from": "c", "localField": "k", "foreignField": "_id", "as": "c"}},
         {"$match": {"c": {"$ne": []}}},
     ],
+    "scanning": [{"$lookup": {"from": "e", "localField": "k", "foreignField": "no", "as": "c"}}],
     "joining": [{"$lookup": {"from": "e", "pipeline": [RARE], "as": "all"}}],
 }
 SAME_K, ABOVE = {"$eq": ["$k", "$$k"]}, {"$gt": ["$u", "$$i"]}
@@ -182,6 +184,40 @@ def test_a_comparison_with_a_computed_variable_passes_the_join_of_a_view(read):
     assert cost["documents"] <= 2 * LOCAL
 
 
+@pytest.mark.parametrize("first", [[], [{"$sort": {"u": 1}}]])
+def test_a_guarded_condition_reduces_the_input_of_a_join(read, first):
+    stages = *first, join("timed", localField="_id", foreignField="t"), {"$unwind": "$j"}
+    for n in (1, 1, 1, 2, 4):  # a cached pipeline must not keep an earlier constant
+        risky = {"$eq": [{"$divide": [4, "$_id"]}, 4 // n]}
+        found, cost = read("e", *stages, {"$match": {"j.t": {"$ne": 0}, "$expr": risky}})
+        assert [each["_id"] for each in found] == [n]
+        assert cost["documents"] <= COUNT + 4
+        assert cost["bytes"] < 20_000
+
+
+def test_a_condition_after_a_join_fails_on_a_document_that_its_guard_admits(read):
+    guarded = {"j.k": 0, "$expr": {"$eq": [{"$toInt": {"$concat": ["x", {"$type": "$k"}]}}, 1]}}
+    answer, cost = read("c", join("c", **BY_K), {"$match": guarded})
+    assert answer["code"] == Code.CONVERSION_FAILURE
+    assert cost["uses", "prefilterJoins"]
+
+
+@pytest.mark.parametrize(("count", "reads"), [(5, 0), (50, 0), (400, 1)])
+def test_a_few_documents_do_not_pay_for_the_hash_table_of_a_view(read, count, reads):
+    stage = join("scanning", localField="_id", foreignField="_id")
+    found, cost = read("timed", {"$limit": count}, stage)
+    assert joined_ids(found) == [[i] for i in range(count)]
+    assert cost["uses", "fullRead"] == reads
+    assert cost["documents"] <= 4 * COUNT + 2 * count
+
+
+def test_subqueries_do_not_repeat_the_unindexed_join_of_a_view(read):
+    stage = join("scanning", where({"$lte": ["$_id", "$$i"]}))
+    found, cost = read("c", {"$limit": 9}, stage)
+    assert joined_ids(found) == [list(range(i + 1)) for i in range(9)]
+    assert cost["documents"] < 5 * COUNT
+
+
 def test_a_computed_variable_stays_behind_a_condition_on_variables(read):
     guard = {"$set": {"z": {"$abs": "$k"}}}, where({"$lt": ["$z", "$$i"]})
     stage = join("c", *guard, where({"$eq": ["$_id", {"$divide": [19, "$$i"]}]}))
@@ -272,6 +308,23 @@ def test_a_page_without_ties_follows_the_index_of_its_sort(read, spec):
     found, cost = read("timed", *stages)
     assert [each["t"] for each in found] == ([1, 2] if "k" in spec else [6, 11])
     assert cost["documents"] < 200
+
+
+@pytest.mark.parametrize("spec", [{"t": {"$gt": 9}}, {"t": {"$mod": [7, 0]}}])
+def test_pages_with_ties_follow_the_index_of_their_sort(read, spec):
+    stages = {"$match": spec}, {"$unset": "a"}, {"$sort": {"k": -1}}
+    pages = [read("timed", *stages, {"$skip": at}, {"$limit": 15}) for at in range(0, 150, 15)]
+    whole, _ = read("timed", *stages, {"$limit": 150})
+    assert [each for found, _ in pages for each in found] == whole
+    assert whole[0]["k"] == 19
+    assert pages[0][1]["documents"] < COUNT / 10
+
+
+def test_a_page_with_ties_keeps_the_index_of_a_selective_filter(read):
+    stages = {"$match": {"u": {"$in": list(range(19, 500, 20))}}}, {"$unset": "rare"}
+    found, cost = read("e", *stages, {"$sort": {"k": -1}}, {"$skip": 240}, {"$limit": 20})
+    assert len(found) == 10
+    assert cost["documents"] < COUNT / 5
 
 
 def test_the_filtered_pages_of_a_projection_have_each_document_once(read):

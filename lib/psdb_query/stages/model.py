@@ -171,6 +171,8 @@ class Stage:
             because a later stage sets them again; see `psdb_query.stages.emulation.field_order`.
         binds_variables: Whether it may define variables for the later stages. Such a stage comes
             first, and implements `begin` instead of `run`.
+        is_redundant: Whether it only saves work, by dropping documents that a later stage would
+            drop. A query plan cannot stand in for it; see `PrefilterStage`.
     """
 
     name: str = ""
@@ -179,6 +181,7 @@ class Stage:
     sets_metadata: bool = False
     placeholders: Mapping[str, Any] = MappingProxyType({})
     binds_variables: bool = False
+    is_redundant: bool = False
 
     def run(self, source: AsyncIterator[Batch], run: Run) -> AsyncIterator[Batch]:
         """Consume the batches of `source` and yield the output batches."""

@@ -60,7 +60,8 @@ class Pipeline(Struct, frozen=True):
     @property
     def match(self) -> Any:
         """The leading `MatchStage`, or None."""
-        return self.stages[0] if self.stages and self.stages[0].name == "$match" else None
+        first = self.stages[0] if self.stages else None
+        return first if first and first.name == "$match" and not first.is_redundant else None
 
     @property
     def needs_index(self) -> bool:

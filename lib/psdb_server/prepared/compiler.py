@@ -25,7 +25,7 @@ from psdb_query.projection import Projection, compile_projection
 from psdb_query.sorting import Sorter, compile_sort
 from psdb_query.stages.parameters import parameterize_stages
 from psdb_query.stages.pipeline import Pipeline
-from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.streaming.match import FilterStage, MatchStage
 from psdb_query.stages.table import sub_pipelines
 from psdb_query.updates import Update, compile_update
 from psdb_query.updates.templates import UpdateTemplate, shape_of_update
@@ -292,7 +292,7 @@ def _is_reusable(part: Any) -> bool:
     if isinstance(part, Filter):
         return not part.is_scripted
     if isinstance(part, Pipeline):
-        return all(_is_reusable(each.filter) for each in part.stages if type(each) is MatchStage)
+        return all(_is_reusable(s.filter) for s in part.stages if isinstance(s, FilterStage))
     return not (isinstance(part, Projection) and part.needs_position)
 
 

@@ -148,6 +148,8 @@ class Pipeline:
         kept = [*VALUES, "_id", *(self.keys or ())]
         copy = {"g": (field, {"$ifNull": [field, 0]})}
         if guarded == "g":
+            if self.chance(0.3):  # a guard on a computed field stays behind the join
+                self.lookup()
             whole = {name: f"${name}" for name in kept} | copy
             self.add(({"$set": copy}, {("$project", "$replaceWith"): whole}))
         nonzero, risky = {"$ne": [f"${guarded}", 0]}, {RANGES: [{"$mod": [7, field]}, (0, 1)]}

@@ -24,12 +24,12 @@ from psdb_query.context import Env
 from psdb_query.filters import Filter
 from psdb_query.stages.model import Run, Stage
 from psdb_query.stages.ports import Batch
-from psdb_query.stages.streaming.match import MatchStage
+from psdb_query.stages.streaming.match import FilterStage
 from psdb_query.stages.streaming.slicing import LimitStage, SampleStage, SkipStage
 
 
-class Match(ColumnTransform[MatchStage]):
-    def __init__(self, stage: MatchStage, later: Sequence[Stage]) -> None:
+class Match(ColumnTransform[FilterStage]):
+    def __init__(self, stage: FilterStage, later: Sequence[Stage]) -> None:
         super().__init__(stage, later)
         self._filter = ColumnFilter(stage.filter)
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
+from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.filters import tree
 from psdb_query.filters.canonical import filter_document
@@ -22,9 +23,12 @@ _UNAVAILABLE: Final = {
     "textScore": "text score",
 }
 """The metadata that MongoDB refuses to a `$match`, even if an earlier stage produces it."""
+_PREFILTER: Final = "$_internalPrefilter"
 
 
-class MatchStage(Transform):
+class FilterStage(Transform):
+    """Base class of the stages that apply a filter."""
+
     name = "$match"
 
     def __init__(self, filter_: Filter) -> None:
@@ -40,6 +44,8 @@ class MatchStage(Transform):
     def may_be_slow(self) -> bool:
         return self.filter.is_scripted or self.filter.is_costly
 
+
+class MatchStage(FilterStage):
     def transform(self, batch: Batch, env: Env) -> Batch:
         return self.filter.batch(batch, env)
 
@@ -50,6 +56,31 @@ class MatchStage(Transform):
         return {"$match": filter_document(self.filter.tree)}
 
 
+class PrefilterStage(FilterStage):
+    """An early copy of conditions that a later `$match` applies again.
+
+    It keeps a document on which they fail. The `$match` then raises the error, unless a condition
+    in between has excluded the document. The stage is sent as the comment of an empty `$match`, so
+    a shard of another version or engine ignores it and the answer stays the same.
+    """
+
+    is_redundant = True
+
+    def transform(self, batch: Batch, env: Env) -> Batch:
+        return [document for document in paced(batch) if self._may_match(document, env)]
+
+    def _may_match(self, document: Document, env: Env) -> bool:
+        try:
+            return bool(self.filter.matches(document, env))
+        except MongoError as error:
+            if is_interruption(error):
+                raise
+            return True
+
+    def serialize(self) -> Document:
+        return {"$match": {"$comment": {_PREFILTER: self.filter.spec}}}
+
+
 def make_match(spec: Document, context: StageContext) -> MatchStage:
     """Compile a `$match` from a filter that is already known to be allowed in a pipeline."""
     return MatchStage(compile_filter(spec, context.expressions))
@@ -58,6 +89,9 @@ def make_match(spec: Document, context: StageContext) -> MatchStage:
 def _parse_match(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is not dict:
         raise MongoError(15959, "the match filter must be an expression in an object")
+    comment = spec.get("$comment") if context.place == "internal" and len(spec) == 1 else None
+    if type(comment) is dict and type(copied := comment.get(_PREFILTER)) is dict:
+        return [PrefilterStage(match_stage(copied, context, text=False).filter)]
     stage = match_stage(spec, context)
     refused = stage.filter.dependencies.metadata & _UNAVAILABLE.keys()
     # A view that an earlier version stored must survive a restore or a move. Only its reads fail.
