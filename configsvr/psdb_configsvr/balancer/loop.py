@@ -35,7 +35,7 @@ class Balancer:
     """The balancer of one config server.
 
     Attributes:
-        rounds: The number of rounds so far.
+        rounds: The number of finished rounds. Skipped ones count, because clients wait for it.
         in_round: A round is in progress.
         wake: Set this event to start a round immediately.
         merged_at: The monotonic time of the last automatic merge.
@@ -66,6 +66,7 @@ class Balancer:
                     self.cluster.log.warning(21865, "Balancing failed", error=str(error))
                 finally:
                     self.in_round = False
+            self.rounds += 1
             with suppress(TimeoutError):
                 async with asyncio.timeout(BUSY_SECONDS if attempts else ROUND_SECONDS):
                     await self.wake.wait()
@@ -84,7 +85,6 @@ class Balancer:
         store = self.cluster.store
         if not store.documents("collections"):
             return 0
-        self.rounds += 1
         started = store.world.clock.monotonic()
         self.setbacks.prune()
         for row in self._collections():

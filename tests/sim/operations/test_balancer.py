@@ -241,3 +241,14 @@ async def test_the_logs_have_the_entries_that_monitoring_reads(cluster):
     assert {row["what"] for row in sides} == {"moveChunk.from", "moveChunk.to"}
     changes = {row["what"] for row in await cluster.config("changelog", ns=NS)}
     assert changes >= {"reshardCollection.start", "reshardCollection.end"}
+
+
+@scripted
+async def test_rounds_without_work_are_counted(cluster):
+    for command in ("balancerStart", "balancerStop"):
+        await cluster.admin(**{command: 1})
+        before = await cluster.admin(balancerStatus=1)
+        await asyncio.sleep(11)
+        assert (await cluster.admin(balancerStatus=1))["numBalancerRounds"] > before[
+            "numBalancerRounds"
+        ]
