@@ -85,6 +85,7 @@ COMMAND_ERROR_CODES: Final = frozenset(
         int(Code.INTERRUPTED),
         int(Code.MAX_TIME_MS_EXPIRED),
         int(Code.LOCK_TIMEOUT),
+        int(Code.MIGRATION_CONFLICT),
         int(Code.NO_SUCH_TRANSACTION),
         int(Code.SNAPSHOT_UNAVAILABLE),
         int(Code.WRITE_CONFLICT),

@@ -160,6 +160,9 @@ async def test_only_a_direct_transaction_in_a_cluster_reads_config(cluster):
     "write",
     [
         {"insert": "c", "documents": [{"k": 16}]},
+        {"update": "c", "updates": [{"q": {"k": 15}, "u": {"$set": {"n": 1}}}]},
+        {"update": "c", "updates": [{"q": {}, "u": {"$set": {"n": 1}}, "multi": True}]},
+        {"delete": "c", "deletes": [{"q": {}, "limit": 0}]},
         {"findAndModify": "c", "query": {"k": 15}, "remove": True},
     ],
 )
