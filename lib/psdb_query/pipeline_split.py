@@ -102,7 +102,7 @@ class SplitPipeline(Struct, frozen=True):
         if self.sort is not None:
             merging = [{"$mergeCursors": {"sort": self.sort.spec}}, *merging]
         return {
-            "shardsPart": [stage.serialize() for stage in self.shard_stages],
+            "shardsPart": [stage.explained() for stage in self.shard_stages],
             "mergerPart": merging,
         }
 

@@ -65,6 +65,9 @@ class SortStage(Stage):
             return {"$sort": {"sortKey": self.sorter.spec, "limit": Int64(self.limit)}}
         return {"$sort": self.sorter.spec}
 
+    def explained(self) -> Document:
+        return {"$sort": {"sortKey": self.sorter.spec}} if self.limit is None else self.serialize()
+
     def wire(self) -> list[Document]:
         """Return `$sort` and any absorbed `$limit`, or nothing for an implied sort."""
         if self.implied:

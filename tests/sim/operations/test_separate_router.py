@@ -212,3 +212,15 @@ async def test_it_lists_the_indexes_of_the_shard_with_the_first_chunk(cluster):
     command = {"createIndexes": "c", "indexes": [{"key": {"v": 1}, "name": "v"}]}
     await cluster.direct(cluster.primary(B)).command(DB, command)
     assert (await cluster.data(listIndexes="c"))["cursor"]["firstBatch"][-1]["name"] == "v"
+
+
+@scripted
+async def test_explain_normalizes_the_stages_of_the_shards(cluster):
+    await cluster.shard(splits=[10])
+    await cluster.move(15, B)
+    pipeline = [{"$match": {"size": 4}}, {"$sort": {"price": -1}}]
+    reply = await cluster.data(aggregate="c", pipeline=pipeline, explain=True)
+    assert reply["splitPipeline"]["shardsPart"] == [
+        {"$match": {"size": {"$eq": 4}}},
+        {"$sort": {"sortKey": {"price": -1}}},
+    ]
