@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import suppress
-from itertools import accumulate
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import chain, pairwise
 from typing import Any, Final
 
 from pymongo.collection import Collection
 from pymongo.database import Database
-from pymongo.errors import ExecutionTimeout, PyMongoError
+from pymongo.errors import PyMongoError
 
 from psdb.dashboard.data.document_text import format_value
 from psdb.dashboard.data.index_advice import Advice, Pattern, keys_of, patterns_of
 from psdb_base.documents.values import Document
 
 _SAMPLE_DOCUMENTS: Final = 100
-_SEARCH_MS: Final = 250
 
 
 def review(database: Database[Document], advice: Iterable[Advice]) -> list[Document]:
@@ -68,14 +67,14 @@ def _without_parallel_arrays(database: Database[Document], name: str, pattern: P
     """Keep the fields of only one array, because an index cannot hold those of two."""
     if len(pattern.key) == 1 and pattern.allows_arrays:
         return pattern
-    projection = {path.partition(".")[0]: 1 for path in pattern.key}
-    sample = list(database[name].find({}, projection, limit=_SAMPLE_DOCUMENTS))
-    arrays = {path: max((_array_on(d, path) for d in sample), default="") for path in pattern.key}
-    first = next(filter(None, arrays.values()), "") if pattern.allows_arrays else ""
-    kept: list[str] = []
-    for path, array in arrays.items():
-        if array in ("", first) and not _is_parallel(database[name], path, kept):
-            kept.append(path)
+    sample = _sample(database[name], pattern.key)
+    kept: set[str] = set()
+    kept_arrays: set[str] = set()
+    for path in pattern.key:
+        arrays = kept_arrays.union(_arrays_on(sample, path))
+        are_nested = all(inner.startswith(outer) for outer, inner in pairwise(sorted(arrays)))
+        if not arrays or (pattern.allows_arrays and are_nested):
+            kept, kept_arrays = kept | {path}, arrays
     equal, sort, ranges = (
         {path: part[path] for path in part if path in kept}
         for part in (pattern.equal, pattern.sort, pattern.ranges)
@@ -83,28 +82,25 @@ def _without_parallel_arrays(database: Database[Document], name: str, pattern: P
     return Pattern(equal, sort, ranges)
 
 
-def _is_parallel(collection: Collection[Document], path: str, others: list[str]) -> bool:
-    """Search beyond the sample for a document with separate arrays on a path and on another."""
-    pairs = [
-        {one: {"$type": "array"}, another: {"$type": "array"}}
-        for other in others
-        for one in sorted(_prefixes(path) - _prefixes(other))
-        for another in sorted(_prefixes(other) - _prefixes(path))
-    ]
-    with suppress(ExecutionTimeout):
-        return bool(pairs and collection.find_one({"$or": pairs}, ["_id"], max_time_ms=_SEARCH_MS))
-    return False
+def _sample(collection: Collection[Document], paths: Iterable[str]) -> list[Document]:
+    """Return the first and the last documents, since a schema may change over time.
+
+    An open page repeats this every few seconds for each slow query, so it must not scan.
+    """
+    projection = {path.partition(".")[0]: 1 for path in paths}
+    find = partial(collection.find, {}, projection, limit=_SAMPLE_DOCUMENTS)
+    sample = list(find())
+    if len(sample) == _SAMPLE_DOCUMENTS:
+        sample += find(hint=[("$natural", -1)])
+    return sample
 
 
-def _prefixes(path: str) -> set[str]:
-    return set(accumulate(path.split("."), "{}.{}".format))
-
-
-def _array_on(value: Any, path: str) -> str:
-    """Return the shortest prefix of a path that holds an array, or "" if there is none."""
-    names = path.split(".")
-    for length, name in enumerate(names, 1):
-        value = value.get(name) if isinstance(value, dict) else None
-        if isinstance(value, list):
-            return ".".join(names[:length])
-    return ""
+def _arrays_on(values: list[Any], path: str) -> Iterator[str]:
+    """Yield each prefix of a path at which a document has an array, with a final dot."""
+    prefix = ""
+    for name in path.split("."):
+        prefix += f"{name}."
+        values = [value.get(name) for value in values if isinstance(value, dict)]
+        if arrays := [value for value in values if isinstance(value, list)]:
+            yield prefix
+            values += chain.from_iterable(arrays)

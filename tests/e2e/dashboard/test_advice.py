@@ -222,6 +222,22 @@ def test_advice_has_one_of_two_arrays(db: Any, dashboard: Dashboard, prefix: str
     assert [row["keys"] for row in reply["advice"]] == reply["suggestedIndexes"] == expected
 
 
+@pytest.mark.parametrize("options", [{}, {"timeseries": {"timeField": "t", "metaField": "m"}}])
+def test_advice_reads_only_a_sample(db: Any, dashboard: Dashboard, options: Any) -> None:
+    db.long.drop()
+    db.create_collection("long", **options).create_index(["a", "b"])
+    db.long.insert_many({"t": datetime(2020, 1, 1), "a": n, "b": n} for n in range(ROWS))
+    with MongoClient[Any](topology.shards(db.client)[0].addresses) as shard:
+
+        def examined() -> int:
+            return shard.admin.command("serverStatus")["metrics"]["queryExecutor"]["scannedObjects"]
+
+        before = examined()
+        reply = explain(dashboard, "long", filter={"a": 1, "b": 1})
+        assert examined() - before < ROWS / 2
+    assert reply["suggestedIndexes"] == ["{ a: 1, b: 1 }"]
+
+
 def test_a_plan_is_shown_if_the_sample_fails(dashboard: Dashboard) -> None:
     assert explain(dashboard, "whole", filter={"": 1, "a": 1})["suggestedIndexes"] == []
 
