@@ -50,9 +50,12 @@ _ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?
 _RECEIVER: Final = re.compile(r"(?!db\b)[A-Za-z_$][\w$]*(?=\s*\.)")
 _CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
 _TOKEN: Final = re.compile(
-    r""""(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|(?<=\s)//.*|[\w ,.:]+|\\.|(?s:.)"""
+    r""""(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|`(?:[^`\\]|\\(?s:.))*+`|//.*|/\*(?s:.*?)\*/"""
+    # A slash after an operand is a division, and any other begins a regular expression.
+    r"|(?:(?<![\w)\]<])(?<![\w)\]] )|(?<=return ))/(?:[^/\\[\n]|\\.|\[(?:[^]\\\n]|\\.)*+\])++/"
+    r"|[\w ,.:]+|\\.|(?s:.)"
 )
-"""A string or a comment within one line, or else a piece of code that has at most one bracket."""
+"""A literal or a comment, or else a piece of code that has at most one bracket."""
 _DEPTHS: Final = dict.fromkeys("([{", 1) | dict.fromkeys(")]}", -1)
 _ATTEMPTS_MAX: Final = 50
 
@@ -184,7 +187,7 @@ def _statement_end(text: str, start: int) -> int:
     depth, counted, previous = 0, start, start
     for attempt, (end, following) in enumerate(_possible_ends(text, start)):
         # Parsing a long statement again at each of its semicolons would take quadratic time. The
-        # count misreads some regular expressions, so an unindented closing bracket is tried too.
+        # count misreads some nested templates, so an unindented closing bracket is tried too.
         while counted < end and (token := _TOKEN.match(text, counted)):
             depth, counted = depth + _DEPTHS.get(token[0], 0), token.end()
         piece, previous = text[previous:end], end

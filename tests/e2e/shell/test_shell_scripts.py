@@ -232,3 +232,12 @@ def test_the_parsing_of_a_long_statement_is_linear(monkeypatch, text, indent):
     source = f"db.c.insertMany([\n{documents}])\ndb.c.count()\n"
     assert translate("stdin", source).code.count("__shell.value") == 2
     assert sum(sizes) < 10 * len(source)
+
+
+@pytest.mark.parametrize(
+    "text", ["/[(/]/", r"/\(`/", "`a :(\nb`", "1 /* it's ( */", "1// (", "(4 / 2) / 2", "`${`a`}(`"]
+)
+def test_a_bracket_in_a_literal_does_not_hide_the_end_of_a_long_statement(text):
+    documents = '{s: "a; b"},\n' * 60
+    source = f"db.c.insertMany([{documents}{{s: {text}\n }}])\ndb.c.count()\n"
+    assert translate("stdin", source).code.count("__shell.value") == 2
