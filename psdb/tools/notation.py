@@ -54,7 +54,8 @@ _OPERATIONS: Final[dict[str, Callable[[Any, Any], Any]]] = {
     "/": operator.truediv,
     "%": math.fmod,
 }
-_FLAGS: Final = frozenset("ilmsux")
+_FLAGS: Final = frozenset("gilmsux")
+"""The options of a stored regular expression. JavaScript's `g` does not affect a match."""
 _OPERANDS: Final = frozenset({datetime, DatetimeMS, float, int, Int64, str})
 
 

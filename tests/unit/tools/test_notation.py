@@ -175,3 +175,4 @@ def test_regex_is_an_operator_except_in_data() -> None:
     text = '{$regex: "^a", $options: "i"}'
     assert parse(text) == {"$regex": "^a", "$options": "i"}
     assert parse(text, is_data=True) == Regex("^a", "i")
+    assert parse('{$regex: "^a", $options: "gi"}', is_data=True) == Regex("^a", "i")
