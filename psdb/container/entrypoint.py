@@ -81,13 +81,14 @@ def _prepare_tool(arguments: list[str]) -> Path | None:
         output = Path(name).absolute() if name else None
     dbpath = flag_value(arguments, "--dbpath")
     user.become_for_tool(arguments, Path(dbpath) if dbpath else None, output)
-    return output if output and os.geteuid() == 0 and user.User.owner_of(output).uid else None
+    is_root = os.geteuid() == 0
+    return output if output and is_root and user.recipient(arguments[0], output).uid else None
 
 
 def _run_as_root(arguments: list[str], output: Path) -> int:
-    owner = user.User.owner_of(output)
+    owner = user.recipient(arguments[0], output)
     top = next((one for one in reversed(output.parents) if not one.exists()), output)
-    is_new = not top.is_dir() or not any(top.iterdir())
+    is_new = not top.is_dir() or all(one.name == "lost+found" for one in top.iterdir())
     try:
         return cli.main(arguments)
     finally:

@@ -99,6 +99,16 @@ def become_for_tool(arguments: list[str], directory: Path | None, output: Path |
         _switch_to(user)
 
 
+def recipient(tool: str, output: Path) -> User:
+    """Return who should own a tool's output.
+
+    Restored data must not stay with root, because a server that starts with `--user psdb` cannot
+    take it over. Docker creates a missing directory of a bind mount as root.
+    """
+    owner, users = User.owner_of(output), _image_users()
+    return users[NAMES.index("psdb")] if tool == "restore" and users and not owner.uid else owner
+
+
 def hand_over(output: Path, owner: User) -> None:
     """Give the files that a tool has written as root to their intended owner, if possible."""
 

@@ -166,3 +166,14 @@ def test_a_root_that_cannot_change_owners_starts_in_a_writable_directory(tmp_pat
     (tmp_path / "db").chmod(0o777)
     shutil.chown(tmp_path / "db", OWNER)
     start_and_stop(["setpriv", "--bounding-set=-all", "--inh-caps=-all"], "db", tmp_path)
+
+
+def test_restored_data_does_not_stay_with_root(enter, volume, monkeypatch):
+    monkeypatch.setattr(user, "NAMES", ("mongodb", "psdb"))
+    monkeypatch.setattr(user, "_image_users", lambda: [user.User(999, 999), user.User(10001, 999)])
+    backup, restored = volume.with_name("backup"), volume.with_name("restored")
+    assert run_psdb("backup", str(backup), "--dbpath", str(volume)).returncode == 0
+    (restored / "lost+found").mkdir(parents=True)
+    assert enter("psdb", "restore", backup, "--dbpath", restored) == (0, False)
+    assert {one.st_uid for one in status(restored).values()} == {10001}
+    assert owners(backup) == {"root"}
