@@ -177,6 +177,7 @@ class CommandNode(NodeBase):
             failure = op.cause_of(canceled)
             return self.error_message(labeled(failure, body), message)
         finally:
+            CHECK.set(outer_check)  # the connection's next request has the same context
             if op is None:
                 pass
             elif op.forwarded:  # the shard logs it
@@ -184,7 +185,6 @@ class CommandNode(NodeBase):
                     self.operations.counters.failed[op.name] += 1
                 self.operations.end(op)
             else:
-                CHECK.set(outer_check)
                 self._finish(op, message, raw, failure)
         return raw
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from sim.operations.scripted import B, scripted
@@ -18,3 +20,12 @@ async def test_a_random_shard_key_always_finds_its_document(cluster):
         assert len(reply["cursor"]["firstBatch"]) == 1
         change = {"$inc": {"n": 1}}
         assert (await cluster.data(findAndModify="c", query=query, update=change, let=let))["value"]
+
+
+@scripted
+async def test_the_deadline_of_a_request_with_variables_ends_with_it(cluster):
+    await cluster.data(insert="plain", documents=[{"_id": 1}])
+    await cluster.data(find="plain", let={"x": 1}, maxTimeMS=1000)
+    await asyncio.sleep(2)  # simulated time
+    large = {"_id": {"$in": [1, *(f"{i:9000}" for i in range(300))]}}
+    assert (await cluster.data(count="plain", query=large))["n"] == 1
