@@ -374,9 +374,14 @@ def _prefilter_joins(stages: list[Stage], context: StageContext) -> list[Stage]:
     copies: dict[int, list[Document]] = {}
     for end, stage in enumerate(stages[start:], start):
         if isinstance(stage, MatchStage) and can_fail(stage.filter.tree):
-            for condition in _fallible_conditions(stage, context):
-                if found := _earliest_join(stages[start:end], condition, context):
-                    copies.setdefault(start + found[0], []).append(found[1])
+            for conjunct in paced(conjuncts(stage.spec), 50):
+                at = start
+                # An operand of `$and` never passes an earlier one, which may spare it long work.
+                for condition in _fallible_conditions(conjunct, context):
+                    if not (found := _earliest_join(stages[at:end], condition, context)):
+                        break
+                    at += found[0]
+                    copies.setdefault(at, []).append(found[1])
     result = list(stages)
     if copies and context.expressions.uses("prefilterJoins"):
         for at in sorted(copies, reverse=True):
@@ -385,12 +390,15 @@ def _prefilter_joins(stages: list[Stage], context: StageContext) -> list[Stage]:
     return result
 
 
-def _fallible_conditions(match: MatchStage, context: StageContext) -> list[Filter]:
-    """Return the conjuncts, also those within an `$expr`, that can fail and read no metadata."""
-    specs = [{"$expr": each.node.spec} for each in required_conditions(match.filter.tree)]
-    specs += [each for each in paced(conjuncts(match.spec)) if "$expr" not in each]
-    filters = [compile_filter(each, context.expressions) for each in paced(specs, 50)]
-    return [f for f in paced(filters, 5) if can_fail(f.tree) and not f.dependencies.metadata]
+def _fallible_conditions(conjunct: Document, context: StageContext) -> list[Filter]:
+    """Split a conjunct that can fail and reads no metadata, in the order of evaluation."""
+    whole = compile_filter(conjunct, context.expressions)
+    if not can_fail(whole.tree) or whole.dependencies.metadata:
+        return []
+    if "$expr" not in conjunct:
+        return [whole]
+    parts = paced(required_conditions(whole.tree), 50)
+    return [compile_filter({"$expr": each.node.spec}, context.expressions) for each in parts]
 
 
 def _earliest_join(

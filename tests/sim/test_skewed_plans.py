@@ -195,6 +195,13 @@ def test_a_guarded_condition_reduces_the_input_of_a_join(read, first):
         assert cost["bytes"] < 20_000
 
 
+def test_an_operand_of_and_is_not_copied_ahead_of_an_earlier_one(read):
+    costly = {"$sum": {"$range": [0, {"$add": ["$_id", 1000]}]}}
+    found, cost = read("c", join("c", **BY_K), where({"$and": [{"$in": [-1, "$j.k"]}, costly]}))
+    assert found == []
+    assert not cost["uses", "prefilterJoins"]
+
+
 def test_a_condition_after_a_join_fails_on_a_document_that_its_guard_admits(read):
     guarded = {"j.k": 0, "$expr": {"$eq": [{"$toInt": {"$concat": ["x", {"$type": "$k"}]}}, 1]}}
     answer, cost = read("c", join("c", **BY_K), {"$match": guarded})
@@ -310,7 +317,15 @@ def test_a_page_without_ties_follows_the_index_of_its_sort(read, spec):
     assert cost["documents"] < 200
 
 
-@pytest.mark.parametrize("spec", [{"t": {"$gt": 9}}, {"t": {"$mod": [7, 0]}}])
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {"t": {"$gt": 9}},
+        {"t": {"$mod": [7, 0]}},
+        {"$expr": {"$mod": ["$t", 7]}},
+        {"t": {"$not": {"$regex": "1.*2.*3|.*9"}}},
+    ],
+)
 def test_pages_with_ties_follow_the_index_of_their_sort(read, spec):
     stages = {"$match": spec}, {"$unset": "a"}, {"$sort": {"k": -1}}
     pages = [read("timed", *stages, {"$skip": at}, {"$limit": 15}) for at in range(0, 150, 15)]

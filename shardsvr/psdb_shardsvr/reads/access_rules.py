@@ -14,7 +14,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from psdb_base.scheduling.pausing import pausable
-from psdb_query.filters.conditions import can_fail
 from psdb_query.sorting import Sorter
 from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
@@ -164,6 +163,8 @@ def _push_untied_sort(source: Source, read: Read) -> ReadPlan | None:
     page = _later_page(read)
     if page is None or (sort := page.sort) is None or not page.limit:
         return None
+    if read.filter is not None and read.filter.is_scripted:
+        return None  # a preview would consume candidates that no script has tested
     if page.limit >= RESULTS_WANTED or not _indexes_to_try(source, read, sort):
         return None
     plan = _push_sort(source, replace(page, limit=page.limit + 1))
@@ -192,11 +193,19 @@ def _push_probed_sort(source: Source, read: Read) -> ReadPlan | None:
         return None
     for index in filter(_has_all_documents, indexes):
         hinted = replace(page, hint=index.name)
-        probe = source.plan(hinted, sort=page.sort, limit=_PROBED_MATCHES)
+        probe = source.plan(_without_scripts(hinted), sort=page.sort, limit=_PROBED_MATCHES)
         if probe.sorted_by_index and _most_examined(probe) <= rival * _ENTRIES_PER_MATCH:
             if probe.preview(2 * probed) is not None:  # a key and its document count separately
                 return _push_sort(source, hinted)
     return None
+
+
+@pausable
+def _without_scripts(read: Read) -> Read:
+    """A probe cannot wait for the thread of scripts, and so assumes that their conditions hold."""
+    if read.filter is None or not read.filter.is_scripted:
+        return read
+    return replace(read, filter=read.filter.without_scripts(read.env))
 
 
 @pausable
@@ -227,7 +236,7 @@ def _indexes_to_try(source: Source, read: Read, sort: Sorter) -> list[Index]:
     The fields of the sort may follow fields of the filter. An index with more of those comes first.
     """
     chosen, context, fields = read.filter, read.context, list(sort.spec)
-    if chosen is None or chosen.text or chosen.is_costly or can_fail(chosen.tree, read.env):
+    if chosen is None or chosen.text:
         return []
     if read.hint is not None or not context.table_scans or context.report_scan:
         return []
