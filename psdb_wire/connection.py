@@ -48,6 +48,7 @@ class Connection:
         peer: The client's address and port; ("", 0) for an in-process connection.
         kind: Whether the peer is a client or a cluster member; see `psdb_wire.states`.
         cluster_id, process_id: The cluster and the process that the peer's handshake has named.
+        is_older_server: The peer is a server of release 0.6.0 or earlier.
         challenge: The nonces of a cluster authentication in progress.
         client: The `client` metadata document from its `hello`.
         compressors: The compressors negotiated by `hello`. Compressed messages are rejected before
@@ -83,6 +84,7 @@ class Connection:
     on_lost: Callable[[], None] | None = None
     cluster_id: ObjectId | None = None
     process_id: str = ""
+    is_older_server = False
     challenge = b""
     own_address = ""
     account: Any = None

@@ -24,6 +24,8 @@ def challenge_peer(request: Request) -> Document:
     connection.cluster_id = claimed if type(claimed) is ObjectId else None
     process_id = request.args["internalClient"].get("processId")
     connection.process_id = process_id if type(process_id) is str else ""
+    # Only older releases omit the id, except in a simulation, where no server has one.
+    connection.is_older_server = bool(world.process_id) and process_id is None
     if not keys_of(world):
         by_certificate = world.tls is not None and world.tls.accepts_x509
         # With access control on, an unverified claim would bypass all authorization.

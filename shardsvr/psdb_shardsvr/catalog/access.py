@@ -45,10 +45,10 @@ class Snapshots(Protocol):
     def for_read(self, snapshot: Any, ns: str, latest: Collection | None) -> Collection | None: ...
 
     def for_write(
-        self, transaction: Transaction, ns: str, latest: Collection | None
+        self, transaction: Transaction, ns: str, latest: Collection | None, moved: Code
     ) -> Collection | None: ...
 
-    def check_ownership(self, collection: Collection, at: int) -> None: ...
+    def check_ownership(self, collection: Collection, at: int, code: Code) -> None: ...
 
 
 class CollectionAccess:
@@ -137,7 +137,7 @@ class CollectionAccess:
                 "Cannot remove from a capped collection in a multi-document transaction: "
                 f"{found.ns}",
             )
-        return self._snapshots.for_write(op.snapshot, f"{db}.{name}", found)
+        return self._snapshots.for_write(op.snapshot, f"{db}.{name}", found, _moved_data_code(op))
 
     def state_of(self, op: Operation, collection: Collection) -> State:
         """Return the state of a collection that an operation reads: latest, committed or snapshot.
@@ -150,7 +150,7 @@ class CollectionAccess:
         ):
             return collection
         if op.snapshot is not None:
-            self._snapshots.check_ownership(collection, op.snapshot.view.at)
+            self._snapshots.check_ownership(collection, op.snapshot.view.at, _moved_data_code(op))
             state: State = op.snapshot.state(collection)
             return state
         if not op.committed or collection.virtual:
@@ -279,3 +279,15 @@ class CollectionAccess:
                 "actualCollection": actual,
             },
         )
+
+
+def _moved_data_code(op: Operation) -> Code:
+    """Return the error code for an operation whose snapshot predates a migration.
+
+    A router of release 0.6.0 would report MigrationConflict (272) as the error of one statement,
+    for which drivers do not retry the transaction.
+    """
+    if op.name in WRITES and op.snapshot is not None and op.snapshot.reads_at_time:
+        if op.connection is None or not op.connection.is_older_server:
+            return Code.MIGRATION_CONFLICT
+    return Code.SNAPSHOT_UNAVAILABLE

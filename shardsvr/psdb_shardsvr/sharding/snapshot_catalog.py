@@ -34,13 +34,13 @@ class SnapshotCatalog:
         self._sharding = sharding
         self._versions = versions
 
-    def check_ownership(self, collection: Collection, at: int) -> None:
-        """Raise SnapshotUnavailable (246) if a collection's data has moved since a time."""
-        self._versions.check_snapshot_time(collection, at)
+    def check_ownership(self, collection: Collection, at: int, code: Code) -> None:
+        """Raise an error with `code` if a collection's data has moved since a time."""
+        self._versions.check_snapshot_time(collection, at, code)
 
     def for_read(self, snapshot: Any, ns: str, latest: Collection | None) -> Collection | None:
         """Return the collection that a snapshot reads. Raises SnapshotUnavailable (246)."""
-        seen = self._seen(snapshot, ns, latest)
+        seen = self._seen(snapshot, ns, latest, Code.SNAPSHOT_UNAVAILABLE)
         if seen is None or seen.is_view or ns in snapshot.made:
             return seen
         if (seen.dropped or seen.changed_at > snapshot.view.at) and self._identity.is_shard:
@@ -49,21 +49,21 @@ class SnapshotCatalog:
         return seen
 
     def for_write(
-        self, transaction: Transaction, ns: str, latest: Collection | None
+        self, transaction: Transaction, ns: str, latest: Collection | None, moved: Code
     ) -> Collection | None:
         """Return the collection that a transaction writes, or None if it must create one.
 
-        Raises WriteConflict (112) if the collection has changed since the snapshot, and
-        MigrationConflict (272) if its data has moved, which could hide a conflicting write.
+        Raises WriteConflict (112) if the collection has changed since the snapshot, and an error
+        with the code `moved` if it has moved to this shard since.
         """
-        if latest is not None and transaction.reads_at_time:
-            self._versions.check_snapshot_time(latest, transaction.view.at, Code.MIGRATION_CONFLICT)
-        seen = self._seen(transaction, ns, latest)
+        seen = self._seen(transaction, ns, latest, moved)
         if seen is not None and not seen.is_view:
             transaction.check_writable(seen)
         return seen
 
-    def _seen(self, snapshot: Any, ns: str, latest: Collection | None) -> Collection | None:
+    def _seen(
+        self, snapshot: Any, ns: str, latest: Collection | None, moved: Code
+    ) -> Collection | None:
         """Return the collection that has a namespace in a snapshot.
 
         A transaction sees a collection that it created, even if another operation has since created
@@ -78,7 +78,7 @@ class SnapshotCatalog:
         seen = self._storage.engine.catalog.history.as_of(ns, latest, at)
         if seen is None and latest is not None and self._identity.is_shard:
             # The collection may be older than the snapshot, and have moved here since.
-            self.check_ownership(latest, at)
+            self.check_ownership(latest, at, moved)
             if not snapshot.reads_at_time or self._sharding.ownership(ns) is not None:
                 raise snapshot_unavailable(ns)
         return seen

@@ -21,9 +21,12 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.scope import Attempts, Scope
+from psdb_store.transactions.snapshot import Snapshot
 
 if TYPE_CHECKING:
+    from psdb_base.sharding.shard_keys import Ranges
     from psdb_shardsvr.sharding.state import ShardingState
     from psdb_store.records.collection import Collection
     from psdb_store.records.record import Record
@@ -234,6 +237,20 @@ class ShardVersionCheck:
                 f"the snapshot is older than what this shard owns of {ns}; please retry the "
                 "operation",
             )
+
+    def gained_ranges(self, own: Ownership | None, snapshot: Any) -> Ranges | None:
+        """Return the ranges that have moved here since a `snapshot` transaction began, if any."""
+        if own is None or snapshot is None or not snapshot.reads_at_time or own.version.major <= 1:
+            return None
+        records = self._state.records
+        rows = records.collection(names.COLLECTIONS)
+        if rows is None or records.changed_at(names.COLLECTIONS, own.ns) <= snapshot.view.at:
+            return None
+        record = Snapshot(rows, snapshot.view).by_id(order.key(own.ns))
+        before = None if record is None else Ownership(record.document())
+        if before is None or before.version.timestamp != own.version.timestamp:
+            return own.ranges
+        return own.ranges.minus(before.ranges)
 
     def require_unsharded(self, ns: str) -> None:
         """Raise StaleConfig (13388) if the collection is sharded, contrary to the router's view."""

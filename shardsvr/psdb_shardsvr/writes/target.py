@@ -17,6 +17,7 @@ from psdb_base.encoding.exact_codec import NESTED_LEVEL_BYTES_MIN
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import DOCUMENT_BYTES_MAX, NESTING_STORED_MAX
 from psdb_base.scheduling.pausing import pausable
+from psdb_base.sharding.shard_keys import Ranges
 from psdb_query.context import Env
 from psdb_query.describe import type_name
 from psdb_query.updates import check_id
@@ -40,6 +41,7 @@ class Target(Struct):
         ownership: The key ranges of a sharded collection that inserts must fall into.
         leaves_shard: For an update or upsert that may set the shard key; see `shard_key_change`.
         op: The operation, if a user write block can stop it.
+        gained: The part of `ownership` that is newer than the snapshot of an insert's transaction.
     """
 
     collection: Collection
@@ -48,6 +50,7 @@ class Target(Struct):
     ownership: Ownership | None = None
     leaves_shard: Callable[[Document | None, Document], bool] | None = None
     op: Operation | None = None
+    gained: Ranges | None = None
 
     @pausable
     def check(self, batch: Batch) -> Batch:
@@ -65,7 +68,7 @@ class Target(Struct):
         if (
             owned is not None
             and len(batch.raws) > 1
-            and not olds
+            and not (olds or self.gained)
             and owned.owns_all(batch.documents)
         ):
             owned = None
@@ -84,6 +87,11 @@ class Target(Struct):
                     raise MongoError(
                         Code.STALE_CONFIG,
                         f"a document of {owned.ns} was sent to a shard that does not own it",
+                    )
+                elif self.gained and owned and self.gained.contains(owned.pattern.key(document)):
+                    raise MongoError(
+                        Code.MIGRATION_CONFLICT,
+                        f"a chunk of {owned.ns} has moved since the transaction's snapshot",
                     )
                 if validators is not None:
                     # A move is an insert on the new shard, which level `moderate` does not exempt.
