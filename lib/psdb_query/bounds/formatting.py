@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from psdb_base.scheduling.pausing import paced
 from psdb_query.bounds.intervals import FieldBounds, Interval
 from psdb_query.describe import text_of
 
@@ -12,7 +13,7 @@ from psdb_query.describe import text_of
 def bounds_text(bounds: FieldBounds, *, descending: bool = False) -> list[str]:
     """Format the intervals of a field in scan order."""
     intervals = reversed(bounds.intervals) if descending else bounds.intervals
-    return [interval_text(interval, descending=descending) for interval in intervals]
+    return [interval_text(interval, descending=descending) for interval in paced(intervals, 4)]
 
 
 def interval_text(interval: Interval, *, descending: bool = False) -> str:

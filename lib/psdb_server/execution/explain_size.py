@@ -31,6 +31,7 @@ def within_size_limit(reply: Document) -> Document:
     return reply
 
 
+@pausable
 def _without(part: Any, omitted: str) -> Any:
     if type(part) is list:
         return [_without(each, omitted) for each in paced(part)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from psdb_base.documents.values import Document
+from psdb_base.scheduling.pausing import pausable
 from psdb_query.collation.spec import Collation
 from psdb_query.filters.canonical import filter_document
 from psdb_shardsvr.planning.execution import Execution
@@ -17,6 +18,7 @@ from psdb_shardsvr.planning.stages.scanning import Stage
 _COMMON_FIELDS: Final = ("isCached", "stage", "nReturned", "works", "advanced", "needTime", "isEOF")
 
 
+@pausable
 def shape_hashes(query: Query) -> Document:
     """Return the fields that identify a query's shape and its plan cache entry."""
     shape = shape_of_query(query)
@@ -32,6 +34,7 @@ def collation_field(collation: object) -> Document:
     return {"collation": collation.document()} if isinstance(collation, Collation) else {}
 
 
+@pausable
 def planner_section(
     query: Query, winner: Node, rejected: list[Node], *, is_cached: bool
 ) -> Document:
@@ -54,6 +57,7 @@ def planner_section(
     }
 
 
+@pausable
 def statistics_section(winner: Node, execution: Execution) -> Document:
     """Return the `executionStats` section. The caller fills in the execution time."""
     execution.root.examine_range_ends()
@@ -67,6 +71,7 @@ def statistics_section(winner: Node, execution: Execution) -> Document:
     }
 
 
+@pausable
 def trial_section(node: Node, execution: Execution, score: float) -> Document:
     """Return one entry of `allPlansExecution`: a plan's statistics during the trial."""
     return {
@@ -79,6 +84,7 @@ def trial_section(node: Node, execution: Execution, score: float) -> Document:
     }
 
 
+@pausable
 def stage_statistics(node: Node, stage: Stage) -> Document:
     """Return the execution statistics of a node and its descendants."""
     works = max(stage.works, stage.advanced) + int(stage.done)
@@ -111,6 +117,7 @@ def stage_statistics(node: Node, stage: Stage) -> Document:
     return document
 
 
+@pausable
 def _inputs(node: Node, stage: Stage) -> list[Any]:
     if not node.children:
         return []

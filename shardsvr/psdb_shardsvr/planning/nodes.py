@@ -161,6 +161,7 @@ class IndexScan(Node, Struct, frozen=True):
     reverse: bool = False
     stage = "IXSCAN"
 
+    @pausable
     def describe(self) -> Document:
         document = index_fields(self.index, self.pattern)
         document["direction"] = "backward" if self.reverse else "forward"
@@ -189,6 +190,7 @@ def index_fields(index: Index, pattern: dict[str, Any]) -> Document:
     return document
 
 
+@pausable
 def bounds_document(
     pattern: dict[str, Any], fields: tuple[FieldBounds, ...], *, reverse: bool
 ) -> Document:
@@ -456,6 +458,7 @@ class CountScan(Node, Struct, frozen=True):
     ranges: KeyRanges
     stage = "COUNT_SCAN"
 
+    @pausable
     def describe(self) -> Document:
         document = index_fields(self.index, self.index.key_pattern)
         fields = self.bounds.fields
@@ -497,6 +500,7 @@ class DistinctScan(Node, Struct, frozen=True):
     fetched: str | None = None
     stage = "DISTINCT_SCAN"
 
+    @pausable
     def describe(self) -> Document:
         document = index_fields(self.index, self.index.key_pattern)
         document["direction"] = "forward"

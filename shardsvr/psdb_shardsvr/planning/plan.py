@@ -76,6 +76,7 @@ class Plan:
         resumed, self._trial_execution = self._trial_execution, None
         return Execution(self.query, self.winner) if resumed is None else resumed
 
+    @pausable
     def explain(self, verbosity: str, execution: Execution | None = None) -> Document:
         """Describe the plan in the format of MongoDB's `explain`.
 

@@ -95,6 +95,11 @@ REQUESTS: dict[str, Callable[[int], Doc]] = {
     ),
     "$toObject": lambda n: value({"$toObject": json.dumps({f"f{v}": 1 for v in range(n)})}),
     "$redact": lambda _: aggregate({"$redact": "$$DESCEND"}),
+    "$match": lambda n: aggregate({"$match": {"n": {"$in": list(range(n))}}}),
+}
+REQUESTS |= {
+    f"explain of {name}": lambda n, name=name: {"explain": REQUESTS[name](n)}
+    for name in ("$in", "$match", "$or", "count", "delete")
 }
 
 

@@ -13,6 +13,7 @@ from bson.int64 import Int64
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.former_behavior import Former
+from psdb_base.scheduling.pausing import pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_router.catalog.chunk_map import ChunkMap
@@ -413,6 +414,7 @@ async def split_vector(request: Request[Router]) -> Any:
 # -- explain ---------------------------------------------------------------------------------------
 
 
+@pausable
 async def explain(request: Request[Router]) -> Any:
     """Explain a command in the format of mongos; a single-shard pipeline's is not rewritten."""
     router, body, db, inner = request.node, request.body, request.db, request.target

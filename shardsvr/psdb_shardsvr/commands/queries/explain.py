@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.limits import MONGODB_VERSION, YIELD_DOCUMENTS
+from psdb_base.scheduling.pausing import pausable
 from psdb_query import columnar
 from psdb_query.filters import compile_filter
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
@@ -39,6 +40,7 @@ from psdb_store.records.collection import Collection
 VERBOSITIES: Final = ("allPlansExecution", "executionStats", "queryPlanner")
 
 
+@pausable
 async def explain(request: Request[Member]) -> Reply:
     """Explain a find, count, distinct, aggregate, mapReduce, update, delete or findAndModify."""
     verbosity = request.args.get("verbosity", "allPlansExecution")
@@ -78,6 +80,7 @@ async def _explain_map_reduce(request: Request[Member], verbosity: str) -> Docum
     return {"explainVersion": "1", "stages": [{"$cursor": cursor}], **reply}
 
 
+@pausable
 async def _explain_plan(
     request: Request[Member], planner: Callable[[Request[Member], Collection], Any], verbosity: str
 ) -> Document:
@@ -105,6 +108,7 @@ async def _explain_plan(
     return _finish(request, document)
 
 
+@pausable
 def _explained(
     request: Request[Member], plan: Any, verbosity: str, execution: Any, *, is_find: bool = False
 ) -> Document:
@@ -137,6 +141,7 @@ async def _run_to_end(request: Request[Member], execution: Any) -> Document:
     return {}
 
 
+@pausable
 def _finish(request: Request[Member], document: Document) -> Document:
     """Add the fields that all explain replies share."""
     node = request.node
@@ -197,6 +202,7 @@ def _nothing(request: Request[Member], verbosity: str, collation: object) -> Doc
     return document
 
 
+@pausable
 def _plan_find(request: Request[Member], collection: Collection) -> Any:
     find.check_options(request.args)
     return find.plan_find(request, collection, is_explained=True).planned
@@ -213,6 +219,7 @@ class _CountPlan:
     def open(self) -> Any:
         return self._plan.open()
 
+    @pausable
     def explain(self, verbosity: str, execution: Any) -> Document:
         """Explain the plan. A count returns no documents, so `nReturned` is 0."""
         document: Document = self._plan.explain(verbosity, execution)
@@ -226,11 +233,18 @@ class _CountPlan:
         return document
 
 
+@pausable
 def _plan_count(request: Request[Member], collection: Collection) -> _CountPlan:
     plan = count_distinct.query_plan(request, collection)
     return _CountPlan(plan.access or fast_count_plan(plan.source.plan(plan.read)), request.args)
 
 
+@pausable
+def _plan_distinct(request: Request[Member], collection: Collection) -> Any:
+    return count_distinct.query_plan(request, collection).planned
+
+
+@pausable
 async def explain_aggregate(request: Request[Member], args: Document, verbosity: str) -> Document:
     """Explain a pipeline: the query plan, followed by the remaining stages."""
     if request.command.name == "aggregate" and request.body.get("writeConcern") is not None:
@@ -274,7 +288,7 @@ _PLANNERS: Final[dict[str, Callable[[Request[Member], Collection], Any]]] = {
     "aggregate": _plan_find,
     "count": _plan_count,
     "delete": explain_writes.plan_delete,
-    "distinct": lambda request, collection: count_distinct.query_plan(request, collection).planned,
+    "distinct": _plan_distinct,
     "find": _plan_find,
     "findAndModify": explain_writes.plan_find_and_modify,
     "mapReduce": _plan_find,

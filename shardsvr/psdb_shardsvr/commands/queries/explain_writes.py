@@ -11,6 +11,7 @@ from typing import Final
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
+from psdb_base.scheduling.pausing import pausable
 from psdb_server.arguments.writes import DELETE_STATEMENT, UPDATE_STATEMENT
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
@@ -69,6 +70,7 @@ class ExplainedWrite:
             if new is not old and bson_codec.encode(new) != record.raw:
                 self._changed += 1
 
+    @pausable
     def explain(self, verbosity: str, run: DryRun | None = None) -> Document:
         """Return the explain output, like `Plan.explain`."""
         execution = None if run is None else run.execution
@@ -141,6 +143,7 @@ class DryRun:
         return records
 
 
+@pausable
 def _plan(
     request: Request[Member], collection: Collection, source: Document, stage: str, limit: int
 ) -> ExplainedWrite:
@@ -160,12 +163,14 @@ def _single(request: Request[Member], name: str) -> Document:
     return statements[0]
 
 
+@pausable
 def plan_update(request: Request[Member], collection: Collection) -> ExplainedWrite:
     """Plan an update command of one statement."""
     statement = UPDATE_STATEMENT.parse(_single(request, "updates"))
     return _plan(request, collection, statement, "UPDATE", 0 if statement.get("multi") else 1)
 
 
+@pausable
 def plan_delete(request: Request[Member], collection: Collection) -> ExplainedWrite:
     """Plan a delete command of one statement."""
     statement = DELETE_STATEMENT.parse(_single(request, "deletes"))
@@ -174,6 +179,7 @@ def plan_delete(request: Request[Member], collection: Collection) -> ExplainedWr
     return _plan(request, collection, statement, stage, statement["limit"])
 
 
+@pausable
 def plan_find_and_modify(request: Request[Member], collection: Collection) -> ExplainedWrite:
     """Plan a findAndModify command."""
     args = request.args
