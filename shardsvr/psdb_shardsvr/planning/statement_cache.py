@@ -149,7 +149,7 @@ _BYPASSED: Final[ContextVar[bool]] = ContextVar("_BYPASSED", default=False)
 
 @contextmanager
 def bypass_plan_cache() -> Iterator[None]:
-    """Bypass the plan cache within the block. The block must not contain an `await`."""
+    """Bypass the plan cache within the block. A pause leaves other tasks unaffected."""
     token = _BYPASSED.set(True)
     try:
         yield
