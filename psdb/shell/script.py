@@ -24,6 +24,7 @@ from psdb.shell import syntax
 from psdb.shell.commands import COMMANDS
 from psdb.tools.notation import NotationError, Parser
 from psdb.tools.transfer.text_encoding import SAMPLE_BYTES, detect_encoding, encoding_label
+from psdb_base.possessive import any_number_of
 
 _SPACE: Final = re.compile(r"(?:\s+|//.*|/\*(?s:.*?)\*/)*")
 _OPERATOR: Final = r"(?:[-+*/%&|?!<>]*=|[.,?:]|&&|\|\|)"
@@ -49,10 +50,15 @@ _BLOCK: Final = re.compile(r"\{|(?:async\s+)?function\b")
 _ASSIGNMENT: Final = re.compile(r"[\w$.]+(?:\[.*?\][\w$.]*)?\s*(?:\?\?|\|\|)?=(?![=>])")
 _RECEIVER: Final = re.compile(r"(?!db\b)[A-Za-z_$][\w$]*(?=\s*\.)")
 _CLOSING_LINE: Final = re.compile(r"\n[)\]}]")
+_IN_DOUBLE_QUOTES: Final = any_number_of(r'[^"\\\n]|\\.')
+_IN_SINGLE_QUOTES: Final = any_number_of(r"[^'\\\n]|\\.")
+_IN_TEMPLATE: Final = any_number_of(r"[^`\\]|\\(?s:.)")
+_IN_CLASS: Final = any_number_of(r"[^]\\\n]|\\.")
+_IN_REGEX: Final = any_number_of(rf"[^/\\[\n]|\\.|\[{_IN_CLASS}\]")
 _TOKEN: Final = re.compile(
-    r""""(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|`(?:[^`\\]|\\(?s:.))*+`|//.*|/\*(?s:.*?)\*/"""
+    rf""""{_IN_DOUBLE_QUOTES}"|'{_IN_SINGLE_QUOTES}'|`{_IN_TEMPLATE}`|//.*|/\*(?s:.*?)\*/"""
     # A slash after an operand is a division, and any other begins a regular expression.
-    r"|(?:(?<![\w)\]<])(?<![\w)\]] )|(?<=return ))/(?:[^/\\[\n]|\\.|\[(?:[^]\\\n]|\\.)*+\])++/"
+    rf"|(?:(?<![\w)\]<])(?<![\w)\]] )|(?<=return ))/{_IN_REGEX}/"
     r"|[\w ,.:]+|\\.|(?s:.)"
 )
 """A literal or a comment, or else a piece of code that has at most one bracket."""
