@@ -77,6 +77,8 @@ class LocalRouter(Router):
     def status_sections(self) -> Document:
         sections = self.shard.status_sections()  # the shard has no port on which to report them
         sections["metrics"] |= query_metrics(self, self.shard.operations.counters)
+        targeted = self.targeting.describe()
+        sections.setdefault("shardingStatistics", {})["numHostsTargeted"] = targeted
         return sections
 
 

@@ -438,3 +438,16 @@ def test_the_order_of_projected_fields_needs_no_new_template(client):
         found = c.find_one(1, dict.fromkeys(rng.sample(names, len(names)), flag))
         assert list(found) == ["_id", *(name for name in document if (name in names) == flag)]
     assert express_count(client) - before >= 6 * LEARN_EVERY
+
+
+def test_repeated_requests_are_counted_by_their_target(client):
+    def deletes():
+        status = client.admin.command("serverStatus")
+        return status["shardingStatistics"]["numHostsTargeted"]["delete"]["unsharded"]
+
+    client.targeted.c.insert_many({"_id": n} for n in range(20))
+    before, fast = deletes(), express_count(client)
+    for n in range(20):
+        client.targeted.c.delete_one({"_id": n})
+    assert deletes() == before + 20
+    assert express_count(client) > fast
