@@ -451,10 +451,12 @@ class ArgumentQuery(Query):
         extreme = {("$minN", "$maxN"): {"n": number, "input": value}}
         edges = {"startWith": value, "connectFromField": "t", "connectToField": "_id"}
         edges |= {"restrictSearchWithMatch?": {"$expr": below}}
+        # MongoDB reuses the first document's result if only the `n` of a group has a variable.
+        group = {"_id": value, "x": {"$max": "$$x"}}
         stage = (
             {"$geoNear": near | {"maxDistance": number}},
             {"$geoNear": near | {"minDistance": number}},
-            {"$group": {"_id": value, "n": ({("$topN", "$bottomN"): ranked}, extreme)}},
+            {"$group": group | {"n": ({("$topN", "$bottomN"): ranked}, extreme)}},
             {"$bucket": {"groupBy": value, "boundaries": [0, 2, 6], "default": -1}},
             {"$setWindowFields": {"partitionBy": below, "output": {"n": {"$sum": value}}}},
             {"$graphLookup": {"from": name, **edges, "as": UNORDERED}},
