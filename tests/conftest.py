@@ -16,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
+from psdb_store.columns import gathering
 from support.budget import TEST_TOTAL_SECONDS_MAX, Budget
 from support.reports import FewerReports
 from support.scratch import MemoryScratch
@@ -227,3 +228,10 @@ def fresh_server(tmp_path: Path) -> Iterator[Server]:
     """A default cluster that is private to the test."""
     with Server.up(tmp_path / "data") as running:
         yield running
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _release_gathered_columns() -> None:
+    """Those of an abandoned simulation count toward every engine's memory until it is collected."""
+    for gathered in list(gathering._RANGES):
+        gathered.release()
