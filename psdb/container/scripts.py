@@ -48,6 +48,8 @@ rootAuthDatabase=admin
 """
 # A script may replace the trap, so the state is also saved when the script returns.
 _SOURCE: Final = 'trap _psdb_save EXIT; . "$0"; _psdb_code=$?; _psdb_save; exit $_psdb_code'
+_LIKE_DASH: Final = "shopt -s xpg_echo; set +B; unset GROUPS; "
+"""In dash, `echo` interprets escapes, `{a,b}` is one word, and `GROUPS` is an ordinary variable."""
 
 
 def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
@@ -60,6 +62,8 @@ def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
     prologue = (
         f"_psdb_state=/dev/fd/{state}; mongo=(mongosh --host 127.0.0.1 --port {port} --quiet)"
     )
+    # A script for dash may assign `UID`, which is read-only in Bash unless it is inherited.
+    environment = {"UID": str(os.getuid())} | environment
     with os.fdopen(state):
         for path in paths:
             print_line(f"{'running' if path.suffix in SUFFIXES else 'ignoring'} {path}")
@@ -80,9 +84,9 @@ def _command(path: Path, address: str) -> str:
         return _SOURCE
     if (line := _SHELL_LINE.match(first)) is None:
         return 'exec "$0"'
-    # An executable script may rely on the flags of its first line, and on the `echo` of dash.
-    echo = "shopt -s xpg_echo; " if line[1] == b"sh" else ""
-    return f"{echo}set {line[2].decode().strip()} --; {_SOURCE}"
+    # An executable script may rely on the flags of its first line, and on the behavior of dash.
+    dialect = _LIKE_DASH if line[1] == b"sh" else ""
+    return f"{dialect}set {line[2].decode().strip()} --; {_SOURCE}"
 
 
 def _run(command: list[str], environment: dict[str, str], state: int) -> int:

@@ -38,6 +38,8 @@ def run(directory, *texts):
     ("", "#!/bin/bash --norc\necho $#", "0"),
     ("exec true", 'basename "$0"', "1.sh"),
     ("", "#!/bin/sh\necho 'a\\tb'", "a\tb"),
+    ("", "#!/bin/sh\nUID=app; GROUPS=staff; echo $UID $GROUPS {a:1,b:2}", "app staff {a:1,b:2}"),
+    ("#!/bin/sh\nUID=app; A=1", '[ $UID = "$(id -u)" ] && echo $A {2,3}', "1 2 3"),
     ("", 'echo "${mongo[@]}"', "mongosh --host 127.0.0.1 --port 5 --quiet"),
 ])  # fmt: skip
 def test_scripts_share_variables_but_not_their_fate(tmp_path, capfd, first, second, printed):
