@@ -14,6 +14,7 @@ import operator
 import re
 from collections.abc import Callable
 from datetime import datetime
+from enum import Flag, auto
 from typing import Any, ClassVar, Final, NoReturn
 
 from bson import json_util
@@ -59,6 +60,17 @@ _FLAGS: Final = frozenset("gilmsux")
 _OPERANDS: Final = frozenset({datetime, DatetimeMS, float, int, Int64, str})
 
 
+class OldForms(Flag):
+    """The forms of old exports that a text may use. Each has another meaning in mongosh."""
+
+    NONE = 0
+    DATE = auto()
+    """`Date(5)` is a date, although it lacks `new`."""
+    REGEX = auto()
+    """`{$regex: …, $options: …}` is a value. In a filter it must remain an operator."""
+    ALL = DATE | REGEX
+
+
 class NotationError(ValueError):
     """A syntax error. The message includes the line and column; `position` is the offset."""
 
@@ -70,7 +82,7 @@ class NotationError(ValueError):
 
 def parse(text: str, *, is_data: bool = False) -> Any:
     """Parse one value. Raises NotationError if the text is invalid."""
-    parser = Parser(text, is_data=is_data)
+    parser = Parser(text, forms=OldForms.ALL if is_data else OldForms.NONE)
     value = parser.value(0)
     parser.skip()
     if parser.position < len(text):
@@ -79,12 +91,7 @@ def parse(text: str, *, is_data: bool = False) -> Any:
 
 
 class Parser:
-    """A recursive descent parser. `position` is the offset of the next character.
-
-    Args:
-        is_data: The text has only documents to store, so it may use two forms of old exports:
-            `{$regex: …, $options: …}` is a value and not an operator, and `Date(5)` is a date.
-    """
+    """A recursive descent parser. `position` is the offset of the next character."""
 
     keywords: ClassVar[dict[str, Any]] = {
         "true": True,
@@ -95,8 +102,8 @@ class Parser:
     }
     constructors: ClassVar[dict[str, Constructor]] = CONSTRUCTORS
 
-    def __init__(self, text: str, position: int = 0, *, is_data: bool = False) -> None:
-        self._text, self._is_data = text, is_data
+    def __init__(self, text: str, position: int = 0, *, forms: OldForms = OldForms.NONE) -> None:
+        self._text, self._forms = text, forms
         self.position = position
 
     def fail(self, message: str) -> NoReturn:
@@ -231,7 +238,8 @@ class Parser:
         if "$regex" in document:
             # PyMongo would discard other fields, and the options that it does not know.
             is_whole = document.keys() <= {"$regex", "$options"}
-            if not (self._is_data and is_whole and set(document.get("$options", "")) <= _FLAGS):
+            is_value = is_whole and OldForms.REGEX in self._forms
+            if not (is_value and set(document.get("$options", "")) <= _FLAGS):
                 return document
         return json_util.object_hook(document, _EXTENDED)
 
@@ -309,7 +317,7 @@ class Parser:
             arguments = []
         else:
             self.fail(f"expected ( after {name}")
-        if name == "Date" and not (is_new or (self._is_data and arguments)):
+        if name == "Date" and not (is_new or (OldForms.DATE in self._forms and arguments)):
             self.fail("without new, Date() is the current time as a string; write new Date(…)")
         make, usage = self.constructors[name]
         try:

@@ -11,6 +11,7 @@ from pathlib import Path
 import bson
 import pytest
 from bson.binary import Binary
+from bson.datetime_ms import DatetimeMS
 from bson.decimal128 import Decimal128
 from bson.int64 import Int64
 from bson.json_util import dumps
@@ -19,8 +20,12 @@ from bson.regex import Regex
 from hypothesis import given
 from hypothesis import strategies as st
 
+from psdb.dashboard.data.document_text import parse_any
+from psdb.dashboard.errors import BadRequestError
 from psdb.tools.constructors import CONSTRUCTORS
 from psdb.tools.notation import NotationError, parse
+from psdb.tools.transfer.exporting.exporter import parse_argument
+from psdb.tools.transfer.extended_json.values import parse_value
 
 OID = "65f0c0ffee0123456789abcd"
 
@@ -176,3 +181,13 @@ def test_regex_is_an_operator_except_in_data() -> None:
     assert parse(text) == {"$regex": "^a", "$options": "i"}
     assert parse(text, is_data=True) == Regex("^a", "i")
     assert parse('{$regex: "^a", $options: "gi"}', is_data=True) == Regex("^a", "i")
+
+
+def test_each_tool_reads_the_old_forms_that_are_unambiguous_in_it() -> None:
+    text = '{d: Date(5), r: {$regex: "^a", $options: "i"}}'
+    query = {"d": DatetimeMS(5), "r": {"$regex": "^a", "$options": "i"}}
+    assert parse_argument(text, "--query") == bson.encode(query)
+    stored = query | {"r": Regex("^a", "i")}
+    assert parse_value(text) == parse_any(text.replace("Date", "new Date")) == stored
+    with pytest.raises(BadRequestError, match="without new"):
+        parse_any(text)

@@ -10,6 +10,7 @@ from typing import Any, BinaryIO, Final
 from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 
+from psdb.tools.notation import OldForms
 from psdb.tools.transfer.errors import TransferError
 from psdb.tools.transfer.exporting.lost_types import LostTypes
 from psdb.tools.transfer.extended_json.values import parse_either
@@ -51,7 +52,7 @@ def find_documents(collection: Collection[Any], options: ExportOptions) -> Itera
 def parse_argument(text: str, flag: str) -> bytes:
     """Parse a flag's value, a document in Extended JSON or mongo shell notation, to BSON."""
     try:
-        return parse_either(text.strip(), 0)
+        return parse_either(text.strip(), 0, OldForms.DATE)
     except ValueError as error:
         raise TransferError(
             f"{flag} is not a valid JSON document ({error}); write it as in '{{\"a\": 1}}'"

@@ -12,6 +12,7 @@ from bson.datetime_ms import DatetimeMS
 
 from psdb.tools import notation
 from psdb.tools.constructors import CONSTRUCTORS, Constructor
+from psdb.tools.notation import OldForms
 from psdb.tools.transfer.doubles import is_rounded, may_be_rounded
 from psdb.tools.transfer.errors import excerpt
 from psdb_base.documents.values import UNDEFINED, Symbol
@@ -62,23 +63,28 @@ class Losses:
 def parse_value(text: str) -> Any:
     """Parse any value in Extended JSON or mongo shell notation. Raises ValueError."""
     wrapped = f'{{"":{text}\n}}'
-    (value,) = bson_codec.decode(parse_either(wrapped, 0)).values()
+    (value,) = bson_codec.decode(parse_either(wrapped, 0, OldForms.ALL)).values()
     return value
 
 
-def parse_either(text: str, start: int) -> bytes:
+def parse_either(text: str, start: int, forms: OldForms) -> bytes:
     """Parse a document in Extended JSON or mongo shell notation that extends to the end."""
     try:
         raw, end = parse_document(text, start, legacy=False)
     except JsonSyntaxError:
-        raw, end = parse_document(text, start, legacy=True, is_data=False)
+        raw, end = parse_document(text, start, legacy=True, forms=forms)
     if text[end:].strip():
         raise JsonSyntaxError("unexpected text after the document", end)
     return raw
 
 
 def parse_document(
-    text: str, start: int, *, legacy: bool, is_data: bool = True, losses: Losses | None = None
+    text: str,
+    start: int,
+    *,
+    legacy: bool,
+    forms: OldForms = OldForms.ALL,
+    losses: Losses | None = None,
 ) -> tuple[bytes, int]:
     """Parse the document at offset `start`; return its BSON and the offset after it.
 
@@ -87,7 +93,7 @@ def parse_document(
     losses = losses or Losses()
     try:
         if legacy:
-            parser = _LegacyParser(text, start, losses, is_data=is_data)
+            parser = _LegacyParser(text, start, losses, forms=forms)
             return _encode(parser.value(0)), parser.position
         value, end = losses.decoder.raw_decode(text, start)
         has_wrappers = text.find('"$', start, end) >= 0 or text.find("\\u0024", start, end) >= 0
@@ -147,8 +153,8 @@ class _LegacyParser(notation.Parser):
         "BSONSymbol": Constructor(lambda name: Symbol(str.__str__(name)), '("name")')
     }
 
-    def __init__(self, text: str, position: int, losses: Losses, *, is_data: bool) -> None:
-        super().__init__(text, position, is_data=is_data)
+    def __init__(self, text: str, position: int, losses: Losses, *, forms: OldForms) -> None:
+        super().__init__(text, position, forms=forms)
         self._losses = losses
 
     def double(self, text: str) -> float:
