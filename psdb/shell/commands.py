@@ -331,4 +331,10 @@ def format_json(value: Any, indent: int | None = None) -> str:
 
 
 def _printable(text: str) -> str:
-    return "".join(char if char.isprintable() else f"\\u{ord(char):04x}" for char in text)
+    return "".join(char if char.isprintable() else _escape(char) for char in text)
+
+
+def _escape(char: str) -> str:
+    """A JSON escape has four digits, so a character above U+FFFF needs a surrogate pair."""
+    units = char.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
+    return "".join(f"\\u{unit}" for unit in units)

@@ -12,6 +12,7 @@ import pytest
 from bson.objectid import ObjectId
 from pymongo import MongoClient
 
+from psdb.shell.commands import format_json
 from psdb.shell.lambdas import LambdaError, compile_filter
 from support.servers import Server
 from support.shells import shell
@@ -257,3 +258,9 @@ def test_db_is_the_database_that_use_has_named(server: Server) -> None:
         assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "posts")
         collections = client.home.logs, client.logs.lines, client.blog.posts
         assert [one.count_documents({}) for one in collections] == [1, 0, 1]
+
+
+def test_escaped_characters_parse_back() -> None:
+    text = "\x7f\u2028\U0001f3f4\U000e0067\U000f0001"
+    assert format_json(text).isprintable()
+    assert json.loads(format_json(text)) == text
