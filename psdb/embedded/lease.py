@@ -94,7 +94,7 @@ class Lease:
 
 def _places(directory: Path) -> list[Path]:
     """Return the directories in which a server may have its lock, its endpoint and its log."""
-    return [directory, *filter(None, [runtime_directory.find(directory)])]
+    return [directory, *runtime_directory.find(directory)]
 
 
 def _patience(directory: Path, phase: str) -> Patience:

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import stat
 import sys
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,28 +20,45 @@ from psdb_world.platforms import system
 
 _SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108 -- `_is_private` checks the subdirectory
 """Preferred, because it depends neither on a process's environment nor on free disk space."""
+_FREE_BYTES_MIN: Final = 1024 * 1024
+"""Room for the endpoint and a log. Other programs can fill a container's 64 MB of shared memory."""
 
 
-def find(directory: Path) -> Path | None:
-    """Return the runtime directory of a data directory, if it can exist already."""
-    try:
-        return _parent() / _name(directory) if _is_private(_parent()) else None
-    except OSError:
-        return None
+def find(directory: Path) -> list[Path]:
+    """Return the runtime directories that a data directory can have already."""
+    found = []
+    for parent in _parents():
+        with suppress(OSError):
+            if _is_private(parent):
+                found.append(parent / _name(directory))
+    return found
 
 
 def prepare(directory: Path) -> Path:
     """Return the path at which a new server creates its runtime directory. Raises OSError."""
-    _parent().mkdir(0o700, exist_ok=True)
-    # If another user has taken the name, the server is not shared.
-    return find(directory) or Path(tempfile.mkdtemp(prefix="psdb-"))
+    parents = _parents()
+    parent = next(filter(_has_room, parents), parents[0])
+    parent.mkdir(0o700, exist_ok=True)
+    if _is_private(parent):
+        return parent / _name(directory)
+    # Another user has taken the name, so the server is not shared.
+    return Path(tempfile.mkdtemp(prefix="psdb-"))
 
 
-def _parent() -> Path:
+def _parents() -> list[Path]:
+    """Return the possible parents of a runtime directory, in the order of preference."""
     if sys.platform == "win32":
-        return Path(system.temporary_directory(), "psdb-readers")
-    root = _SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else system.temporary_directory()
-    return Path(root, f"psdb-readers-{os.geteuid()}")
+        return [Path(system.temporary_directory(), "psdb-readers")]
+    roots = [_SHARED_MEMORY] if os.access(_SHARED_MEMORY, os.W_OK) else []
+    roots.append(system.temporary_directory())
+    return [Path(root, f"psdb-readers-{os.geteuid()}") for root in roots]
+
+
+def _has_room(parent: Path) -> bool:
+    try:
+        return shutil.disk_usage(parent.parent).free >= _FREE_BYTES_MIN
+    except OSError:
+        return False
 
 
 def _name(directory: Path) -> str:

@@ -11,10 +11,10 @@ from pymongo import MongoClient
 from pymongo.errors import OperationFailure
 
 import psdb
-from psdb.embedded import lease
+from psdb.embedded import lease, runtime_directory
 from psdb.embedded.directory import LOG, TOOL, Endpoint
 from psdb_world.files.file_lock import share_lock
-from support.small_disks import fingerprint
+from support.small_disks import fill, fingerprint, mounted
 
 pytestmark = pytest.mark.workload
 
@@ -97,3 +97,15 @@ def test_a_reader_creates_no_database(tmp_path):
         with pytest.raises(psdb.OpenError, match="not a data directory"):
             psdb.open(path, read_only=True)
     assert not list(tmp_path.iterdir())
+
+
+def test_a_reader_needs_no_free_shared_memory(path, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(temporary := tmp_path_factory.mktemp("temporary")))
+    with mounted(temporary / "shm", 4) as memory:
+        monkeypatch.setattr(runtime_directory, "_SHARED_MEMORY", str(memory))
+        fill(memory, 0)
+        with psdb.open(path, read_only=True) as reader:
+            (memory / "filler").unlink()  # later clients must still find the server
+            with psdb.open(path) as writer:
+                writer.test.command(INSERT)
+            assert reader.test.c.count_documents({}) == 11
