@@ -15,7 +15,7 @@ from psdb.cli.argument_types import seed_list
 from psdb.cli.messages import print_error
 from psdb.embedded import lease
 from psdb.embedded.directory import EXISTING, READ_ONLY, TOOL
-from psdb.launch.data_directory import DirectoryError
+from psdb.launch.data_directory import DirectoryError, has_data
 from psdb.tools.connecting import arguments, set_client_options
 
 _ADDRESS_FLAGS: Final = ("host", "port", "positional_uri", "uri")
@@ -49,6 +49,9 @@ def serving(options: argparse.Namespace) -> Iterator[None]:
                 "it, and that release can then no longer open it",
                 title,
             )
+        if command == "import" and not has_data(held.directory):
+            # An application's lease creates the database, which an empty input would not do.
+            lease.acquire(path).release()
         options.uri, options.addresses = held.uri, seed_list(held.uri)
         set_client_options(options)
         yield

@@ -239,3 +239,9 @@ def test_a_second_name_of_a_directory_does_not_displace_its_files(tmp_path):
     assert export(tmp_path) == CURRENT
     assert list(directory.glob("c/*.jsonl"))
     assert not list(tmp_path.glob("shard0/unlisted/*"))
+
+
+def test_an_empty_import_creates_a_database(tmp_path):
+    for command in ("import", "export"):
+        done = tool(command, "--dbpath", tmp_path / "new", "-d", "shop", "-c", "items")
+        assert (done.returncode, done.stdout) == (0, ""), done.stderr
