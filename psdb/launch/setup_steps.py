@@ -35,6 +35,10 @@ HELLO: Final[Document] = {"hello": 1}
 _DENIED: Final = (Code.AUTHENTICATION_FAILED, Code.UNAUTHORIZED)
 _ATTEMPT_SECONDS: Final = 8.0
 _ROWS_MAX: Final = 100_000
+_NO_CATALOG: Final = (
+    "the config servers deny access to it, so {} may be a shard that has lost its data. "
+    "If the set is new, run psdb initiate with only its --shard"
+)
 
 
 class BootstrapError(Exception):
@@ -179,14 +183,12 @@ class SetupSteps:
         try:
             rows = await find("shards")
         except MongoError as error:
+            if error.code not in _DENIED or router:
+                raise
             # Without a router, only the initiation of a set depends on the catalog.
-            if (
-                error.code in _DENIED
-                and not router
-                and all([await self._exists(s) for s in shards])
-            ):
-                return set(), set()
-            raise
+            if new := [shard.name for shard in shards if not await self._exists(shard)]:
+                raise MongoError(error.code, _NO_CATALOG.format(new[0])) from None
+            return set(), set()
         registered = {name for row in rows for name in _names_of(row)}
         if all(shard.name in registered for shard in shards):
             return registered, set()

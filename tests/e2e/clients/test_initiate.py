@@ -143,3 +143,16 @@ def test_a_removed_shard_is_recognized_by_the_name_of_its_set(tmp_path):
         wait_until(lambda: client.admin.command("removeShard", "east")["state"] == "completed")
         cluster.initiate()
         assert shards_of(client) == ["a"]
+
+
+@pytest.mark.workload
+def test_a_new_set_beside_a_protected_catalog_is_initiated_as_advised(tmp_path):
+    write_key(tmp_path / "key", os.urandom)
+    cluster = ByHand(tmp_path, flags=["--auth", f"--keyFile={tmp_path}/key"])
+    with cluster.running():
+        config, shard = ("--configdb", cluster.host("config")), ("--shard", cluster.host("a"))
+        good("initiate", *config)
+        code, said = psdb("initiate", *config, *shard, "--timeout", "5")
+        assert (code, "with only its --shard" in said) == (1, True), said
+        good("initiate", *shard)
+        good("initiate", *config, *shard)
