@@ -3,7 +3,8 @@
 As in MongoDB, a server that listens on all addresses takes the name of its machine. A container
 gets another name each time it is recreated, so a lone member with such a name follows its machine:
 it uses the present name from startup, before any driver can learn the old one. The log keeps the
-old name until the next reconfiguration.
+old name until the next reconfiguration. If the new name does not resolve, as on a laptop in another
+network, the member uses `localhost`.
 
 `member.json` lists the names that were chosen in this way. Any other name stays as it is.
 """
@@ -38,9 +39,23 @@ def followed(replica_set: ReplicaSetState, logged: ReplSetConfig) -> ReplSetConf
     member, (row, *others) = replica_set.storage.engine.member, logged.members
     if others or row.member_id != member.id or row.host not in member.marks.get(DEFAULT_HOSTS, ()):
         return logged
-    name, _, port = address(replica_set).rpartition(":")
+    present = address(replica_set, prefers_loopback=replica_set.has_unresolved_name)
+    name, _, port = present.rpartition(":")
     host = f"{name}:{int(port) or split_address(row.host)[1]}"  # port 0 is not bound yet
     return replace(logged, members=(replace(row, host=host),))
+
+
+async def follow_at_startup(replica_set: ReplicaSetState, logged: ReplSetConfig) -> ReplSetConfig:
+    """Choose the name for the life of this process, and return the configuration with it."""
+    if (renamed := followed(replica_set, logged)) == logged:
+        return logged  # an outage of the name server must not rename the member
+    try:
+        await replica_set.world.network.resolver.resolve(split_address(renamed.members[0].host)[0])
+    except OSError:
+        replica_set.has_unresolved_name = True
+        renamed = followed(replica_set, logged)
+    await remember(replica_set, logged.members[0].host, renamed.members[0].host)
+    return renamed
 
 
 async def remember(replica_set: ReplicaSetState, *hosts: str) -> None:

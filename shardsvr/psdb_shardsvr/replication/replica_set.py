@@ -100,9 +100,7 @@ class ReplicaSet(ReplicaSetState):
                     f"Local replica set configuration document set name of {config.name} does not "
                     f"match command line --replSet name of {self.name}",
                 )
-            if (renamed := default_name.followed(self, config)) != config:
-                await default_name.remember(self, config.members[0].host, renamed.members[0].host)
-            await check_identity(renamed)
+            await check_identity(await default_name.follow_at_startup(self, config))
             self._join(config)
         self.heartbeats.start()
 

@@ -72,6 +72,7 @@ class ReplicaSetState(ReplicationRole):
         address_problems: For each configured address of this member that it has tried, why that
             does not lead to it, or "".
         invited_by: The last member of a set that has sent a heartbeat while this one had no set.
+        has_unresolved_name: The machine's new name did not resolve at startup; see `default_name`.
     """
 
     is_replicated = True
@@ -89,6 +90,7 @@ class ReplicaSetState(ReplicationRole):
         self.peer_views: dict[str, PeerView] = {}
         self.address_problems: dict[str, str] = {}
         self.invited_by = ""
+        self.has_unresolved_name = False
         self.config: ReplSetConfig | None = None
         self.logged_config: ReplSetConfig | None = None
         self.driver: Driver | None = None

@@ -187,3 +187,21 @@ def test_the_default_name_of_a_member(tmp_path, flag, hostname, expected):
         network["db"].wait_answers()
         said = run(network["db"], *PSDB, "shell", "--port=27018", "--eval", "rs.initiate().me")
         assert said == f"{expected}:27018\n"
+
+
+def test_a_default_name_follows_only_a_name_that_resolves(tmp_path):
+    if problem := why_not():
+        pytest.skip(problem)
+    spec = {"command": [*PSDB, "shardsvr", "--replSet=r", "--dbpath=/data/db", "--bind_ip_all"]}
+    with Network(tmp_path, {"db": spec}) as network:
+        for hostname, script, expected in (
+            ("db", "rs.initiate().me", "db"),
+            ("unlisted", "db.hello().me", "localhost"),
+            ("db", "db.hello().me", "db"),
+        ):
+            spec["hostname"] = hostname
+            network["db"].start()
+            network["db"].wait_answers()
+            said = run(network["db"], *PSDB, "shell", "--port=27018", "--eval", script)
+            assert said == f"{expected}:27018\n"
+            network["db"].stop()
