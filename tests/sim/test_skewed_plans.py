@@ -335,6 +335,26 @@ def test_pages_with_ties_follow_the_index_of_their_sort(read, spec):
     assert pages[0][1]["documents"] < COUNT / 10
 
 
+@pytest.mark.parametrize("distant", [[], [0]])
+@pytest.mark.parametrize("field", "kt")
+def test_a_long_page_leaves_its_index_after_the_last_match(read, field, distant):
+    leading = list(range(COUNT - 1, 0, -20 if field == "k" else -1))[:14]
+    unindexed = {"$match": {"$or": [{"t": {"$in": leading + distant}}, {"m": -1}]}}
+    stages = unindexed, {"$unset": "a"}, {"$sort": {field: -1}}
+    found, cost = read("timed", *stages, {"$limit": 500})
+    assert [each["t"] for each in found] == leading + distant
+    assert found[:5] == read("timed", *stages, {"$limit": 5})[0]
+    assert distant or cost["keys"] < COUNT / 10
+
+
+def test_a_repeated_page_without_ties_is_not_planned(read):
+    stages = {"$match": {"m": 2}}, {"$unset": "a"}, {"$sort": {"t": 1}}, {"$limit": 2}
+    read("timed", *stages)
+    found, cost = read("timed", *stages)
+    assert [each["t"] for each in found] == [2, 7]
+    assert cost["documents"] == 13  # a lookup reads nothing beyond the match after the page
+
+
 def test_a_page_with_ties_keeps_the_index_of_a_selective_filter(read):
     stages = {"$match": {"u": {"$in": list(range(19, 500, 20))}}}, {"$unset": "rare"}
     found, cost = read("e", *stages, {"$sort": {"k": -1}}, {"$skip": 240}, {"$limit": 20})

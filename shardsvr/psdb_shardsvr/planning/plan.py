@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from psdb_base.documents.values import Document
-from psdb_base.scheduling.pausing import pausable
+from psdb_base.scheduling.pausing import PAUSE_STEPS, pace, pausable
 from psdb_shardsvr.planning import cardinality, explain
 from psdb_shardsvr.planning.execution import Execution
 from psdb_shardsvr.planning.multi_planner import Outcome, Trial
@@ -65,6 +65,29 @@ class Plan:
         Trial(self.winner, execution).run_until(work, self.query)
         is_complete = execution.root.done or execution.found == self.query.limit
         return execution.peek() if is_complete and execution.failed is None else None
+
+    @pausable
+    def stop_at_last_match(self, rival: Plan, work: int) -> tuple[int, int]:
+        """End the trial's scan if it has all matches, so that it skips the rest of its index.
+
+        After `work` without a match, `rival`, a plan of the same filter, searches for one that the
+        trial lacks. The results and their order stay those of this plan. Returns the keys and the
+        documents that `rival` has examined.
+        """
+        execution = self._trial_execution = self.resume()
+        trial, count = Trial(self.winner, execution), -1
+        while execution.found > count:
+            count = execution.found
+            trial.run_until(trial.work + work, self.query)
+            if trial.has_enough(self.query):
+                return 0, 0
+        known, search = {record.rid for record in execution.peek()}, rival.open()
+        while known.issuperset([record.rid for record in search.next_batch(count + 1)]):
+            if search.done:
+                execution.root.done = True
+                break
+            pace(PAUSE_STEPS)
+        return search.examined()
 
     def open(self) -> Execution:
         """Start an execution, and count it for `$indexStats`."""

@@ -8,12 +8,14 @@ without rules the collection is scanned. A command has no stages: the planner ge
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import takewhile
+from itertools import pairwise, starmap, takewhile
+from operator import ne
 from typing import Final
 
 from msgspec.structs import replace
 
 from psdb_base.scheduling.pausing import pausable
+from psdb_query.filters.conditions import can_fail
 from psdb_query.sorting import Sorter
 from psdb_query.stages.model import NOTHING
 from psdb_query.stages.sort import SortStage
@@ -21,6 +23,7 @@ from psdb_shardsvr.planning import Plan
 from psdb_shardsvr.planning.broad_scans import entries_of
 from psdb_shardsvr.planning.indexes import ready_indexes
 from psdb_shardsvr.planning.lookup_plans import COUNT, KEYS_MAX, sort_order
+from psdb_shardsvr.planning.lookups import Lookup
 from psdb_shardsvr.planning.multi_planner import RESULTS_WANTED
 from psdb_shardsvr.planning.stages.column_scan import may_vectorize
 from psdb_shardsvr.reads import group_scans
@@ -29,6 +32,7 @@ from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
 from psdb_store.indexes.index import Index
+from psdb_store.records.record import Record
 
 _SOURCE_BYTES_MAX: Final = 64 * 1024
 """Larger inputs of a pipeline are cheaper as columns, or as stored BSON, than from a lookup."""
@@ -105,12 +109,25 @@ def _cached_lookup(source: Source, read: Read) -> ReadPlan | None:
             lookup.charge(source.op, read.needed, is_nested=source.is_nested)
             return ReadPlan(source, read, None, read.after_filter, range(count))
         return None
+    found = _look_up(source, read)
+    return None if found is None else _plan_of_lookup(source, read, *found)
+
+
+def _look_up(source: Source, read: Read) -> tuple[Lookup, list[Record]] | None:
+    """Return a lookup and its records, including those to skip. Its work is not yet counted."""
+    if "cachedLookup" in read.context.disabled:
+        return None
+    pipeline, collation = read.pipeline, read.context.collation
     if (lookup := source.look_up(read.spec, sort_order(read.sort), read.hint, collation)) is None:
         return None
     records = lookup.records(read.limit and read.skip + read.limit)
     if records is None or (pipeline and sum([len(r.raw) for r in records]) > _SOURCE_BYTES_MAX):
         lookup.give_up()
         return None
+    return lookup, records
+
+
+def _plan_of_lookup(source: Source, read: Read, lookup: Lookup, records: list[Record]) -> ReadPlan:
     lookup.charge(source.op, read.needed, is_nested=source.is_nested)
     return ReadPlan(source, read, None, read.after_selection, records[read.skip :])
 
@@ -167,12 +184,19 @@ def _push_untied_sort(source: Source, read: Read) -> ReadPlan | None:
         return None  # a preview would consume candidates that no script has tested
     if page.limit >= RESULTS_WANTED or not _indexes_to_try(source, read, sort):
         return None
-    plan = _push_sort(source, replace(page, limit=page.limit + 1))
+
+    def is_untied(records: list[Record]) -> bool:
+        keys = (sort.key(record.peek(), read.env) for record in records)
+        return all(starmap(ne, pairwise(keys)))
+
+    page = replace(page, limit=page.limit + 1)
+    if found := _look_up(source, page):
+        return _plan_of_lookup(source, page, *found) if is_untied(found[1]) else None
+    plan = _push_sort(source, page)
     work = source.state.collection.count // _PREVIEW_DIVISOR
     if plan is None or (records := plan.planned.preview(work)) is None:
         return None
-    keys = {sort.key(record.peek(), read.env) for record in records}
-    return plan if len(keys) == len(records) else None
+    return plan if is_untied(records) else None
 
 
 @pausable
@@ -196,8 +220,21 @@ def _push_probed_sort(source: Source, read: Read) -> ReadPlan | None:
         probe = source.plan(_without_scripts(hinted), sort=page.sort, limit=_PROBED_MATCHES)
         if probe.sorted_by_index and _most_examined(probe) <= rival * _ENTRIES_PER_MATCH:
             if probe.preview(2 * probed) is not None:  # a key and its document count separately
-                return _push_sort(source, hinted)
+                return _follow_index(source, hinted, unsorted)
     return None
+
+
+@pausable
+def _follow_index(source: Source, page: Read, unsorted: Plan) -> ReadPlan | None:
+    """Read a page in the order of its hinted index. `unsorted` is the plan of its filter alone."""
+    assert page.filter is not None
+    plan = _push_sort(source, page)
+    # A second scan must raise no error of its own, and `explain` has no place for it.
+    if plan is not None and (page.limit or 0) >= RESULTS_WANTED and source.op.may_look_up:
+        if not (page.filter.is_scripted or can_fail(page.filter.tree, page.env)):
+            work = 2 * _PROBED_MATCHES * _ENTRIES_PER_MATCH
+            source.op.add_examined(*plan.planned.stop_at_last_match(unsorted, work))
+    return plan
 
 
 @pausable
