@@ -41,6 +41,16 @@ BATCH_DOCUMENTS: Final = 1024
 """The approximate batch size of stages that produce more documents than they read."""
 
 
+def sort_spill_bytes(spill_bytes: int) -> int:
+    """Return the size at which a sort spills, given that of other stages on a small machine.
+
+    A sort counts its true memory, so it can have a quarter of what the machine has beyond 256 MB.
+    A group cannot, because `$push` takes several times what it counts. The result stays below the
+    usual limit of 100 MiB, at which a `find` stops counting the overhead of its rows.
+    """
+    return max(spill_bytes, min(4 * spill_bytes - 64 * 2**20, 96 * 2**20))
+
+
 class Run(Struct, frozen=True):
     """The context of one pipeline execution, which its sub-pipelines inherit.
 
@@ -73,6 +83,13 @@ class Run(Struct, frozen=True):
         """The size beyond which a blocking stage spills, or fails if it may not."""
         if self.allow_disk_use and self.spill_bytes is not None:
             return min(self.memory_bytes, self.spill_bytes)
+        return self.memory_bytes
+
+    @property
+    def sort_buffer_bytes(self) -> int:
+        """Like `buffer_bytes`, for `$sort`."""
+        if self.allow_disk_use and self.spill_bytes is not None:
+            return min(self.memory_bytes, sort_spill_bytes(self.spill_bytes))
         return self.memory_bytes
 
     @property

@@ -100,7 +100,7 @@ class _SortBuffer:
             if not kept:
                 return
             self.largest = max(self.largest, self.run.size_of(kept) // len(kept))
-            if self.largest * len(self.top) <= self.run.buffer_bytes:
+            if self.largest * len(self.top) <= self.run.sort_buffer_bytes:
                 return
             self.docs, self.top = self.top.finish(self.run.env), None
             self.size_bytes += self._size_of(self.docs)
@@ -117,7 +117,7 @@ class _SortBuffer:
         return size
 
     async def _check_memory(self) -> None:
-        if self.size_bytes > self.run.buffer_bytes:
+        if self.size_bytes > self.run.sort_buffer_bytes:
             if self.size_bytes > EXPANDED_BYTES_MAX:  # one batch is huge
                 check_results(self.docs)
             await self._spill()

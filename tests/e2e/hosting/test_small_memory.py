@@ -6,6 +6,7 @@ from pymongo import MongoClient
 from psdb.cli.options import parse
 from psdb.launch import cache_size
 from psdb.launch.serve import store_options
+from psdb_query.stages.model import Run
 from support.servers import Server
 
 MB = 2**20
@@ -27,6 +28,13 @@ def test_the_defaults_follow_the_limit_but_snapshots_keep_theirs(monkeypatch, me
     settings = store_options(parse(["up"]))
     assert (settings.cache_bytes, cache_size.spill_bytes()) == (cache * MB, spill)
     assert settings.pinned_bytes == max(192, cache * 3 // 4) * MB
+
+
+@pytest.mark.parametrize(("memory", "sort"), [(128, 8), (256, 16), (512, 64), (960, 96)])
+def test_only_a_sort_uses_the_memory_to_spare(monkeypatch, memory, sort):
+    monkeypatch.setattr(cache_size, "memory_total_bytes", lambda: memory * MB)
+    run = Run(None, {}, spill_bytes=cache_size.spill_bytes())
+    assert (run.sort_buffer_bytes, run.buffer_bytes) == (sort * MB, memory * MB // 16)
 
 
 @pytest.mark.workload
