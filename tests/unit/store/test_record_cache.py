@@ -156,7 +156,8 @@ def test_lines_of_all_sizes_are_read_back_whole() -> None:
 @pytest.mark.workload
 def test_the_bound_holds_and_small_collections_stay() -> None:
     async def scenario(world: World) -> None:
-        engine = await open_engine(world, cache_bytes=400_000)
+        # Unpaged tables would take the whole budget, and leave barely room for the small records.
+        engine = await open_engine(world, cache_bytes=400_000, eager_documents=1000)
         large = await engine.create_collection("db", "large", {})
         small = await engine.create_collection("db", "small", {})
         await put(engine, small, *({"_id": n, "t": "s" * 50} for n in range(20)))
