@@ -49,9 +49,10 @@ def _driver_tests() -> list[str]:
     page = "docs/reference/driver-tests.md"
     text = _section(page, "Replica set of three members")
     passed, ran, only_psdb = map(int, _find(r"(\d+) of (\d+) tests.*?PSDB fails (\d+)", text))
+    also_failed = f"{ran - passed - only_psdb} of the others" if only_psdb else "all the others"
     return [
         f"[PyMongo's test suite]({page}), on a replica set",
-        f"{passed:,} of {ran:,} pass; MongoDB also fails {ran - passed - only_psdb} of the others",
+        f"{passed:,} of {ran:,} pass; MongoDB also fails {also_failed}",
         *_find(_VERSION, _section(page, "Driver test results")),
     ]
 
