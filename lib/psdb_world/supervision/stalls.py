@@ -39,8 +39,8 @@ class RealStallMonitor:
         self._cpu_seconds = cpu_seconds
         self._probed = self._sampled = 0.0
         self._probe_is_pending = False
-        self._seconds: dict[object, float] = {}
-        self._stacks: dict[object, list[str]] = {}
+        self._seconds: dict[object, dict[tuple[str, ...], float]] = {}
+        """The sampled time by cause and stack."""
 
     @contextmanager
     def watching(
@@ -77,29 +77,27 @@ class RealStallMonitor:
         now = self._cpu_seconds()
         elapsed, self._sampled = now - self._sampled, now
         if now - self._probed > 2 * TICK_SECONDS:
-            cause = current()
-            self._seconds[cause] = self._seconds.get(cause, 0.0) + elapsed
-            if cause not in self._stacks or elapsed > 2 * TICK_SECONDS:
-                self._stacks[cause] = _stack_of(frame)
+            stacks, stack = self._seconds.setdefault(current(), {}), _stack_of(frame)
+            stacks[stack] = stacks.get(stack, 0.0) + elapsed
 
     def _probe(self, report: Callable[[Stall], None]) -> None:
         now = self._cpu_seconds()
         elapsed, self._probed = now - self._probed, now
-        seconds, stacks = self._seconds, self._stacks
-        self._seconds, self._stacks = {}, {}
+        seconds, self._seconds = self._seconds, {}
         self._probe_is_pending = False
         if elapsed > STALL_SECONDS:
             cpu_ms = round(elapsed * 1000)
             self.count += 1
             self.longest_ms = max(self.longest_ms, cpu_ms)
-            cause = max(seconds, key=seconds.__getitem__, default=None)
-            report(Stall(cpu_ms, cause, stacks.get(cause, [])))
+            cause = max(seconds, key=lambda each: sum(seconds[each].values()), default=None)
+            stacks = seconds.get(cause, {})
+            report(Stall(cpu_ms, cause, list(max(stacks, key=stacks.__getitem__, default=()))))
 
 
-def _stack_of(frame: FrameType | None) -> list[str]:
+def _stack_of(frame: FrameType | None) -> tuple[str, ...]:
     """Return the names of the innermost functions, innermost first."""
     names: list[str] = []
     while frame is not None and len(names) < _STACK_FRAMES:
         names.append(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}")
         frame = frame.f_back
-    return names
+    return tuple(names)

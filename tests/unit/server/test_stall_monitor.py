@@ -62,3 +62,27 @@ def test_the_cause_is_the_work_with_the_most_time() -> None:
 def test_cpu_time_of_other_threads_is_not_a_stall() -> None:
     stalls, _ = watch([("idle", 0.0)] * 100)
     assert stalls == []
+
+
+def test_the_stack_is_the_one_with_the_most_time() -> None:
+    now = 0.0
+    stalls: list[Stall] = []
+
+    def spend(*ticks: float) -> None:
+        nonlocal now
+        for seconds in ticks:
+            now += seconds
+            signal.raise_signal(signal.SIGPROF)
+
+    def culprit() -> None:
+        spend(*[TICK_SECONDS] * 12)
+
+    async def run() -> None:
+        with RealStallMonitor(lambda: now).watching(lambda: "find", stalls.append):
+            spend(*[TICK_SECONDS] * 4)
+            culprit()
+            spend(3 * TICK_SECONDS)
+            await asyncio.sleep(0)
+
+    asyncio.run(run())
+    assert [stall.stack[1].rpartition(".")[2] for stall in stalls] == ["culprit"]
