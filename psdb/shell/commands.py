@@ -24,7 +24,7 @@ from psdb import tools
 from psdb.cli.columns import columns
 from psdb.shell.connection import Connection
 from psdb.shell.lambdas import compile_filter
-from psdb.tools.notation import NotationError, parse
+from psdb.tools.notation import NotationError, OldForms, parse
 from psdb_base.documents.values import Document
 
 RESULTS_MAX: Final = 20
@@ -195,7 +195,7 @@ def it(_session: Session, _text: str) -> Iterator[str]:
 
 def insert(session: Session, text: str) -> Iterator[str]:
     """Insert a document or an array of documents."""
-    value = _value(text, is_data=True)
+    value = _value(text, OldForms.ALL)
     rows = value if isinstance(value, list) else [value]
     if not rows or not all(isinstance(row, dict) for row in rows):
         raise UsageError('expected a document: insert {name: "lamp", price: 12}')
@@ -225,7 +225,8 @@ def query(session: Session, text: str) -> Iterator[str]:
 def update(session: Session, text: str) -> Iterator[str]:
     """Update fields of the document with the given _id."""
     key, brace, rest = text.partition("{")
-    changes = _value(brace + rest, is_data="$elemMatch" not in rest) if brace else None
+    forms = OldForms.NONE if "$elemMatch" in rest else OldForms.ALL
+    changes = _value(brace + rest, forms) if brace else None
     if not isinstance(changes, dict) or not changes:
         raise UsageError("expected an _id and fields: update 5 {price: 10}")
     document_id, _document = _by_id(session, key.strip())
@@ -287,9 +288,9 @@ COMMANDS: Final[dict[str, Command]] = {
 }
 
 
-def _value(text: str, *, is_data: bool = False) -> Any:
+def _value(text: str, forms: OldForms = OldForms.NONE) -> Any:
     try:
-        return parse(text, is_data=is_data)
+        return parse(text, forms)
     except NotationError as error:
         raise UsageError(str(error)) from None
 

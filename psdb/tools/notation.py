@@ -80,9 +80,9 @@ class NotationError(ValueError):
         self.position = position
 
 
-def parse(text: str, *, is_data: bool = False) -> Any:
+def parse(text: str, forms: OldForms = OldForms.NONE) -> Any:
     """Parse one value. Raises NotationError if the text is invalid."""
-    parser = Parser(text, forms=OldForms.ALL if is_data else OldForms.NONE)
+    parser = Parser(text, forms=forms)
     value = parser.value(0)
     parser.skip()
     if parser.position < len(text):
