@@ -3,7 +3,7 @@
 The limits that clients can observe are those of the "MongoDB Limits and Thresholds" page.
 """
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from psdb_base.mongodb_versions import LATEST
 
@@ -49,3 +49,10 @@ EXPANDED_BYTES_MAX: Final = 125 * 1024 * 1024
 """The size at which MongoDB stops building a value. Only a far smaller one could be stored."""
 VOTERS_MAX: Final = 7
 """The voting members of a replica set."""
+
+
+class SpillSizes(NamedTuple):
+    """The sizes at which query stages spill if memory is too small for their usual limit."""
+
+    sort_bytes: int
+    other_bytes: int

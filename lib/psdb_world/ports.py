@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     import asyncio
     from contextlib import AbstractContextManager
 
+    from psdb_base.limits import SpillSizes
     from psdb_world.log import Logger
     from psdb_world.network.resolver import Resolver
     from psdb_world.network.tls import Tls
@@ -439,8 +440,8 @@ class World(Struct, frozen=True):
     """The file in which collection scans are listed for tests; None if disabled."""
     connections_max: int = 1000
     """The maximum number of connections to each other server."""
-    spill_bytes: int | None = None
-    """The size at which a query stage spills if memory is too small for its usual limit."""
+    spill_sizes: SpillSizes | None = None
+    """None unless the machine has little memory."""
     stalls: StallMonitor | None = None
     """None in the simulator and in a server that is embedded in another program."""
     task_statistics: TaskStatistics = field(default_factory=TaskStatistics)

@@ -1,16 +1,20 @@
-"""The defaults that follow the memory limit: the cache, and the size at which stages spill."""
+"""The defaults that follow the memory limit: the cache, and the sizes at which stages spill."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Final
 
+from psdb_base.limits import SpillSizes
 from psdb_server.diagnostics.process_info import memory_total_bytes
 
 _SMALL_MACHINE_MB: Final = 1024
 USUAL_MB_MIN: Final = 256
 """The least default on a machine that is not small."""
 _MEMBER_MB_MIN: Final = 64
+_RESERVED_BYTES: Final = 256 * 2**20
+_SORT_BYTES_MAX: Final = 96 * 2**20
+"""Below the usual limit of 100 MiB, at which a `find` stops counting the overhead of its rows."""
 
 
 def of_machine() -> int:
@@ -19,10 +23,18 @@ def of_machine() -> int:
     return max((memory - _SMALL_MACHINE_MB) // 2, min(memory // 4, USUAL_MB_MIN))
 
 
-def spill_bytes() -> int | None:
-    """Return the size at which a stage spills on a small machine, or None on any other."""
+def spill_sizes() -> SpillSizes | None:
+    """Return the sizes at which stages spill on a small machine, or None on any other.
+
+    A sort counts its true memory, so it can have a quarter of what the machine has to spare.
+    A group cannot, because `$push` takes several times what it counts.
+    """
     memory = memory_total_bytes()
-    return memory // 16 if memory < _SMALL_MACHINE_MB * 2**20 else None
+    if memory >= _SMALL_MACHINE_MB * 2**20:
+        return None
+    share = memory // 16
+    spare = min((memory - _RESERVED_BYTES) // 4, _SORT_BYTES_MAX)
+    return SpillSizes(sort_bytes=max(share, spare), other_bytes=share)
 
 
 def of_member(role: str, roles: Sequence[str]) -> int:

@@ -127,7 +127,7 @@ def serve(
             disk=disk or world.disk,
             stalls=RealStallMonitor() if RealStallMonitor.is_available else None,
             liveness=RealLiveness(tls, world.network.resolver, standby=standby.is_available()),
-            spill_bytes=cache_size.spill_bytes(),
+            spill_sizes=cache_size.spill_sizes(),
             process_id=world.random.uuid().hex(),
             cluster_keys=keys,
             accepts_keyless_members=options.transitionToAuth,

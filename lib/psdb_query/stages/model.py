@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError, is_interruption
-from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS
+from psdb_base.limits import SORT_MEMORY_BYTES_MAX, YIELD_DOCUMENTS, SpillSizes
 from psdb_base.scheduling.pausing import paced
 from psdb_query.context import CompileContext, Env
 from psdb_query.sizes import check_results, decoded_size_of, size_of, sizes_of
@@ -41,16 +41,6 @@ BATCH_DOCUMENTS: Final = 1024
 """The approximate batch size of stages that produce more documents than they read."""
 
 
-def sort_spill_bytes(spill_bytes: int) -> int:
-    """Return the size at which a sort spills, given that of other stages on a small machine.
-
-    A sort counts its true memory, so it can have a quarter of what the machine has beyond 256 MB.
-    A group cannot, because `$push` takes several times what it counts. The result stays below the
-    usual limit of 100 MiB, at which a `find` stops counting the overhead of its rows.
-    """
-    return max(spill_bytes, min(4 * spill_bytes - 64 * 2**20, 96 * 2**20))
-
-
 class Run(Struct, frozen=True):
     """The context of one pipeline execution, which its sub-pipelines inherit.
 
@@ -60,7 +50,7 @@ class Run(Struct, frozen=True):
         allow_disk_use: Whether blocking stages may spill to disk. Otherwise, exceeding
             `memory_bytes` raises QueryExceededMemoryLimitNoDiskUseAllowed (292).
         memory_bytes: The memory limit of each blocking stage.
-        spill_bytes: A lower size at which to spill, if any. It never makes a stage fail.
+        spill_sizes: Lower sizes at which to spill, if any. They never make a stage fail.
         nearest_first: The field and query point, if the source already returns the documents of a
             leading `$geoNear` in order of distance.
         scripted: Whether expressions may call JavaScript and must run through `ports.apply`.
@@ -72,7 +62,7 @@ class Run(Struct, frozen=True):
     env: Env
     allow_disk_use: bool = True
     memory_bytes: int = SORT_MEMORY_BYTES_MAX
-    spill_bytes: int | None = None
+    spill_sizes: SpillSizes | None = None
     nearest_first: tuple[str, NearPoint] | None = None
     scripted: bool = False
     report: Report | None = None
@@ -81,21 +71,22 @@ class Run(Struct, frozen=True):
     @property
     def buffer_bytes(self) -> int:
         """The size beyond which a blocking stage spills, or fails if it may not."""
-        if self.allow_disk_use and self.spill_bytes is not None:
-            return min(self.memory_bytes, self.spill_bytes)
-        return self.memory_bytes
+        return min(self.memory_bytes, self._spill_at.other_bytes)
 
     @property
     def sort_buffer_bytes(self) -> int:
         """Like `buffer_bytes`, for `$sort`."""
-        if self.allow_disk_use and self.spill_bytes is not None:
-            return min(self.memory_bytes, sort_spill_bytes(self.spill_bytes))
-        return self.memory_bytes
+        return min(self.memory_bytes, self._spill_at.sort_bytes)
+
+    @property
+    def _spill_at(self) -> SpillSizes:
+        early = self.spill_sizes if self.allow_disk_use else None
+        return early or SpillSizes(self.memory_bytes, self.memory_bytes)
 
     @property
     def is_memory_scarce(self) -> bool:
         """Whether stages spill early, because the machine is small."""
-        return self.allow_disk_use and self.spill_bytes is not None
+        return self.allow_disk_use and self.spill_sizes is not None
 
     @property
     def measure(self) -> Callable[[Any], int]:

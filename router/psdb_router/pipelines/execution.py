@@ -94,7 +94,7 @@ class RouterPorts:
         self.indexes = IndexCache(routing)
         self.views: dict[tuple[str, str], Pipeline | None] = {}
         self.scripts: Scripts | None = None
-        self._disk, self._spill_bytes = world.disk, world.spill_bytes
+        self._disk, self._spill_sizes = world.disk, world.spill_sizes
         self._output = PipelineOutput(passthrough, routing, writer, self.indexes, world.random)
 
     @property
@@ -113,7 +113,7 @@ class RouterPorts:
             env,
             may_spill,
             self.memory_bytes,
-            self._spill_bytes,
+            self._spill_sizes,
             scripted=self.scripts is not None,
         )
 

@@ -136,7 +136,7 @@ class Ports:
     def start(self, env: Env, *, allow_disk_use: bool = True) -> Run:
         """Return the context for the execution of a command's pipeline."""
         memory_bytes = self.runner.parameters["internalQueryMaxBlockingSortMemoryUsageBytes"]
-        return Run(self, env, allow_disk_use, memory_bytes, self.runner.world.spill_bytes)
+        return Run(self, env, allow_disk_use, memory_bytes, self.runner.world.spill_sizes)
 
     @pausable
     def plan(

@@ -21,19 +21,24 @@ sys.exit(main(sys.argv[1:]))
 
 @pytest.mark.parametrize(
     ("memory", "cache", "spill"),
-    [(256, 64, 16 * MB), (512, 128, 32 * MB), (1024, 256, None), (4096, 1536, None)],
+    [
+        (256, 64, (16 * MB, 16 * MB)),
+        (512, 128, (64 * MB, 32 * MB)),
+        (1024, 256, None),
+        (4096, 1536, None),
+    ],
 )
 def test_the_defaults_follow_the_limit_but_snapshots_keep_theirs(monkeypatch, memory, cache, spill):
     monkeypatch.setattr(cache_size, "memory_total_bytes", lambda: memory * MB)
     settings = store_options(parse(["up"]))
-    assert (settings.cache_bytes, cache_size.spill_bytes()) == (cache * MB, spill)
+    assert (settings.cache_bytes, cache_size.spill_sizes()) == (cache * MB, spill)
     assert settings.pinned_bytes == max(192, cache * 3 // 4) * MB
 
 
 @pytest.mark.parametrize(("memory", "sort"), [(128, 8), (256, 16), (512, 64), (960, 96)])
 def test_only_a_sort_uses_the_memory_to_spare(monkeypatch, memory, sort):
     monkeypatch.setattr(cache_size, "memory_total_bytes", lambda: memory * MB)
-    run = Run(None, {}, spill_bytes=cache_size.spill_bytes())
+    run = Run(None, {}, spill_sizes=cache_size.spill_sizes())
     assert (run.sort_buffer_bytes, run.buffer_bytes) == (sort * MB, memory * MB // 16)
 
 

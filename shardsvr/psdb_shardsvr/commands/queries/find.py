@@ -14,7 +14,6 @@ from psdb_base.limits import FIRST_BATCH_COUNT, REPLY_BATCH_BYTES_MAX, YIELD_BYT
 from psdb_base.scheduling.pausing import pausable
 from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.fragments import EXAMINED, is_for_stages
-from psdb_query.stages.model import sort_spill_bytes
 from psdb_server.arguments.natural_order import split_natural
 from psdb_server.dispatch.command import RawReply, Reply, Request, bind
 from psdb_server.dispatch.first_batch import open_cursor
@@ -212,8 +211,8 @@ def plan_find(
     # `explain` has no external sort, so it keeps in memory what the query would spill.
     read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=not (is_explained and spills))
     if spills:
-        early = request.node.world.spill_bytes
-        read.options["spill_bytes"] = sort_spill_bytes(early) if early else memory_bytes
+        early = request.node.world.spill_sizes
+        read.options["spill_bytes"] = early.sort_bytes if early else memory_bytes
     if request.args.get("returnKey"):
         read.options["projection"] = None
     else:
