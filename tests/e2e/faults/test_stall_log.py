@@ -43,6 +43,8 @@ def test_a_stall_is_logged_with_its_operation(tmp_path: Path) -> None:
     server = Server.up(tmp_path / "data")
     server.program = ("-c", SLOW_QUERY)
     with server, MongoClient[Any](server.uri) as client:
+        # The first query imports modules, which without cached bytecode would outweigh the loop.
+        list(client.shop.first.find({"n": 1}))
         list(client.shop.slow.find({"secret": 1}))
         stall = wait_until(lambda: stalls_of(server, "shop.slow"), seconds=20)[0]
         assert stall["command"] == "find"
