@@ -91,7 +91,8 @@ class RealStallMonitor:
             self.longest_ms = max(self.longest_ms, cpu_ms)
             cause = max(seconds, key=lambda each: sum(seconds[each].values()), default=None)
             stacks = seconds.get(cause, {})
-            report(Stall(cpu_ms, cause, list(max(stacks, key=stacks.__getitem__, default=()))))
+            stack = max(stacks, key=stacks.__getitem__, default=())
+            report(Stall(cpu_ms, cause, list(stack)))
 
 
 def _stack_of(frame: FrameType | None) -> tuple[str, ...]:
