@@ -48,8 +48,13 @@ rootAuthDatabase=admin
 """
 # A script may replace the trap, so the state is also saved when the script returns.
 _SOURCE: Final = 'trap _psdb_save EXIT; . "$0"; _psdb_code=$?; _psdb_save; exit $_psdb_code'
-_LIKE_DASH: Final = "shopt -s xpg_echo; set +B; unset GROUPS; "
-"""In dash, `echo` interprets escapes, `{a,b}` is one word, and `GROUPS` is an ordinary variable."""
+_LIKE_DASH: Final = (
+    'if /bin/sh -n "$0" 2>/dev/null; then set -o posix +B; shopt -s xpg_echo; unset GROUPS; fi; '
+)
+"""Dash follows POSIX, its `echo` interprets escapes, and `{a,b}` and `GROUPS` are not special.
+
+A script that dash cannot parse was written for MongoDB's image, which ignores the first line.
+"""
 
 
 def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
@@ -62,8 +67,8 @@ def run_all(paths: list[Path], uri: str, environment: dict[str, str]) -> None:
     prologue = (
         f"_psdb_state=/dev/fd/{state}; mongo=(mongosh --host 127.0.0.1 --port {port} --quiet)"
     )
-    # A script for dash may assign `UID`, which is read-only in Bash unless it is inherited.
-    environment = {"UID": str(os.getuid())} | environment
+    # A script for dash may assign these, which are read-only in Bash unless they are inherited.
+    environment = {"UID": str(os.getuid()), "EUID": str(os.geteuid())} | environment
     with os.fdopen(state):
         for path in paths:
             print_line(f"{'running' if path.suffix in SUFFIXES else 'ignoring'} {path}")
