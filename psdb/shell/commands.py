@@ -225,7 +225,7 @@ def query(session: Session, text: str) -> Iterator[str]:
 def update(session: Session, text: str) -> Iterator[str]:
     """Update fields of the document with the given _id."""
     key, brace, rest = text.partition("{")
-    forms = OldForms.NONE if "$elemMatch" in rest else OldForms.ALL
+    forms = OldForms.DATE if "$elemMatch" in rest else OldForms.ALL
     changes = _value(brace + rest, forms) if brace else None
     if not isinstance(changes, dict) or not changes:
         raise UsageError("expected an _id and fields: update 5 {price: 10}")

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
+from bson.datetime_ms import DatetimeMS
 from bson.objectid import ObjectId
 from pymongo import MongoClient
 
@@ -264,3 +265,11 @@ def test_escaped_characters_parse_back() -> None:
     text = "\x7f\u2028\U0001f3f4\U000e0067\U000f0001"
     assert format_json(text).isprintable()
     assert json.loads(format_json(text)) == text
+
+
+def test_an_update_with_a_filter_reads_old_dates(server: Server) -> None:
+    with MongoClient(server.uri) as client:
+        client.old_dates.c.insert_one({"_id": 1, "b": [["ax"], ["y"]]})
+        change = '{$set: {v: Date(5)}, $pull: {b: {$elemMatch: {$regex: "^a"}}}}'
+        typed(server, "use old_dates.c", f"update 1 {change}")
+        assert client.old_dates.c.find_one({"v": DatetimeMS(5)})["b"] == [["y"]]
