@@ -18,8 +18,8 @@ from typing import Final
 
 from psdb_world.platforms import system
 
-_SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108 -- `_is_private` checks the subdirectory
-"""Preferred, because it depends neither on a process's environment nor on free disk space."""
+_ROOTS: Final = ("/dev/shm", "/tmp")  # noqa: S108 -- `_is_private` checks the subdirectory
+"""Preferred to `TMPDIR`, which can differ between processes. The first needs no disk space."""
 _FREE_BYTES_MIN: Final = 1024 * 1024
 """Room for the endpoint and a log. Other programs can fill a container's 64 MB of shared memory."""
 
@@ -49,13 +49,17 @@ def _parents() -> list[Path]:
     """Return the possible parents of a runtime directory, in the order of preference."""
     if sys.platform == "win32":
         return [Path(system.temporary_directory(), "psdb-readers")]
-    roots = [_SHARED_MEMORY] if os.access(_SHARED_MEMORY, os.W_OK) else []
-    roots.append(system.temporary_directory())
+    roots = dict.fromkeys((*filter(_is_writable, _ROOTS), system.temporary_directory()))
     return [Path(root, f"psdb-readers-{os.geteuid()}") for root in roots]
+
+
+def _is_writable(root: str) -> bool:
+    return os.access(root, os.W_OK)
 
 
 def _has_room(parent: Path) -> bool:
     try:
+        tempfile.TemporaryFile(dir=parent.parent).close()  # free space does not imply a free inode
         return shutil.disk_usage(parent.parent).free >= _FREE_BYTES_MIN
     except OSError:
         return False

@@ -100,12 +100,14 @@ def test_a_reader_creates_no_database(tmp_path):
 
 
 def test_a_reader_needs_no_free_shared_memory(path, tmp_path_factory, monkeypatch):
-    monkeypatch.setenv("TMPDIR", str(temporary := tmp_path_factory.mktemp("temporary")))
+    temporary = tmp_path_factory.mktemp("temporary")
+    monkeypatch.setenv("TMPDIR", str(temporary / "missing"))
     with mounted(temporary / "shm", 4) as memory:
-        monkeypatch.setattr(runtime_directory, "_SHARED_MEMORY", str(memory))
+        monkeypatch.setattr(runtime_directory, "_ROOTS", (str(memory), str(temporary)))
         fill(memory, 0)
         with psdb.open(path, read_only=True) as reader:
             (memory / "filler").unlink()  # later clients must still find the server
+            monkeypatch.delenv("TMPDIR")
             with psdb.open(path) as writer:
                 writer.test.command(INSERT)
             assert reader.test.c.count_documents({}) == 11
