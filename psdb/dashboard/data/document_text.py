@@ -6,6 +6,8 @@ import base64
 import json
 import math
 import re
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from bson import Binary, MaxKey, MinKey, Timestamp
@@ -79,13 +81,23 @@ def _binary(value: bytes) -> str:
 
 def editable_text(raw: bytes) -> str:
     """Return text that parses back to exactly `raw`, so that saving changes only the edits."""
-    document = bson_codec.decode(raw)
-    for text in (format_value(document, ""), to_json(document, canonical=True, pretty=True)):
-        try:
-            if parse_documents(text) == [raw]:
+    return _exact_text(bson_codec.decode(raw), "", lambda text: parse_documents(text) == [raw])
+
+
+def editable_value(value: Any) -> str:
+    """Like `editable_text`, on one line. An edit replaces a scalar, so that need not be exact."""
+    if type(value) not in (dict, list):
+        return _scalar(value)
+    raw = bson_codec.encode({"": value})
+    return _exact_text(value, None, lambda text: bson_codec.encode({"": parse_any(text)}) == raw)
+
+
+def _exact_text(value: Any, indent: str | None, parses_back: Callable[[str], bool]) -> str:
+    canonical = to_json(value, canonical=True, pretty=indent is not None)
+    for text in (format_value(value, indent), canonical):
+        with suppress(BadRequestError):
+            if parses_back(text):
                 return text
-        except BadRequestError:
-            continue
     raise BadRequestError("this document has no exact text form; change it with an update command")
 
 

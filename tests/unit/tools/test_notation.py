@@ -20,7 +20,7 @@ from bson.regex import Regex
 from hypothesis import given
 from hypothesis import strategies as st
 
-from psdb.dashboard.data.document_text import parse_any
+from psdb.dashboard.data.document_text import editable_value, parse_any
 from psdb.dashboard.errors import BadRequestError
 from psdb.tools.constructors import CONSTRUCTORS
 from psdb.tools.notation import NotationError, OldForms, parse
@@ -191,3 +191,16 @@ def test_each_tool_reads_the_old_forms_that_are_unambiguous_in_it() -> None:
     assert parse_value(text) == parse_any(text.replace("Date", "new Date")) == stored
     with pytest.raises(BadRequestError, match="without new"):
         parse_any(text)
+
+
+@pytest.mark.parametrize("inner", [{"$oid": OID}, {"$numberLong": "5"}])
+def test_the_value_editor_refuses_text_that_would_be_saved_as_another_type(inner) -> None:
+    with pytest.raises(BadRequestError, match="no exact text form"):
+        editable_value([{"f": inner}])
+
+
+def test_the_value_editor_shows_other_values_on_one_line() -> None:
+    assert editable_value({"a": [1.0, Int64(2)]}) == '{ a: [ 1.0, Long("2") ] }'
+    stored = {"f": {"$regex": "a", "$options": "i"}}
+    assert parse_any(editable_value(stored)) == stored
+    assert editable_value(-float("nan")) == "NaN"
