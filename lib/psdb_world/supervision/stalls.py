@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
@@ -90,9 +91,16 @@ class RealStallMonitor:
             self.count += 1
             self.longest_ms = max(self.longest_ms, cpu_ms)
             cause = max(seconds, key=lambda each: sum(seconds[each].values()), default=None)
-            stacks = seconds.get(cause, {})
-            stack = max(stacks, key=stacks.__getitem__, default=())
-            report(Stall(cpu_ms, cause, list(stack)))
+            report(Stall(cpu_ms, cause, _costliest(seconds.get(cause, {}))))
+
+
+def _costliest(stacks: dict[tuple[str, ...], float]) -> list[str]:
+    """Return the main stack of the function with the most time. A recursive one has many stacks."""
+    functions: defaultdict[tuple[str, ...], float] = defaultdict(float)
+    for stack, seconds in stacks.items():
+        functions[stack[:1]] += seconds
+    costliest = max(stacks, key=lambda stack: (functions[stack[:1]], stacks[stack]), default=())
+    return list(costliest)
 
 
 def _stack_of(frame: FrameType | None) -> tuple[str, ...]:

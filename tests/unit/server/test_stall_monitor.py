@@ -64,7 +64,7 @@ def test_cpu_time_of_other_threads_is_not_a_stall() -> None:
     assert stalls == []
 
 
-def test_the_stack_is_the_one_with_the_most_time() -> None:
+def test_the_stack_is_that_of_the_function_with_the_most_time() -> None:
     now = 0.0
     stalls: list[Stall] = []
 
@@ -74,15 +74,19 @@ def test_the_stack_is_the_one_with_the_most_time() -> None:
             now += seconds
             signal.raise_signal(signal.SIGPROF)
 
-    def culprit() -> None:
-        spend(*[TICK_SECONDS] * 12)
+    def recursive(depth: int) -> None:
+        nonlocal now
+        now += 2 * TICK_SECONDS
+        signal.raise_signal(signal.SIGPROF)
+        if depth:
+            recursive(depth - 1)
 
     async def run() -> None:
         with RealStallMonitor(lambda: now).watching(lambda: "find", stalls.append):
             spend(*[TICK_SECONDS] * 4)
-            culprit()
+            recursive(5)
             spend(3 * TICK_SECONDS)
             await asyncio.sleep(0)
 
     asyncio.run(run())
-    assert [stall.stack[1].rpartition(".")[2] for stall in stalls] == ["culprit"]
+    assert [stall.stack[0].rpartition(".")[2] for stall in stalls] == ["recursive"]
