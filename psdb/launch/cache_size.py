@@ -13,8 +13,6 @@ USUAL_MB_MIN: Final = 256
 """The least default on a machine that is not small."""
 _MEMBER_MB_MIN: Final = 64
 _RESERVED_BYTES: Final = 256 * 2**20
-_SORT_BYTES_MAX: Final = 96 * 2**20
-"""Below the usual limit of 100 MiB, at which a `find` stops counting the overhead of its rows."""
 
 
 def of_machine() -> int:
@@ -33,7 +31,7 @@ def spill_sizes() -> SpillSizes | None:
     if memory >= _SMALL_MACHINE_MB * 2**20:
         return None
     share = memory // 16
-    spare = min((memory - _RESERVED_BYTES) // 4, _SORT_BYTES_MAX)
+    spare = (memory - _RESERVED_BYTES) // 4
     return SpillSizes(sort_bytes=max(share, spare), other_bytes=share)
 
 

@@ -110,9 +110,9 @@ class _SortBuffer:
         await self._check_memory()
 
     def _size_of(self, batch: Batch) -> int:
-        """Estimate the size of documents. Their sort keys count only toward a spill."""
+        """Estimate the size of documents. Their sort keys count only where memory is scarce."""
         size = self.run.size_of(batch)
-        if batch and self.run.allow_disk_use and not self.sorter.needs_meta:
+        if batch and self.run.is_memory_scarce and not self.sorter.needs_meta:
             size += len(batch) * len(self.sorter.key(batch[0], self.run.env))
         return size
 

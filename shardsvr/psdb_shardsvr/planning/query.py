@@ -54,8 +54,8 @@ class Query(Struct):
         allowed: The index names that an index filter or query settings allow, or None for all.
         sort_memory_bytes: The memory limit of a blocking sort. Exceeding it raises
             `SortOverflowError` before any row is returned.
-        spill_bytes: If the caller can sort externally, the memory of rows and keys at which that
-            error is raised too.
+        spill_bytes: If memory is scarce and the caller can sort externally, the memory of rows and
+            keys at which that error is raised too.
         bounds_memory: Whether those limits are enforced. `explain` may turn it off.
         settings: The query settings for the query's shape, if any.
         any_order: Whether the answer is the same for any order in which the matches are found.

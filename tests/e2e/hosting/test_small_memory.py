@@ -35,7 +35,7 @@ def test_the_defaults_follow_the_limit_but_snapshots_keep_theirs(monkeypatch, me
     assert settings.pinned_bytes == max(192, cache * 3 // 4) * MB
 
 
-@pytest.mark.parametrize(("memory", "sort"), [(128, 8), (256, 16), (512, 64), (960, 96)])
+@pytest.mark.parametrize(("memory", "sort"), [(128, 8), (256, 16), (512, 64), (960, 100)])
 def test_only_a_sort_uses_the_memory_to_spare(monkeypatch, memory, sort):
     monkeypatch.setattr(cache_size, "memory_total_bytes", lambda: memory * MB)
     run = Run(None, {}, spill_sizes=cache_size.spill_sizes())
@@ -126,3 +126,23 @@ def test_with_ample_memory_a_sort_spills_by_the_size_of_its_data(tmp_path):
                 with start() as cursor:
                     next(cursor)
                     assert any(spill.glob("*")) == (limit < MB)
+
+
+@pytest.mark.workload
+@pytest.mark.parametrize("is_small", [False, True])
+def test_sort_keys_count_only_where_memory_is_scarce(tmp_path, is_small):
+    server = Server(["shardsvr", "--dbpath", str(tmp_path / "db")], tmp_path / "db")
+    if is_small:
+        server.program = ("-c", WITH_16_MB)
+    texts = [f"{n:04}" * 40 for n in range(4500)]  # 0.85 MB, and 0.7 MB of keys
+    with server, MongoClient(server.uri) as client:
+        client.admin.command("setParameter", internalQueryMaxBlockingSortMemoryUsageBytes=MB)
+        c = client.test.c
+        c.insert_many({"s": text} for text in reversed(texts))
+        for start in (
+            lambda: c.find().sort("s"),
+            lambda: c.aggregate([{"$set": {"s": {"$toUpper": "$s"}}}, {"$sort": {"s": 1}}]),
+        ):
+            first = next(cursor := start())
+            assert any(tmp_path.glob("db/spill/*")) == is_small
+            assert [row["s"] for row in (first, *cursor)] == texts

@@ -66,7 +66,7 @@ class Sort(ColumnStage[SortStage]):
                 if run.is_memory_scarce and not batch.heap.is_stored:
                     kept[-1], retained_bytes = self._measured(kept[-1], run)
                     size_bytes += retained_bytes
-                if size_bytes + run.allow_disk_use * keys.text_bytes > run.sort_buffer_bytes:
+                if size_bytes + run.is_memory_scarce * keys.text_bytes > run.sort_buffer_bytes:
                     return None
                 if not self._keeps_few:
                     attempt(self._prefetch, kept[-1])

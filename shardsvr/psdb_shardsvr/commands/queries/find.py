@@ -210,9 +210,8 @@ def plan_find(
     spills = read.sort is not None and _may_spill(request, read)
     # `explain` has no external sort, so it keeps in memory what the query would spill.
     read.options.update(sort_memory_bytes=memory_bytes, bounds_memory=not (is_explained and spills))
-    if spills:
-        early = request.node.world.spill_sizes
-        read.options["spill_bytes"] = early.sort_bytes if early else memory_bytes
+    if spills and (early := request.node.world.spill_sizes):
+        read.options["spill_bytes"] = early.sort_bytes
     if request.args.get("returnKey"):
         read.options["projection"] = None
     else:

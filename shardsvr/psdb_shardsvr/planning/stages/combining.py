@@ -308,8 +308,7 @@ class Sort(Stage):
         self.total_bytes += size
         self._held_bytes += size
         if rows and self._spill_bytes < inf and not self._child.done:
-            is_scarce = self._spill_bytes < self._memory_bytes
-            sample = is_scarce * _ROW_BYTES + len(self._key(rows[0]))
+            sample = _ROW_BYTES + len(self._key(rows[0]))
             self._row_bytes += (sample - self._row_bytes) * len(rows) / self.works
         self._buffer(rows)
         if self._bounded and self._is_full():
