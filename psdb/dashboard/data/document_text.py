@@ -85,11 +85,11 @@ def editable_text(raw: bytes) -> str:
 
 
 def editable_value(value: Any) -> str:
-    """Like `editable_text`, on one line. An edit replaces a scalar, so that need not be exact."""
-    if type(value) not in (dict, list):
-        return _scalar(value)
-    raw = bson_codec.encode({"": value})
-    return _exact_text(value, None, lambda text: bson_codec.encode({"": parse_any(text)}) == raw)
+    """Like `editable_text`, on one line. All NaNs count as equal."""
+    shown = format_value(value)
+    if type(value) not in (dict, list):  # an edit replaces all of it
+        return shown
+    return _exact_text(value, None, lambda text: format_value(parse_any(text)) == shown)
 
 
 def _exact_text(value: Any, indent: str | None, parses_back: Callable[[str], bool]) -> str:

@@ -16,6 +16,7 @@ from pymongo.errors import BulkWriteError
 from psdb.dashboard.data.document_text import (
     editable_text,
     editable_value,
+    format_value,
     parse_any,
     parse_documents,
 )
@@ -78,9 +79,9 @@ def load_value(session: Session, request: Document) -> Document:
     """Return the value at `path` as editable text, with the version that `set_value` requires."""
     document = bson_codec.decode(_stored(collection_of(session, request), request))
     parent, name = _locate(document, request)
-    text = editable_value(parent[name])
-    if len(text.encode()) > EDITABLE_BYTES_MAX:
+    if len(format_value(parent[name]).encode()) > EDITABLE_BYTES_MAX:
         raise BadRequestError("this value is too large for the editor; use an update command")
+    text = editable_value(parent[name])
     return {"text": text, "version": _version(bson_codec.encode({"": parent[name]}))}
 
 
