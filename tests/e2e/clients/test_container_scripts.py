@@ -41,7 +41,8 @@ def run(directory, *texts):
     ("", "#!/bin/sh\nUID=app; GROUPS=staff; echo $UID $GROUPS {a:1,b:2}", "app staff {a:1,b:2}"),
     ("#!/bin/sh\nUID=app; A=1", '[ $UID = "$(id -u)" ] && echo $A {2,3}', "1 2 3"),
     ("", "#!/bin/sh -e\nEUID=7; alias say=echo\nsay $EUID", "7"),
-    ("", "#!/bin/sh\na-b() { echo {1,2}; }; a-b", "1 2"),
+    ("", "#!/bin/sh\na-b() { echo -n 1; echo 2; }; a-b", "12"),
+    ("", "#!/bin/sh\nsource ./none 2>/dev/null || printenv EUID || echo on", "on"),
     ("#!/bin/sh\nA=1; f() { echo $A; }", "a-b() { f; }; a-b", "1"),
     ("", 'echo "${mongo[@]}"', "mongosh --host 127.0.0.1 --port 5 --quiet"),
 ])  # fmt: skip
@@ -59,7 +60,7 @@ def test_scripts_share_variables_but_not_their_fate(tmp_path, capfd, first, seco
         "false",
         "#!/bin/bash -e\nfalse\ntrue",
         "set -e; false; :",
-        "#!/bin/sh\n. ./missing.env\ntrue",
+        "#!/bin/sh -e\n. ./missing.env\ntrue",
         "#!/bin/sh -e\nx=$(false; echo a)",
     ],
 )
