@@ -60,6 +60,16 @@ class Transfers(Worker):
             await asyncio.sleep(self.rng.random() * 0.1)
         self.acknowledged.append(mark)
 
+    async def upsert(self, key: str, update: Document, first: Document, *, is_legacy: bool) -> None:
+        """Change an account, with `update` or with the legacy shell's `findandmodify`."""
+        if is_legacy:
+            body = {"findandmodify": "accounts", "query": {"_id": key}, "update": update}
+            reply = (await self.send({**body, "upsert": True, **first}))["lastErrorObject"]
+        else:
+            statement = {"q": {"_id": key}, "u": update, "upsert": True}
+            reply = await self.send({"update": "accounts", "updates": [statement], **first})
+        expect("writeErrors" not in reply and reply["n"] == 1, f"{self.name}: {reply}")
+
     async def attempt(self, mark: str, source: str, target: str) -> bool:
         """Run one transaction. Return False if it had no effect."""
         self.txn_number += 1
@@ -68,9 +78,7 @@ class Transfers(Worker):
         try:
             for account, change in ((source, -amount), (target, amount)):
                 update = {"$inc": {"money": change}, "$push": {"marks": mark}}
-                statement = {"q": {"_id": account}, "u": update, "upsert": True}
-                reply = await self.send({"update": "accounts", "updates": [statement], **first})
-                expect("writeErrors" not in reply and reply["n"] == 1, f"{self.name}: {reply}")
+                await self.upsert(account, update, first, is_legacy=amount <= 2)
                 first = {}
             if self.rng.random() < 0.5:
                 reply = await self.send({"find": "accounts"})

@@ -59,7 +59,10 @@ def declaration_of(body: Document) -> Declaration:
 
 
 def names_where(condition: Callable[[Declaration], object]) -> frozenset[str]:
-    """Return the names of the commands with a property, for a test that every request makes."""
+    """Return the names of the commands with a property, for a test that every request makes.
+
+    They omit the `ALIASES`, so the body of a client's `Message` needs `declaration_of` instead.
+    """
     return frozenset(row.name for row in filter(condition, DECLARATIONS.values()))
 
 

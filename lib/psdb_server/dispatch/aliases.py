@@ -11,7 +11,8 @@ from psdb_server.declarations.table import ALIASES, declared
 def canonical(body: Document) -> Document:
     """Return a body with the command's declared name, and a string as the collection's name.
 
-    No later layer sees another spelling. The Ruby driver sends `:people` as a BSON symbol.
+    A `Request` has only this spelling, but the `Message` that a router forwards keeps its own.
+    The Ruby driver sends `:people` as a BSON symbol.
     """
     given = next(iter(body), "")
     name = ALIASES.get(given, given)

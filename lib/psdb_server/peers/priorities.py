@@ -12,11 +12,10 @@ from typing import Any, Final
 from bson.int64 import Int64
 
 from psdb_base.documents.values import Document
-from psdb_server.declarations.table import names_where
+from psdb_server.declarations.table import declared
 from psdb_server.dispatch.replies import cursor_id_of
 from psdb_wire.pool import Priority
 
-_CONTROL: Final = names_where(lambda row: row.urgent)
 _CURSORS_MAX: Final = 100_000
 
 
@@ -30,7 +29,8 @@ class RequestPriorities:
         name = next(iter(body), "")
         if name == "getMore" and type(body[name]) is Int64:
             return Priority.LONG_POLL if body[name] in self._long_polls else Priority.ORDINARY
-        return Priority.CONTROL if name in _CONTROL or name.startswith("_") else Priority.ORDINARY
+        is_control = declared(name).urgent or name.startswith("_")
+        return Priority.CONTROL if is_control else Priority.ORDINARY
 
     def note(self, body: Document, reply: bytes) -> None:
         """Record a long-polling cursor that a reply opens or closes."""

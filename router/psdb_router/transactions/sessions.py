@@ -26,7 +26,7 @@ from psdb_router.housekeeping import Housekeeping
 from psdb_router.transactions.history import ShardHistory
 from psdb_router.transactions.metrics import UNCOUNTED, Progress, TransactionMetrics
 from psdb_server.declarations.model import Kind
-from psdb_server.declarations.table import names_where
+from psdb_server.declarations.table import declaration_of
 from psdb_server.dispatch.command import RawReply, Request
 from psdb_server.peers.messages import is_error
 from psdb_server.peers.shards import Shard
@@ -123,7 +123,7 @@ class RoutedTransaction:
             shard = self.foreign.shard if self.foreign else self._routing.name_of(channel)
             participant = self.participants[channel] = Participant(channel, shard)
             self.progress.contacted()
-        participant.writes = participant.writes or next(iter(body)) in _WRITING
+        participant.writes = participant.writes or declaration_of(body).kind in _WRITING
         message = self._message(message, body, participant)
         message.internal = message.internal or self.execution is not None  # no client may send it
         if participant.begun:
@@ -245,7 +245,7 @@ class RoutedTransaction:
         return writers
 
 
-_WRITING: Final = names_where(lambda row: row.kind in (Kind.WRITE, Kind.DDL))
+_WRITING: Final = (Kind.WRITE, Kind.DDL)
 _NOT_BEGUN: Final = STALE_CODES | {
     int(Code.INCOMPLETE_TRANSACTION_HISTORY),
     int(Code.SNAPSHOT_TOO_OLD),

@@ -111,3 +111,20 @@ async def test_a_router_checks_every_namespace_of_a_bulk_write(cluster):
     start = {"lsid": {"id": Binary(bytes(16), 4)}, "autocommit": False, "startTransaction": True}
     for number, unused in enumerate(("config.c", "local.c")):
         assert await code(unused, 0, txnNumber=Int64(number), **start) == 263
+
+
+@pytest.mark.parametrize("name", ["findAndModify", "findandmodify"])
+@pytest.mark.parametrize("aborting", [A, B])
+@scripted
+async def test_a_write_is_atomic_under_each_of_its_names(cluster, name, aborting):
+    """A shard that the router took for a reader would commit its deletion alone."""
+    await cluster.shard([{"_id": 1, "k": 1}], [10])
+    await cluster.move(15, B)
+    fields = {"lsid": {"id": Binary(b"n" * 16, 4)}, "txnNumber": Int64(1), "autocommit": False}
+    move = {name: "c", "query": {"k": 1}, "update": {"$set": {"k": 20}}}
+    reply = await cluster.data(**move, startTransaction=True, **fields)
+    shard = cluster.direct(cluster.primary(aborting))
+    await shard.command("admin", {"abortTransaction": 1, **fields})
+    assert (await cluster.reply("admin", commitTransaction=1, **fields))["code"] == 251
+    assert (await cluster.data(find="c"))["cursor"]["firstBatch"] == [{"_id": 1, "k": 1}]
+    assert reply["recoveryToken"] == {"recoveryShardId": A}
