@@ -128,3 +128,13 @@ async def test_a_write_is_atomic_under_each_of_its_names(cluster, name, aborting
     assert (await cluster.reply("admin", commitTransaction=1, **fields))["code"] == 251
     assert (await cluster.data(find="c"))["cursor"]["firstBatch"] == [{"_id": 1, "k": 1}]
     assert reply["recoveryToken"] == {"recoveryShardId": A}
+
+
+@scripted
+async def test_query_settings_apply_to_a_symbol_with_a_computed_variable(cluster):
+    await cluster.data(insert="c", documents=[{"z": 1}])
+    query = {"filter": {"z": 1}, "let": {"x": {"$rand": {}}}}
+    shape = {"find": "c", **query, "$db": DB}
+    await cluster.admin(setQuerySettings=shape, settings={"reject": True})
+    for name in ("c", Symbol("c")):
+        assert (await cluster.reply(DB, find=name, **query)).get("code") == 411, name
