@@ -86,10 +86,14 @@ def editable_text(raw: bytes) -> str:
 
 def editable_value(value: Any) -> str:
     """Like `editable_text`, on one line. All NaNs count as equal."""
-    shown = format_value(value)
     if type(value) not in (dict, list):  # an edit replaces all of it
-        return shown
-    return _exact_text(value, None, lambda text: format_value(parse_any(text)) == shown)
+        return _scalar(value)
+    return _exact_text(value, None, lambda text: _forms(parse_any(text)) == _forms(value))
+
+
+def _forms(value: Any) -> tuple[str, str]:
+    """The first distinguishes `{$oid: …}` from an ObjectId, and the second all numeric types."""
+    return format_value(value), to_json(value, canonical=True)
 
 
 def _exact_text(value: Any, indent: str | None, parses_back: Callable[[str], bool]) -> str:

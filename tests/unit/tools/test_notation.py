@@ -203,4 +203,6 @@ def test_the_value_editor_shows_other_values_on_one_line() -> None:
     assert editable_value({"a": [1.0, Int64(2)]}) == '{ a: [ 1.0, Long("2") ] }'
     stored = {"f": {"$regex": "a", "$options": "i"}}
     assert parse_any(editable_value(stored)) == stored
+    (code,) = parse_any(editable_value([bson.Code("a", {"x": Int64(1)})]))
+    assert type(code.scope["x"]) is Int64
     assert editable_value([-float("nan")]) == "[ NaN ]"
