@@ -103,6 +103,7 @@ def _check_fit(collection: Collection, options: Document, indexes: Iterable[Docu
     if unfit:
         raise MongoError(
             Code.OPERATION_FAILED,
+            "CannotCreateCollection (242): "  # MongoDB also names this cause only in the message
             f"aborting, the definition of {collection.ns} differs between the shards in: "
             f"{', '.join(unfit)}. Run checkMetadataConsistency with checkIndexes, and repeat the "
             "createIndexes, dropIndexes or collMod that did not reach all shards",

@@ -91,7 +91,9 @@ async def test_differences_between_owners_are_reported_and_never_spread(cluster)
     assert index["details"]["info"]["missingFromShards"] == [A]
     assert [group["shards"] for group in options["details"]["options"]] == [[A], [B]]
     for k, to in ((5, B), (15, A)):
-        assert (await cluster.reply("admin", moveChunk=NS, find={"k": k}, to=to))["code"] == 96
+        reply = await cluster.reply("admin", moveChunk=NS, find={"k": k}, to=to)
+        assert reply["code"] == 96
+        assert "CannotCreateCollection" in reply["errmsg"]
     await cluster.data(dropIndexes="c", index="t_1")
     await cluster.data(collMod="c", validator={})
     await cluster.move(5, B)
