@@ -81,24 +81,25 @@ def _binary(value: bytes) -> str:
 
 def editable_text(raw: bytes) -> str:
     """Return text that parses back to exactly `raw`, so that saving changes only the edits."""
-    return _exact_text(bson_codec.decode(raw), "", lambda text: parse_documents(text) == [raw])
+    forms = _forms(bson_codec.decode(raw), "")
+    return _exact_text(forms, lambda text: parse_documents(text) == [raw])
 
 
 def editable_value(value: Any) -> str:
     """Like `editable_text`, on one line. All NaNs count as equal."""
     if type(value) not in (dict, list):  # an edit replaces all of it
         return _scalar(value)
-    return _exact_text(value, None, lambda text: _forms(parse_any(text)) == _forms(value))
+    forms = _forms(value)
+    return _exact_text(forms, lambda text: _forms(parse_any(text)) == forms)
 
 
-def _forms(value: Any) -> tuple[str, str]:
+def _forms(value: Any, indent: str | None = None) -> tuple[str, str]:
     """The first distinguishes `{$oid: …}` from an ObjectId, and the second all numeric types."""
-    return format_value(value), to_json(value, canonical=True)
+    return format_value(value, indent), to_json(value, canonical=True, pretty=indent is not None)
 
 
-def _exact_text(value: Any, indent: str | None, parses_back: Callable[[str], bool]) -> str:
-    canonical = to_json(value, canonical=True, pretty=indent is not None)
-    for text in (format_value(value, indent), canonical):
+def _exact_text(forms: tuple[str, str], parses_back: Callable[[str], bool]) -> str:
+    for text in forms:
         with suppress(BadRequestError):
             if parses_back(text):
                 return text
