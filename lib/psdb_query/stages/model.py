@@ -71,17 +71,16 @@ class Run(Struct, frozen=True):
     @property
     def buffer_bytes(self) -> int:
         """The size beyond which a blocking stage spills, or fails if it may not."""
-        return min(self.memory_bytes, self._spill_at.other_bytes)
+        if self.allow_disk_use and self.spill_sizes is not None:
+            return min(self.memory_bytes, self.spill_sizes.other_bytes)
+        return self.memory_bytes
 
     @property
     def sort_buffer_bytes(self) -> int:
         """Like `buffer_bytes`, for `$sort`."""
-        return min(self.memory_bytes, self._spill_at.sort_bytes)
-
-    @property
-    def _spill_at(self) -> SpillSizes:
-        early = self.spill_sizes if self.allow_disk_use else None
-        return early or SpillSizes(self.memory_bytes, self.memory_bytes)
+        if self.allow_disk_use and self.spill_sizes is not None:
+            return min(self.memory_bytes, self.spill_sizes.sort_bytes)
+        return self.memory_bytes
 
     @property
     def is_memory_scarce(self) -> bool:
