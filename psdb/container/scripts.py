@@ -50,12 +50,13 @@ rootAuthDatabase=admin
 # A script may replace the trap, so the state is also saved when the script returns.
 _SOURCE: Final = 'trap _psdb_save EXIT; . "$0"; _psdb_code=$?; _psdb_save; exit $_psdb_code'
 _LIKE_DASH: Final = (
-    'if /bin/sh -n "$0" 2>/dev/null; then '
+    'if /bin/sh -n "$0" 2>/dev/null || ! "$BASH" -n "$0" 2>/dev/null; then '
     "shopt -s expand_aliases inherit_errexit xpg_echo; set +B; unset GROUPS; fi; "
 )
 """In dash, `echo` interprets escapes, `{a,b}` is one word, and `GROUPS` is an ordinary variable.
 
-A script that dash cannot parse was written for MongoDB's image, which ignores the first line.
+A script that only Bash can parse was written for MongoDB's image, which ignores the first line.
+Neither can parse one that has data after its `exit`.
 Bash's POSIX mode is no substitute: together with `xpg_echo`, it makes `echo -n` print `-n`.
 """
 

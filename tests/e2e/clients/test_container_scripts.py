@@ -41,6 +41,7 @@ def run(directory, *texts):
     ("", "#!/bin/sh\nUID=app; GROUPS=staff; echo $UID $GROUPS {a:1,b:2}", "app staff {a:1,b:2}"),
     ("#!/bin/sh\nUID=app; A=1", '[ $UID = "$(id -u)" ] && echo $A {2,3}', "1 2 3"),
     ("", "#!/bin/sh -e\nEUID=7; alias say=echo\nsay $EUID", "7"),
+    ("", "#!/bin/sh\necho {1,2}\nexit\ndb.c.insertOne({a:1})", "{1,2}"),
     ("", "#!/bin/sh\necho -n 1; echo 2", "12"),
     ("", "#!/bin/sh\na-b() { echo {1,2}; }; a-b", "1 2"),
     ("", "#!/bin/sh\nsource ./none 2>/dev/null || printenv EUID || echo on", "on"),
