@@ -9,7 +9,13 @@ import pytest
 
 from support.sources import ROOT
 
-RELEASES = {"0.6.0": "298ba9ce", "0.5.0": "3792afb1", "0.4.0": "8f3741fe", "0.3.0": "69fc1042"}
+RELEASES = {
+    "0.7.0": "2dc39a79",
+    "0.6.0": "298ba9ce",
+    "0.5.0": "3792afb1",
+    "0.4.0": "8f3741fe",
+    "0.3.0": "69fc1042",
+}
 SOURCE_ROOTS = ("", "configsvr", "lib", "router", "shardsvr")
 
 
