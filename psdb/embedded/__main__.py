@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 from psdb.cli.exit_codes import EXIT_FAILED
+from psdb.embedded import runtime_directory
 from psdb.embedded.directory import ALREADY_SERVED, ENDPOINT, LOCK, RUNTIME, TEMPORARY
 from psdb.launch.imports import importing_server
 from psdb_base.mongodb_versions import CHOICES, LATEST
@@ -36,7 +36,7 @@ def main(directory: Path, version: str, flags: list[str]) -> int:
     finally:
         is_ours = held.is_current
         if RUNTIME in flags and is_ours:
-            _remove_runtime_directory(runtime)
+            runtime_directory.remove(runtime)
         held()
         if TEMPORARY in flags and is_ours:
             shutil.rmtree(directory, ignore_errors=True)
@@ -50,14 +50,6 @@ def _lock(runtime: Path) -> FileLock | None:
     except (BlockingIOError, FileNotFoundError):
         return None
     return held if held.is_current else None
-
-
-def _remove_runtime_directory(runtime: Path) -> None:
-    with suppress(OSError):
-        # The lock is last, because the next server can start as soon as it is gone.
-        for path in sorted(runtime.iterdir(), key=lambda path: path.name == LOCK):
-            path.unlink()
-        runtime.rmdir()
 
 
 if __name__ == "__main__":

@@ -29,6 +29,8 @@ class Leases:
         stop: Called when the last lease ends.
         on_use: Receives whether an application holds a lease, whenever that changes. It refuses
             the lease by raising MongoError.
+        may_grant: Called before each lease. If it returns false, the client gets no reply, and
+            looks for a server again.
     """
 
     def __init__(
@@ -38,8 +40,10 @@ class Leases:
         reply: str,
         stop: Callable[[], None],
         on_use: Callable[[bool], None],
+        may_grant: Callable[[], bool],
     ) -> None:
         self._tool_request, self._on_use = tool_request.encode(), on_use
+        self._may_grant = may_grant
         self._applications = 0
         self._request, self._reply, self._stop = request.encode(), reply.encode(), stop
         self._loop = asyncio.get_running_loop()
@@ -77,7 +81,7 @@ class Leases:
             request = await self._receive_request(connection)
             is_application = hmac.compare_digest(request, self._request)
             is_authentic = is_application or hmac.compare_digest(request, self._tool_request)
-            if not is_authentic or not self._count:
+            if not is_authentic or not self._count or not self._may_grant():
                 return
             try:
                 self._count_applications(+is_application)

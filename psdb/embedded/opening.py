@@ -54,8 +54,11 @@ def for_reader(path: Path, *, may_be_new: bool) -> Iterator[Opening]:
     """Open any data directory or backup without changing it. Raises like `for_application`."""
     _check_not_inside(path)
     disk = OverlayDisk()
+    _record_identity(disk, path)
     kind = None if (path / BACKUP_INDEX).exists() else _self_contained_kind(path, may_be_new)
     if kind is None:
+        for name in DISK.list(str(path)):  # any member may become the most recent of its set
+            _record_identity(disk, path / name)
         warnings: list[str] = []
         with recovery.detached.opened(path, disk, warnings.append) as servers:
             dbpath = str(path) if CONFIG in servers else next(iter(servers.values()))
@@ -68,6 +71,12 @@ def for_reader(path: Path, *, may_be_new: bool) -> Iterator[Opening]:
     # Root may write anywhere, but must respect a directory that was made read-only on purpose.
     is_writable = os.access(path, os.W_OK) and bool(path.stat().st_mode & _WRITABLE)
     yield Opening(str(path), kind == "server", disk, {}, is_writable, is_outdated)
+
+
+def _record_identity(disk: OverlayDisk, path: Path) -> None:
+    """Add what the classification of a directory reads to the read set of its server."""
+    for name in data_directory.IDENTIFYING_FILES:
+        disk.read_set.add(str(path / name))
 
 
 def _check_not_inside(path: Path) -> None:

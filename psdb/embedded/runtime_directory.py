@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from psdb.embedded.directory import LOCK
 from psdb_world.platforms import system
 
 _ROOTS: Final = ("/dev/shm", "/tmp")  # noqa: S108 -- `_is_private` checks the subdirectory
@@ -43,6 +44,16 @@ def prepare(directory: Path) -> Path:
         return parent / _name(directory)
     # Another user has taken the name, so the server is not shared.
     return Path(tempfile.mkdtemp(prefix="psdb-"))
+
+
+def remove(runtime: Path) -> None:
+    """Remove a runtime directory whose lock this process holds."""
+    with suppress(OSError):
+        # The lock is last, because the next server can start as soon as it is gone.
+        for path in sorted(runtime.iterdir(), key=lambda path: path.name == LOCK):
+            with suppress(PermissionError):  # Windows keeps an open log
+                path.unlink()
+        runtime.rmdir()
 
 
 def _parents() -> list[Path]:

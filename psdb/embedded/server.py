@@ -3,11 +3,15 @@
 A server that a tool or a read-only client has started runs on an `OverlayDisk`, and publishes its
 endpoint in a runtime directory. It commits the overlay before a client's first write, or when an
 application opens the directory. The process stays the same, so cursors and transactions continue.
+
+Other processes can replace the files meanwhile, so the server validates them before each lease. If
+they have changed, it removes its runtime directory, and the new client starts another server.
 """
 
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -17,6 +21,7 @@ from typing import Final
 from psdb.cli.messages import print_error
 from psdb.cli.options import as_document, build_up_parser, parse
 from psdb.embedded import directory as files
+from psdb.embedded import runtime_directory
 from psdb.embedded.leases import Leases
 from psdb.embedded.opening import Opening, for_application, for_reader
 from psdb.launch.data_directory import DirectoryError
@@ -99,7 +104,8 @@ class _Host:
         for name, secret in ((_OWNER, password), (_READER, reader_password)):
             front.accounts = WithEphemeralUser(front.accounts, name, secret, secrets, _ROLES)
         front.before_change = self._before_change
-        leases = Leases(request, tool_request, reply, stopped.set, partial(self._on_use, front))
+        on_use, may_grant = partial(self._on_use, front), partial(self._may_grant, runtime)
+        leases = Leases(request, tool_request, reply, stopped.set, on_use, may_grant)
         self._endpoint = files.Endpoint(
             os.getpid(), port, password, leases.port, request, reply,
             str(front.parameters.version), tool_request, reader_password,
@@ -125,6 +131,19 @@ class _Host:
         path = (directory / files.ENDPOINT).as_posix()
         replace_file(RealDisk(durable=False), path, self._endpoint.encode())
 
+    def _may_grant(self, runtime: Path) -> bool:
+        """Return whether the files are still this server's. If not, give way to a new server."""
+        try:
+            if self._opening.disk is not None:
+                self._opening.disk.validate(partial(_is_derived, self._directory))
+        except OSError:
+            if self._locks[runtime].is_current:
+                runtime_directory.remove(runtime)
+            if (lock := self._locks.pop(self._directory, None)) is not None:
+                lock()
+            return False
+        return True
+
     def _on_use(self, front: Node, is_used: bool) -> None:
         if is_used:
             self._before_change(_OWNER)
@@ -144,7 +163,8 @@ class _Host:
             raise MongoError(Code.DB_PATH_IN_USE, reason) from None
         except OSError as error:
             code = Code.OUT_OF_DISK_SPACE if is_disk_full(error) else Code.FILE_STREAM_FAILED
-            reason = f"{directory} cannot be changed: {error}. Correct that, and open it again"
+            advice = "Open" if error.errno == errno.ESTALE else "Correct that, and open"
+            reason = f"{directory} cannot be changed: {error}. {advice} it again"
             raise MongoError(code, reason) from None
         with suppress(OSError):  # clients then still find the runtime directory
             self._move_to_data_directory()
@@ -161,7 +181,7 @@ class _Host:
 
 def _is_derived(directory: Path, path: str) -> bool:
     """Return whether a file is below `derived`, and not in a database of that name."""
-    parts = Path(path).relative_to(directory).parts[:2]
+    parts = Path(path).parts[len(directory.parts) :][:2]
     return derived.DIRECTORY in parts and "data" not in parts
 
 

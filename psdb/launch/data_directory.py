@@ -45,6 +45,16 @@ _MONGODB_FILES: Final = (
     "storage.bson",
     "local.ns",
 )
+IDENTIFYING_FILES: Final = (
+    *inventory.METADATA,
+    *_MONGODB_FILES,
+    BACKUP_INDEX,
+    REPAIRING,
+    cluster_file.FILE,
+    inventory.RESTORING,
+    roster.FILE,
+)
+"""The files whose presence or content decides what a directory holds."""
 _DESCRIPTIONS: Final[dict[Kind, str]] = {
     "server": "the data of a single server: start it with `psdb shardsvr --dbpath {path}` (or "
     "`configsvr`), adding --replSet if it is a replica set member",

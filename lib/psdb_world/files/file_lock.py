@@ -81,7 +81,8 @@ def _write_process_id(descriptor: int) -> None:
 def share_lock(path: str) -> Callable[[], None]:
     """Keep other processes from locking a file, without creating or changing it.
 
-    Returns the function that ends this. Raises BlockingIOError if the lock is held.
+    Returns the function that ends this. Raises BlockingIOError if the lock is held. A missing file
+    is not locked; see `psdb_world.files.read_set`.
     """
     try:
         descriptor = system.open_file(path, os.O_RDONLY | system.NO_FOLLOW, 0o600)

@@ -5,11 +5,12 @@ journal, begins a term, and rebuilds missing derived files. On this disk:
 
 1. Real files are opened for reading only. All files are append-only, so a changed one consists of
    a prefix of the real file and of a tail in memory or temporary space. Locks are shared: they keep
-   writers out, and admit other readers.
+   writers out, and admit other readers. A lock file may be missing, so a `ReadSet` records what the
+   server has found.
 2. Each change is also added to a redo log, which is discarded with the process.
-3. `commit` takes the locks exclusively, and replays the redo log in order, with its syncs. A crash
-   in this step therefore leaves a state that an ordinary startup could have left. From then on the
-   disk is the real one.
+3. `commit` takes the locks exclusively, validates the read set, and replays the redo log in order,
+   with its syncs. A crash in this step therefore leaves a state that an ordinary startup could have
+   left. From then on the disk is the real one.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias, TypeVar, cast
 
 from psdb_world.files.file_lock import share_lock
-from psdb_world.files.read_only_disk import open_read_only
+from psdb_world.files.read_set import ReadSet
 from psdb_world.platforms import system
 from psdb_world.ports import Disk, DiskFile
 from psdb_world.real import RealDisk
@@ -86,7 +87,7 @@ class _File:
 
     def __init__(self, disk: OverlayDisk, inode: _Inode) -> None:
         self._disk, self.inode = disk, inode
-        self._source = None if inode.source is None else open_read_only(inode.source)
+        self._source = None if inode.source is None else disk.read_set.open(inode.source)
         self.real: DiskFile | None = None
 
     def write(self, data: bytes) -> None:
@@ -159,6 +160,7 @@ class OverlayDisk(RealDisk):
     Attributes:
         mutex: Keeps the disk threads from each other, and from the commit.
         files: The open files.
+        read_set: The state of the real files on which the changes are based.
     """
 
     def __init__(self) -> None:
@@ -167,7 +169,7 @@ class OverlayDisk(RealDisk):
         self.mutex = threading.RLock()
         self.files: set[_File] = set()
         self._entries: dict[object, dict[str, _Entry]] = {}
-        self._seen: dict[str, tuple[int, int]] = {}
+        self.read_set = ReadSet()
         self._redo: list[tuple[_Inode | None, Callable[[], None]]] = []
         self._unlock: dict[str, Callable[[], None]] = {}
         self._failure: OSError | None = None
@@ -188,6 +190,7 @@ class OverlayDisk(RealDisk):
         parent, name = os.path.split(path)
         entries = self._directory(parent)
         if name not in entries:
+            self.read_set.add(path)
             if not super().exists(path):
                 return None
             if Path(path).is_dir() and not Path(path).is_symlink():
@@ -216,8 +219,6 @@ class OverlayDisk(RealDisk):
             self._set(path, _Inode(path, self, None))
             self.redo_on(self._inode(path), lambda _file: None)
         file = _File(self, self._inode(path))
-        if (source := file.inode.source) is not None and source not in self._seen:
-            self._seen[source] = _version(source)
         self.files.add(file)
         return file
 
@@ -233,8 +234,9 @@ class OverlayDisk(RealDisk):
 
     @_until_commit
     def list(self, path: str) -> list[str]:
-        entries = self._directory(path)
-        return sorted(name for name in {*super().list(path), *entries} if entries.get(name, True))
+        entries, real = self._directory(path), super().list(path)
+        self.read_set.add_listing(path, real)
+        return sorted(name for name in {*real, *entries} if entries.get(name, True))
 
     @_until_commit
     def make_dirs(self, path: str) -> None:
@@ -310,21 +312,29 @@ class OverlayDisk(RealDisk):
         if inode.path is not None:
             self._redo.append((inode, partial(redo, inode.path)))
 
-    def commit(self, is_dispensable: Callable[[str], bool]) -> None:
-        """Apply the changes to the real files. A dispensable file that does not fit is omitted.
-
-        Raises BlockingIOError while another process reads the directory. After any other OSError,
-        the disk stays read-only.
-        """
+    def validate(self, is_dispensable: Callable[[str], bool]) -> None:
+        """Raise OSError unless this disk still shows the real files, apart from its own changes."""
         with self.mutex:
             if self._failure is not None:
                 raise self._failure
-            self._lock_exclusively()
+            for lock in tuple(self._locks.values()):
+                lock.check()
+            # The directory of a lock also holds unrelated files, such as logs.
+            locked = {*self._unlock, *map(os.path.dirname, self._unlock)}
+            self.read_set.validate(lambda path: path in locked or is_dispensable(path))
+
+    def commit(self, is_dispensable: Callable[[str], bool]) -> None:
+        """Apply the changes to the real files. A dispensable file that does not fit is omitted.
+
+        Raises BlockingIOError while another process reads the directory. After any OSError, the
+        disk stays read-only and its locks are shared.
+        """
+        with self.mutex, ExitStack() as undo:
+            self.validate(is_dispensable)  # a refusal must not even create a lock file
+            self._lock_exclusively(undo)
+            self.validate(is_dispensable)  # only now can no server intervene
+            self.read_set.clear()
             try:
-                for path, version in self._seen.items():
-                    # A copy may lack the lock files, and a lock is not converted atomically.
-                    if not is_dispensable(path) and _version(path) != version:
-                        raise OSError(errno.ESTALE, "changed by another process", path)
                 self._replay(is_dispensable)
                 paths = {file: file.inode.path for file in self.files.copy() if file.inode.path}
                 opened = {file: RealDisk.open(self, path) for file, path in paths.items()}
@@ -333,19 +343,19 @@ class OverlayDisk(RealDisk):
                 raise
             for file, real in opened.items():
                 file.real = real
-            self.is_read_only, self._entries, self._seen, self._redo = False, {}, {}, []
+            self.is_read_only, self._entries, self._redo = False, {}, []
+            undo.pop_all()
 
-    def _lock_exclusively(self) -> None:
+    def _lock_exclusively(self, undo: ExitStack) -> None:
         def share(path: str) -> None:
+            self._unlock[path] = lambda: None  # a server may have taken the lock meanwhile
             self._unlock[path] = share_lock(path)
 
-        with ExitStack() as undo:
-            for path, unlock in tuple(self._unlock.items()):
-                unlock()
-                undo.callback(share, path)
-                super().make_dirs(os.path.split(path)[0])
-                self._unlock[path] = undo.callback(super().lock(path))
-            undo.pop_all()
+        for path, unlock in tuple(self._unlock.items()):
+            unlock()
+            undo.callback(share, path)
+            super().make_dirs(os.path.split(path)[0])
+            self._unlock[path] = undo.callback(super().lock(path))
 
     def _replay(self, is_dispensable: Callable[[str], bool]) -> None:
         omitted: set[_Inode] = set()
@@ -360,11 +370,6 @@ class OverlayDisk(RealDisk):
                     super().remove(inode.path)
                 inode.path = None
                 omitted.add(inode)
-
-
-def _version(path: str) -> tuple[int, int]:
-    status = os.lstat(path)
-    return status.st_size, status.st_mtime_ns
 
 
 def _error(code: int, path: str) -> OSError:

@@ -14,10 +14,6 @@ from psdb_world.real import RealDisk, RealFile
 T = TypeVar("T")
 
 
-def open_read_only(path: str) -> DiskFile:
-    return RealFile(path, os.O_RDONLY | system.NO_FOLLOW)
-
-
 class ReadOnlyDisk(RealDisk):
     """Opens existing files for reading only, and refuses every change.
 
@@ -27,7 +23,7 @@ class ReadOnlyDisk(RealDisk):
     is_read_only = True
 
     def open(self, path: str) -> DiskFile:
-        return open_read_only(path)
+        return RealFile(path, os.O_RDONLY | system.NO_FOLLOW)
 
     def _refuse(self, *paths: Any, **_named: Any) -> NoReturn:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), *paths[:1])

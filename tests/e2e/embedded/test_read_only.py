@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 from contextlib import contextmanager
 
@@ -83,6 +84,23 @@ def test_a_write_is_refused_while_another_process_reads(path):
         with pytest.raises(psdb.OpenError, match="another process is reading it"):
             psdb.open(path)
         unlock()
+        assert client.test.command(INSERT)["n"] == 1
+
+
+def test_a_reader_of_a_new_directory_leaves_a_later_database_intact(path, tmp_path_factory):
+    new = tmp_path_factory.mktemp("new")
+    with as_tool(new) as idle:
+        shutil.copytree(path, new, dirs_exist_ok=True)
+        before = fingerprint(new)
+        assert (refusal(idle, INSERT), fingerprint(new)) == (39, before)
+        with psdb.open(new) as client:
+            assert client.test.c.count_documents({}) == 10
+
+
+def test_an_unrelated_file_does_not_prevent_the_first_write(path):
+    with as_tool(path) as client:
+        for name in ("export.json", "shard0/notes.txt"):
+            (path / name).write_text("{}")
         assert client.test.command(INSERT)["n"] == 1
 
 

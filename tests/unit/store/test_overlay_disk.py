@@ -85,3 +85,26 @@ def test_a_file_that_another_process_has_changed_prevents_the_commit(tmp_path):
 def test_the_disk_of_the_tools_refuses_changes(tmp_path, method):
     with pytest.raises(OSError, match="Read-only"):
         getattr(ReadOnlyDisk(), method)(str(tmp_path))
+
+
+@pytest.mark.parametrize("look", ["exists", "list"])
+def test_a_file_that_another_process_has_created_prevents_the_commit(tmp_path, look):
+    disk, path = OverlayDisk(), tmp_path / "journal/1"
+    disk.lock(str(tmp_path / "lock"))
+    assert not getattr(disk, look)(str(path if look == "exists" else path.parent))
+    path.parent.mkdir()
+    path.write_bytes(b"theirs")
+    before = fingerprint(tmp_path)
+    with pytest.raises(OSError, match="changed by another process"):
+        disk.commit(lambda _path: False)
+    assert fingerprint(tmp_path) == before
+
+
+def test_a_read_never_returns_bytes_of_another_version(tmp_path):
+    (path := tmp_path / "data").write_bytes(b"old")
+    with closing((disk := OverlayDisk()).open(str(path))) as file:
+        path.unlink()
+        path.write_bytes(b"newer")
+        assert file.read_at(0, 9) == b"old"
+        with pytest.raises(OSError, match="changed by another process"):
+            disk.read(str(path))
