@@ -16,6 +16,7 @@ from bson import json_util
 from bson.errors import InvalidId
 from bson.int64 import Int64
 from bson.objectid import ObjectId
+from bson.regex import Regex
 from pymongo import MongoClient
 from pymongo.collection import Collection
 from pymongo.errors import CollectionInvalid, ConnectionFailure, OperationFailure
@@ -225,8 +226,7 @@ def query(session: Session, text: str) -> Iterator[str]:
 def update(session: Session, text: str) -> Iterator[str]:
     """Update fields of the document with the given _id."""
     key, brace, rest = text.partition("{")
-    forms = OldForms.DATE if "$elemMatch" in rest else OldForms.ALL
-    changes = _value(brace + rest, forms) if brace else None
+    changes = _with_regex_operators(_value(brace + rest, OldForms.ALL)) if brace else None
     if not isinstance(changes, dict) or not changes:
         raise UsageError("expected an _id and fields: update 5 {price: 10}")
     document_id, _document = _by_id(session, key.strip())
@@ -293,6 +293,18 @@ def _value(text: str, forms: OldForms = OldForms.NONE) -> Any:
         return parse(text, forms)
     except NotationError as error:
         raise UsageError(str(error)) from None
+
+
+def _with_regex_operators(value: Any) -> Any:
+    """Restore `{$regex: …}` as the operand of `$elemMatch`, which accepts only a document."""
+    if isinstance(value, list):
+        return list(map(_with_regex_operators, value))
+    if not isinstance(value, dict):
+        return value
+    restored = {name: _with_regex_operators(one) for name, one in value.items()}
+    if isinstance(operand := value.get("$elemMatch"), Regex):
+        restored["$elemMatch"] = {"$regex": operand}
+    return restored
 
 
 def _by_id(session: Session, text: str) -> tuple[Any, Document]:

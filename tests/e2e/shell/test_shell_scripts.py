@@ -182,6 +182,13 @@ def test_the_arguments_of_commands_are_not_javascript(piped):
     assert list(piped.db.c.find()) == [{"_id": 1}, {"_id": ".env", "r": Regex("a", "i")}]
 
 
+def test_update_stores_a_regex_beside_a_condition_with_one(piped):
+    piped.run("""update 1 {rows: [["Ab"], ["c"]]}
+        update 1 {$pull: {rows: {$elemMatch: {$regex: "^a", $options: "i"}}},
+                  $set: {r: {$regex: "x", $options: "m"}}}""")
+    assert piped.db.c.find_one() == {"_id": 1, "rows": [["c"]], "r": Regex("x", "m")}
+
+
 def test_a_value_that_is_not_what_it_resembles_causes_one_warning(piped, capsys):
     piped.run("db.c.insertOne({a: [{$date: 1}, {$date: 2}], n: NumberLong(9007199254740993)})")
     rounded, wrapped = capsys.readouterr().err.splitlines()
