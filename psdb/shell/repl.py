@@ -11,7 +11,7 @@ from pymongo.errors import OperationFailure
 
 from psdb.cli.exit_codes import EXIT_FAILED, EXIT_INTERRUPTED
 from psdb.cli.messages import print_line
-from psdb.shell import script, terminal
+from psdb.shell import pipe, script, terminal
 from psdb.shell.commands import Exit, Session
 from psdb.shell.connection import Connection
 from psdb.shell.engine import Engine, EngineLostError
@@ -62,8 +62,8 @@ def _run_input(options: argparse.Namespace, session: Session, engine: Engine) ->
     if (snippets or files) and not options.shell:
         return
     if not sys.stdin.isatty():
-        text = script.decode("stdin", sys.stdin.buffer.read())
-        engine.run(script.translate("stdin", text), "lines", shows_each=True)
+        for program in pipe.read_programs():
+            engine.run(program, "lines", shows_each=True)
         return
     if not options.quiet:
         print_line("PSDB shell. Type `help` for a list of commands, or Ctrl-D to exit.")

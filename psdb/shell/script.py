@@ -13,6 +13,7 @@ The last lets a variable outlive its program and be declared again, as in mongos
 
 from __future__ import annotations
 
+import codecs
 import json
 import re
 from collections.abc import Iterator
@@ -82,32 +83,48 @@ class Program(NamedTuple):
 
     name: str
     code: str
+    first_line: int
     path: tuple[str, str] | None = None
 
 
 def read_file(name: str) -> Program:
     path = Path(name).absolute()
-    program = translate(name, decode(name, Path(name).read_bytes()))
+    program = translate(name, Decoder(name).decode(Path(name).read_bytes()))
     return program._replace(path=(str(path.parent), str(path)))
 
 
-def decode(name: str, data: bytes) -> str:
-    encoding = detect_encoding(data[:SAMPLE_BYTES])
-    try:
-        return data.decode(encoding).removesuffix("\x1a")  # the end-of-file mark of DOS
-    except UnicodeDecodeError as error:
-        message = f"the text is not valid {encoding_label(encoding)}; save it as UTF-8"
-        raise ScriptError(name, data.count(b"\n", 0, error.start) + 1, message) from None
+class Decoder:
+    """Decodes a script that may arrive in pieces. The first piece determines the encoding."""
+
+    def __init__(self, name: str) -> None:
+        self._name, self._encoding, self._line = name, "", 1
+
+    def decode(self, data: bytes, *, is_final: bool = True) -> str:
+        if not self._encoding:
+            self._encoding = detect_encoding(data[:SAMPLE_BYTES])
+            self._decoder = codecs.getincrementaldecoder(self._encoding)()
+        try:
+            text = self._decoder.decode(data, is_final)
+        except UnicodeDecodeError as error:
+            line = self._line + error.object.count(b"\n", 0, error.start)
+            message = f"the text is not valid {encoding_label(self._encoding)}; save it as UTF-8"
+            raise ScriptError(self._name, line, message) from None
+        self._line += text.count("\n")
+        return text.removesuffix("\x1a")  # the end-of-file mark of DOS
 
 
-def translate(name: str, text: str, *, may_continue: bool = False) -> Program:
+def translate(
+    name: str, text: str, first_line: int = 1, *, may_continue: bool = False, is_part: bool = False
+) -> Program:
     """Return the program of a script. Raises ScriptError if any of its JavaScript is invalid.
 
     With `may_continue`, UnfinishedError is also raised for a command with an unfinished document.
+    With `is_part`, more of the script may follow, so no statement counts as its last.
     """
+    outcome = "nothing was run" if first_line == 1 else f"nothing was run from line {first_line} on"
     text = re.sub(r"\A#!.*", "", re.sub(r"\r\n?", "\n", text))
     parts: list[str] = []
-    line, end = 1, 0
+    line, end = first_line, 0
     while (start := _skip_space(text, end)) < len(text):
         newlines = text.count("\n", end, start)
         line += newlines
@@ -118,26 +135,27 @@ def translate(name: str, text: str, *, may_continue: bool = False) -> Program:
             code = _command_code(command[1], text[start:end])
         else:
             end = _statement_end(text, start)
-            _check(name, line, text[start:end])
-            code = _statement_code(text[start:end], is_last=_skip_space(text, end) == len(text))
+            _check(name, line, text[start:end], outcome)
+            is_last = not is_part and _skip_space(text, end) == len(text)
+            code = _statement_code(text[start:end], is_last=is_last)
         parts += ["\n" * newlines, f"__shell.at({line});{code};" if code != ";" else ""]
         line += text.count("\n", start, end)
         if command and command[1] in ("exit", "quit"):
             break
-    _check(name, 1, code := "".join(parts))
-    return Program(name, code)
+    _check(name, first_line, code := "".join(parts), outcome)
+    return Program(name, code, first_line)
 
 
-def _check(name: str, first_line: int, code: str) -> None:
+def _check(name: str, first_line: int, code: str, outcome: str) -> None:
     if problem := syntax.problem_in(code):
         line = first_line + min(problem.line - 1, code.rstrip().count("\n"))
         if syntax.is_unfinished(code):
-            message = "SyntaxError: the statement has no end; nothing was run"
+            message = f"SyntaxError: the statement has no end; {outcome}"
             raise UnfinishedError(name, first_line, message)
         reason = problem.message
         if syntax.is_valid(re.sub(r"\bawait\b", "", code)):
             reason = "await works only in an async function, and the shell's methods need none"
-        raise ScriptError(name, line, f"SyntaxError: {reason}; nothing was run")
+        raise ScriptError(name, line, f"SyntaxError: {reason}; {outcome}")
 
 
 def _skip_space(text: str, position: int) -> int:

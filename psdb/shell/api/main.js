@@ -54,10 +54,10 @@ let running;
 const ASYNC_NAME = /(?<=\basync function )[\w$]+|\b\w+(?=\s*=\s*async\b)/g;
 const asyncNames = new Set();
 
-function evaluate({ name, code, path }, display, showsEach) {
+function evaluate({ name, code, first_line: firstLine, path }, display, showsEach) {
   const outer = running;
   const { __dirname, __filename } = globalThis;
-  running = { name, display, showsEach, offset: nextLine, line: 1 };
+  running = { name, display, showsEach, firstLine, offset: nextLine, line: firstLine };
   programs.push(running);
   noteCalls(code);
   if (code.includes("async")) code.match(ASYNC_NAME)?.forEach((one) => asyncNames.add(one));
@@ -105,7 +105,7 @@ Object.defineProperty(globalThis, "__shell", {
 function locate(error) {
   for (const [, line] of String(error?.stack).matchAll(/<input>:(\d+)/g)) {
     const program = programs.findLast(({ offset }) => offset < line);
-    if (program) return { name: program.name, line: line - program.offset };
+    if (program) return { name: program.name, line: line - program.offset + program.firstLine - 1 };
   }
   return { name: running.name, line: running.line };
 }
