@@ -18,6 +18,7 @@ from psdb_base.identifiers.namespaces import LOCAL
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.commands import routed
+from psdb_router.commands.admin.cluster import list_databases, list_shards
 from psdb_router.commands.table import ROUTER_COMMANDS
 from psdb_router.server import Router
 from psdb_server.commands.status import query_metrics
@@ -116,6 +117,22 @@ async def _list_shards(request: Request[Any]) -> Any:
     return {"shards": [row | {"host": _reachable(row["host"], request)} for row in rows]}
 
 
+async def _list_databases(request: Request[Any]) -> Any:
+    """Hide `config` from mongodump, because mongorestore refuses a full dump that contains it.
+
+    The database stays if it holds something that the rest of the dump lacks: a shard key.
+    """
+    router: LocalRouter = request.node
+    if (request.connection.client or {}).get("application", {}).get("name") != "mongodump":
+        return await list_databases(request)
+    query = {"unsplittable": {"$ne": True}, "_id": {"$ne": "config.system.sessions"}}
+    sharded = await router.routing.config.command(
+        "config", {"count": "collections", "query": query}
+    )
+    is_cluster = sharded["n"] or len(await router.routing.shard_rows()) > 1
+    return await list_databases(request, omitted="" if is_cluster else "config")
+
+
 async def _shard_map(request: Request[Any]) -> Any:
     from psdb_router.commands.admin.sharding import shard_map
 
@@ -142,8 +159,9 @@ def _mongod_commands() -> Iterable[Command]:
 
 
 def _first_commands() -> Iterable[Command]:
+    own: dict[Any, Any] = {list_databases: _list_databases, list_shards: _list_shards}
     for row in ROUTER_COMMANDS.parts[0]():
-        yield replace(row, run=_list_shards) if row.name == "listShards" else row
+        yield replace(row, run=own[row.run]) if row.run in own else row
 
 
 # After the commands that every application uses, so that those do not load this part.

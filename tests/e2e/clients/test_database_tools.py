@@ -292,3 +292,27 @@ def test_perconas_exporter(uri):
 def listens(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.mark.parametrize("login", ["", "root:secret@"])
+def test_a_plain_dump_of_the_default_server_restores(tmp_path: Path, login: str) -> None:
+    def run(program: str, server: Server) -> None:
+        if login:
+            with MongoClient(server.uri) as client:
+                client.admin.command("createUser", "root", pwd="secret", roles=["root"])
+        command = [program, server.uri.replace("//", f"//{login}"), f"--archive={tmp_path}/all"]
+        subprocess.run(command, env={"PATH": PATH}, check=True, timeout=100)
+
+    with Server.up(tmp_path / "source") as source, Server.up(tmp_path / "target") as target:
+        fill(source.uri, sharded=False)
+        run("mongodump", source)
+        run("mongorestore", target)
+        with (
+            MongoClient(target.uri) as client,
+            MongoClient(target.uri, appname="mongodump") as tool,
+        ):
+            names = ("plain", "weather", "few", "seen")
+            assert [client.tools[name].count_documents({}) for name in names] == [200, 300, 5, 49]
+            assert "config" in client.list_database_names()
+            client.admin.command("shardCollection", "tools.plain", key={"_id": 1})
+            assert "config" in tool.list_database_names()

@@ -37,7 +37,7 @@ from psdb_server.dispatch.replies import document_elements
 from psdb_server.sessions.cursors import batch_size_of
 
 
-async def list_databases(request: Request[Router]) -> Reply:
+async def list_databases(request: Request[Router], omitted: str = "") -> Reply:
     """List the databases of all shards and of the config server."""
     router = request.node
     query = router.contexts.of(request)
@@ -60,7 +60,7 @@ async def list_databases(request: Request[Router]) -> Reply:
         for row in reply["databases"]:
             if row["name"] == "admin" and shard != "config":
                 continue
-            if row["name"] == "local":
+            if row["name"] in ("local", omitted):
                 continue
             merged = rows.setdefault(
                 row["name"],
