@@ -204,6 +204,12 @@ class BTree:
                 fences.insert(number, leaf[0])
                 sizes[number : number + 1] = LEAF_ENTRIES, LEAF_ENTRIES
 
+    def add_new(self, entries: Iterable[bytes]) -> None:
+        self.merge(sorted(entries))
+
+    def remove_present(self, entries: Iterable[bytes]) -> None:
+        self.difference_update(entries)
+
     def merge(self, ordered: list[bytes]) -> None:
         """Add sorted entries like `update`, rebuilding a leaf that receives many in one step."""
         fences, at = self._fences, 0

@@ -33,7 +33,7 @@ from psdb_store import columns
 from psdb_store.indexes.btree import EntrySorter
 from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import checked_keys
-from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
+from psdb_store.pages.tables import PagedRecords, TreeIds, id_entries
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import narrowed, peek_all
 
@@ -288,7 +288,7 @@ def _computed(
     for found, docs, is_long in _documents(c, rids, fields):
         for index, entries in zip(indexes, computed, strict=True):
             if index is None:
-                entries += id_entries(dict(zip(map(c.key_of, docs, found), found, strict=True)))
+                entries += id_entries(zip(map(c.key_of, docs, found), found, strict=True))
             elif not index.ready:
                 entries += _entries_of_all(index, docs, found, is_long=is_long)
             elif is_long:
@@ -328,7 +328,7 @@ def refill(
         done += len(rids)
         yield _SCAN_SHARE * min(1, done / max(c.count, 1))
     for number, (index, collected) in enumerate(zip(targets, runs, strict=True)):
-        tree = cast(PagedIds, c.ids).tree if index is None else c.new_tree(index)
+        tree = cast(TreeIds, c.ids).tree if index is None else c.new_tree(index)
         for entries in collected.drain(slice_documents):
             tree.merge(entries)
             merged = number + min(1, tree.count / max(c.count, 1))

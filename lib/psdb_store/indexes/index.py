@@ -478,7 +478,7 @@ class Index:
 class IdIndex(Index):
     """The `_id_` index. Lookups use the collection's `_id` table.
 
-    If that is a hash table, the tree is built on demand. A paged table is itself the tree.
+    If that is a hash table, the tree is built on demand. Any other table is itself the tree.
     """
 
     def __init__(
@@ -503,7 +503,7 @@ class IdIndex(Index):
         """Whether it has a tree beside the `_id` table, which writes must maintain."""
         return self._tree is not None and type(self._ids) is dict
 
-    def use_pages(self, ids: Mapping[bytes, int], tree: PagedTree) -> None:
+    def share_tree(self, ids: Mapping[bytes, int], tree: BTree | PagedTree) -> None:
         self._ids, self._tree = ids, tree
 
     @property

@@ -30,7 +30,7 @@ from psdb_store.pages.directory import PAGE_RECORDS, Directory
 from psdb_store.pages.page_files import PageFile, PageFiles
 from psdb_store.pages.roots import Root
 from psdb_store.pages.store import Page, PageStore
-from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
+from psdb_store.pages.tables import PagedRecords, TreeIds, id_entries
 from psdb_store.pages.tree import Outline, PagedTree
 from psdb_store.records.collection import Collection
 from psdb_store.records.mvcc import MvccStore
@@ -165,7 +165,7 @@ class Pager:
         for index, outline in zip(c.secondary, trees, strict=False):
             index.replace(paged_tree(index, outline))
         records = PagedRecords(c.records, c.data.cached_file, self._versions.horizon)
-        c.use_pages(store, records, PagedIds(paged_tree(None, ids)), paged_tree)
+        c.use_pages(store, records, TreeIds(paged_tree(None, ids)), paged_tree)
 
     # -- recomputing damaged pages -----------------------------------------------------------------
 
@@ -317,7 +317,8 @@ def _needs_root(c: Collection) -> bool:
 
 
 def _trees(c: Collection, indexes: list[Index] | None = None) -> list[PagedTree]:
-    assert isinstance(c.ids, PagedIds)
+    assert isinstance(c.ids, TreeIds)
+    assert isinstance(c.ids.tree, PagedTree)
     return [
         c.ids.tree,
         *(one.paged_tree() for one in (c.secondary if indexes is None else indexes)),

@@ -17,6 +17,7 @@ from weakref import WeakSet
 
 from psdb_base.scheduling.pausing import LONG_SCAN_BYTES
 from psdb_store.files.line_reader import IS_EXACT
+from psdb_store.indexes.btree import BTree
 from psdb_store.pages.excerpts import Excerpts
 from psdb_store.pages.timestamps import Timestamps
 from psdb_store.pages.tree import PagedTree
@@ -279,10 +280,15 @@ class PinnedRecords:
         return self._records.raws(rids, self.superseded)
 
 
-class PagedIds(MutableMapping[bytes, int]):
-    """Maps `_id` keys to record ids, in a tree that also serves as the `_id_` index."""
+class TreeIds(MutableMapping[bytes, int]):
+    """Maps `_id` keys to record ids, in a tree that also serves as the `_id_` index.
 
-    def __init__(self, tree: PagedTree) -> None:
+    A collection with a collation uses it even without pages, because the tree can hold a key twice:
+    values that were distinct when they were written may be equal under another collation library.
+    A lookup then finds the first record, and a scan finds all.
+    """
+
+    def __init__(self, tree: BTree | PagedTree) -> None:
         self.tree = tree
         self._bound: bytes | None = None
 
@@ -331,6 +337,9 @@ class PagedIds(MutableMapping[bytes, int]):
         return self.tree.count
 
 
-def id_entries(ids: Mapping[bytes, int]) -> list[bytes]:
+def id_entries(ids: Mapping[bytes, int] | Iterable[tuple[bytes, int]]) -> list[bytes]:
     """Return the index entries of `_id` keys and their record ids."""
-    return [key + rid.to_bytes(_RID_BYTES) for key, rid in ids.items()]
+    if isinstance(ids, TreeIds):
+        return list(ids.tree)
+    pairs = ids.items() if isinstance(ids, Mapping) else ids
+    return [key + rid.to_bytes(_RID_BYTES) for key, rid in pairs]

@@ -33,7 +33,7 @@ from psdb_base.memory_budget import MemoryBudget
 from psdb_store.indexes.collations import compile_collation
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.indexes.kinds import make_index
-from psdb_store.pages.tables import PagedIds, PagedRecords
+from psdb_store.pages.tables import PagedRecords, TreeIds
 from psdb_store.records.catalog_history import CatalogHistory
 from psdb_store.records.collection import Collection
 from psdb_store.records.record import DOCUMENT_CACHE
@@ -183,8 +183,8 @@ def attach_index(c: Collection, index: Index) -> None:
     c.indexes[index.name] = index
     if isinstance(index, IdIndex):
         c.id_index = index
-        if type(c.ids) is PagedIds:
-            index.use_pages(c.ids, c.ids.tree)
+        if type(c.ids) is TreeIds:
+            index.share_tree(c.ids, c.ids.tree)
     c.index_list_changed()
 
 

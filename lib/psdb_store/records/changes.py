@@ -316,7 +316,11 @@ def _insert(
         return [record]
     records = rows.records(at)
     unsaved = lines if all(lines) else [a or b for a, b in zip(lines, records, strict=True)]
-    c.extend(dict(zip(id_keys, rids, strict=True)), records, unsaved, sum(map(len, rows.raws)))
+    if len(ids := dict(zip(id_keys, rids, strict=True))) == len(rids):
+        c.extend(ids, records, unsaved, sum(map(len, rows.raws)))
+    else:  # a key repeats; see `TreeIds`
+        for at_row, record in enumerate(records):
+            c.put(record, id_keys[at_row], unsaved[at_row])
     applied += zip(repeat(c), records, repeat(None))
     return records
 
@@ -336,12 +340,12 @@ def _update(
 def _delete(
     c: Collection, rows: Rows, id_keys: list[bytes], at: int, applied: list[Applied]
 ) -> list[Record]:
-    if len(id_keys) == 1:
-        c.mark_deleted(old := c.records[rows.rids[0]], id_keys[0], at)
-        applied.append((c, None, old))
-    else:
-        olds = c.mark_all_deleted(dict(zip(id_keys, rows.rids, strict=True)), at)
-        applied += zip(repeat(c), repeat(None), olds)
+    if len(id_keys) > 1 and len(ids := dict(zip(id_keys, rows.rids, strict=True))) == len(id_keys):
+        applied += zip(repeat(c), repeat(None), c.mark_all_deleted(ids, at))
+    else:  # one record, or a key repeats; see `TreeIds`
+        for row, rid in enumerate(rows.rids):
+            c.mark_deleted(old := c.records[rid], id_keys[row], at)
+            applied.append((c, None, old))
     return []
 
 

@@ -32,7 +32,7 @@ from psdb_store.files.data_file import DataFile
 from psdb_store.indexes.btree import BTree
 from psdb_store.indexes.index import IdIndex, Index
 from psdb_store.pages.store import PageStore
-from psdb_store.pages.tables import PagedIds, PagedRecords, id_entries
+from psdb_store.pages.tables import PagedRecords, TreeIds, id_entries
 from psdb_store.pages.tree import PagedTree
 from psdb_store.records.record import DOCUMENT_CACHE, Record
 from psdb_store.records.record_mask import RecordMask
@@ -130,7 +130,7 @@ class Collection:
         self.scans = self.tailable_scans = 0
         self.next_rid = 1
         self.records: MutableMapping[int, Record] = {}
-        self.ids: MutableMapping[bytes, int] = {}
+        self.ids: MutableMapping[bytes, int] = {} if collation is None else TreeIds(BTree([]))
         self.pages: PageStore | None = None
         self._paged_tree: Callable[[Index, BTree], PagedTree] | None = None
         self.tombstones: dict[int, tuple[int, Record]] = {}
@@ -459,7 +459,7 @@ class Collection:
         for record in records:
             if record.cached_file is not None:
                 record.cached_file.detach(record)
-        if type(self.ids) is PagedIds:
+        if type(self.ids) is TreeIds:
             self.ids.remove_all(ids)
         else:
             for id_key in ids:
@@ -484,7 +484,7 @@ class Collection:
             index.add((id_key,), rid)
 
     def _unlink(self, id_key: bytes, rid: int) -> None:
-        if type(self.ids) is PagedIds:
+        if type(self.ids) is TreeIds:
             self.ids.remove_all({id_key: rid})
         else:
             del self.ids[id_key]
@@ -578,7 +578,7 @@ class Collection:
         self,
         store: PageStore,
         records: PagedRecords,
-        ids: PagedIds,
+        ids: TreeIds,
         paged_tree: Callable[[Index, BTree], PagedTree],
     ) -> None:
         """Replace the tables with paged ones, and move the indexes into pages."""
@@ -587,7 +587,7 @@ class Collection:
         records.gone.update([rid for rid, unsaved in self.dirty.items() if unsaved is None])
         self.reorder(())
         if self.id_index is not None:
-            self.id_index.use_pages(ids, ids.tree)
+            self.id_index.share_tree(ids, ids.tree)
         self._page_indexes()
 
     def new_tree(self, index: Index) -> BTree | PagedTree:
