@@ -1,5 +1,5 @@
 # `make run` starts PSDB, `make test` tests it, and `make help` lists the other targets.
-PYTHON ?= python3.11
+# PYTHON=/path/to/python chooses the interpreter of a new .venv.
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
@@ -16,7 +16,7 @@ PYTEST = $(BIN)/python -m pytest $(PYTEST_FLAGS)
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help install run demo quick test test-external test-slice test-all test-lowest test-release test-image test-windows coverage replay soak compat \
-  parity jstests tools lint format docs bench bench-scale dist lock clean
+  parity jstests tools lint format docs bench bench-scale dist lock platforms clean
 
 help:
 	@echo "make run          start PSDB and its dashboard on mongodb://127.0.0.1:27017"
@@ -44,35 +44,21 @@ help:
 	@echo "make bench-scale  benchmark sharded clusters and write docs/reference/scale.md"
 	@echo "make dist         build and test the wheel and the source archive in dist/"
 	@echo "make lock         regenerate requirements.lock and requirements-image.lock"
+	@echo "make platforms    check the wheels of each platform, and update docs/reference/limits.md"
 	@echo "make clean        remove .venv, caches and build output, but not psdb-data"
 	@echo "The test targets pass ARGS to pytest, e.g. make test ARGS=--random-order"
 
 install: $(STAMP)
 
-# Fall back to python3 on machines that have no python3.11. Debian and Ubuntu package the part of
-# venv that installs pip separately, and without it venv leaves an unusable directory behind.
-define CREATE_VENV
-@$(BIN)/python -c 'import pip' 2>/dev/null || { \
-  PY=$$(command -v $(PYTHON) || command -v python3) \
-    && $$PY -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
-    || { echo "PSDB needs Python 3.11 or later. Name one with PYTHON=/path/to/python"; exit 1; }; \
-  $$PY -c 'import ensurepip, venv' 2>/dev/null \
-    || { echo "$$PY lacks venv. On Debian or Ubuntu, run: sudo apt install python3-venv"; exit 1; }; \
-  $$PY -m venv $(VENV); }
-@# Older checkouts installed the distribution as "psdb", whose import paths would conflict.
-@! ls -d $(VENV)/lib/*/site-packages/psdb-*-info >/dev/null 2>&1 \
-  || $(BIN)/python -m pip uninstall -qq --disable-pip-version-check --yes psdb
-endef
-
 $(STAMP): pyproject.toml requirements.lock
-	$(CREATE_VENV)
+	@PYTHON="$(PYTHON)" .ci/venv $(VENV)
 	@echo "Installing PSDB and its development tools into $(VENV) ..."
 	@$(PIP_INSTALL) --require-hashes -r requirements.lock
 	@$(PIP_INSTALL) --no-deps --no-build-isolation -e .
 	@touch $(STAMP)
 
 $(SERVER_STAMP): pyproject.toml requirements-image.lock
-	$(CREATE_VENV)
+	@PYTHON="$(PYTHON)" .ci/venv $(VENV)
 	@echo "Installing PSDB into $(VENV) ..."
 	@$(PIP_INSTALL) --require-hashes -r requirements-image.lock
 	@$(PIP_INSTALL) --no-deps -e .
@@ -181,11 +167,15 @@ docs: install
 dist:
 	.ci/dist
 
+# Each lock serves every platform and version of Python.
+LOCK = $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+  --custom-compile-command "make lock" pyproject.toml $(ARGS)
 lock:
-	$(BIN)/pip-compile --quiet --generate-hashes --allow-unsafe --extra dev --strip-extras \
-	  --no-emit-find-links --no-emit-index-url --output-file requirements.lock pyproject.toml
-	$(BIN)/pip-compile --quiet --generate-hashes --strip-extras --no-emit-find-links --no-emit-index-url \
-	  --constraint requirements-image.in --output-file requirements-image.lock pyproject.toml
+	$(LOCK) --extra dev --output-file requirements.lock
+	$(LOCK) --constraint requirements-image.in --output-file requirements-image.lock
+
+platforms: install
+	$(BIN)/python docs/tools/platforms.py
 
 clean:
 	rm -rf $(VENV) build dist *.egg-info .mypy_cache .pytest_cache .ruff_cache .hypothesis node_modules site

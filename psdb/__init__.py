@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from psdb_base import optional
 from psdb_base.gateways import submodule_loader
 from psdb_base.version import PSDB_VERSION as __version__
 
@@ -52,6 +53,7 @@ def open(  # noqa: A001
     """
     from psdb.embedded.lease import for_client
 
+    optional.warn_if_absent("icu")
     # The driver is imported while the server starts.
     lease = for_client(path, mongodb_version, read_only, lambda: __import__("psdb.embedded.client"))
     from psdb.embedded.client import EmbeddedClient
@@ -73,4 +75,5 @@ def open_async(
     from psdb.embedded.async_client import PendingClient
     from psdb.embedded.lease import for_client
 
+    optional.warn_if_absent("icu")
     return PendingClient(lambda: for_client(path, mongodb_version, read_only), options)

@@ -31,7 +31,7 @@ import pytest
 
 import psdb
 from psdb import pytest_settings as settings
-from psdb_base import libraries
+from psdb_base import libraries, optional
 
 if TYPE_CHECKING:
     from pymongo import MongoClient
@@ -61,6 +61,7 @@ class _Run:
         deployments: The running deployments, by kind and by whether they are shared.
         hosts: The servers in use, by connection string.
         in_test: Whether a test or one of its function-scoped fixtures is running.
+        has_worker_servers: Whether an xdist worker has used a deployment.
     """
 
     def __init__(self) -> None:
@@ -70,6 +71,7 @@ class _Run:
         self.scans: ScanReport | None = None
         self.leftovers: Leftovers | None = None
         self.in_test = False
+        self.has_worker_servers = False
 
     @contextlib.contextmanager
     def phase(self, *, in_test: bool) -> Iterator[None]:
@@ -146,6 +148,11 @@ def _yield_to_other_plugins(config: pytest.Config) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
+    # pytest captures a deployment's own warning, and the controller of xdist starts no deployment.
+    config = terminalreporter.config
+    has_servers = _run_of(config).deployments or _run_of(config).has_worker_servers
+    if has_servers and (notice := optional.absence("icu")):
+        terminalreporter.write_line(f"PSDB warning: {notice}", yellow=True)
     skipped = terminalreporter.stats.get("skipped", ())
     if count := sum(_NEEDS_PSDB in str(report.longrepr) for report in skipped):
         terminalreporter.write_line(
@@ -205,6 +212,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, A
 # -- pytest-xdist ----------------------------------------------------------------------------------
 
 _SHARED: Final = "psdb_testserver"
+_HAS_SERVERS: Final = "psdb_has_servers"
 
 
 def _is_shared(config: pytest.Config) -> bool:
@@ -217,6 +225,11 @@ def pytest_configure_node(node: Any) -> None:
     """Pass the control socket of the shared test server to an xdist worker."""
     if _is_shared(node.config):
         node.workerinput[_SHARED] = psdb.testing.control.path()
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_testnodedown(node: Any) -> None:
+    _run_of(node.config).has_worker_servers |= _HAS_SERVERS in getattr(node, "workeroutput", ())
 
 
 def _worker(config: pytest.Config) -> dict[str, Any]:
@@ -266,6 +279,7 @@ def _deployment(config: pytest.Config, kind: str, *, may_share: bool = True) -> 
     """Return a deployment for a fixture. A startup failure is reported without a traceback."""
     if settings.text(config, "psdb_uri", ""):
         pytest.skip(_NEEDS_PSDB)
+    getattr(config, "workeroutput", {})[_HAS_SERVERS] = True
     try:
         return _start(config, kind, _worker(config).get(_SHARED) if may_share else None)
     except psdb.testing.DeploymentError as error:

@@ -27,6 +27,7 @@ jobs:
         stages: [lint test lowest docs, external parity, workloads]
         include:
           - {python: "3.13", stages: test}  # the version in the image
+          - {python: "3.15", stages: test}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -55,3 +56,55 @@ jobs:
           PSDB_SPEC_TESTS: ${{ runner.temp }}/specifications/source
           # Changes always get the same slice of the long tests. Nightly runs vary it.
           SEED: ${{ github.event_name == 'schedule' && github.run_number || 0 }}
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    continue-on-error: true  # until the job has passed once
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: make dist install PYTHON=python3.14
+      - run: .venv/bin/python -m pytest -q --external omit -m "not long" tests/e2e/shell tests/e2e/testing
+      - run: make quick
+
+  windows:
+    runs-on: windows-2025
+    timeout-minutes: 30
+    continue-on-error: true  # until the job has passed once
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: python -m pip install . pytest trustme
+      - run: python -m pytest -q tests/windows
+
+  # These depend on the day's package index, so they must not block a change or a release.
+  dependencies:
+    name: ${{ matrix.name }}
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {name: wheels, command: make platforms && git diff --exit-code}
+          - {name: newest dependencies, command: make lock ARGS=--upgrade && make test}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: make install PYTHON=python3.14
+      - run: ${{ matrix.command }}

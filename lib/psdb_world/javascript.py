@@ -15,6 +15,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, TypeVar
 
+from psdb_base import optional
 from psdb_world.platforms import system
 from psdb_world.ports import ScriptSlot
 from psdb_world.worker import Worker
@@ -80,6 +81,8 @@ class Slot:
         self._worker.stop(timeout_seconds)
 
     def _start(self, heap_bytes: int) -> subprocess.Popen[bytes]:
+        if notice := optional.absence("quickjs"):
+            raise ScriptError(notice)
         # The worker is isolated from the environment, so it cannot find QuickJS in PYTHONPATH.
         engine = find_spec("quickjs")
         packages = Path(engine.origin).parents[1].absolute() if engine and engine.origin else ""

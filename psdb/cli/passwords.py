@@ -6,7 +6,7 @@ import re
 from typing import Final
 from urllib.parse import unquote
 
-from psdb_base import libraries
+from psdb_base import libraries, optional
 
 REDACTED: Final = "<password>"
 KEY_PASSWORDS: Final = ("tlsCertificateKeyFilePassword", "tlsClusterPassword")
@@ -44,5 +44,8 @@ def _redact_option(option: re.Match[str]) -> str:
 def hide_passwords(argv: list[str]) -> None:
     """Rewrite the process title if it contains a password, which `ps` would show to every user."""
     redacted = without_passwords(argv)
-    if redacted != argv:
+    if redacted == argv:
+        return
+    optional.warn_if_absent("setproctitle")
+    if not optional.absence("setproctitle"):
         libraries.setproctitle.setproctitle(" ".join(["psdb", *redacted]))

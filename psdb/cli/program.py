@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from psdb import recovery, tools
 from psdb.cli.exit_codes import EXIT_BAD_OPTIONS, EXIT_CANNOT_OPEN
+from psdb_base import optional
 
 if TYPE_CHECKING:
     from psdb_base.documents.values import Document
@@ -55,6 +56,7 @@ def _dispatch_tool(options: argparse.Namespace) -> int:
     run = _run_data_tool if options.command in ("export", "import", "sync") else _run_admin_tool
     if getattr(options, "served_directory", None) is None or getattr(options, "dry_run", False):
         return run(options)
+    optional.warn_if_absent("icu")
     with tools.directories.serving(options):
         return run(options)
 
@@ -118,6 +120,8 @@ def _run_admin_tool(options: argparse.Namespace) -> int:
             check=options.check,
         )
     if options.command == "shell":
+        if notice := optional.absence("quickjs"):
+            raise ValueError(notice)
         from psdb.shell.repl import run as run_shell
 
         return run_shell(options)

@@ -36,7 +36,7 @@ from typing import Any, Final, NoReturn, Protocol, TypeAlias
 from psdb.cli.options import build_parser
 from psdb.cli.passwords import without_passwords
 from psdb.launch.imports import importing_server
-from psdb_base import libraries
+from psdb_base import libraries, optional
 from psdb_world import collector
 
 Main: TypeAlias = Callable[[list[str]], int]
@@ -287,7 +287,7 @@ class ForkLoop:
         log = os.open(request["log"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
         os.dup2(log, 2)
         os.close(log)
-        if EXECS:
+        if EXECS or optional.absence("setproctitle"):
             return
         libraries.setproctitle.setproctitle(
             " ".join(["psdb", *without_passwords(request["arguments"])])

@@ -31,6 +31,7 @@ from psdb.launch import (
 )
 from psdb.launch.build_info import build_info
 from psdb.launch.key_file import KeyFileError, read_keys
+from psdb_base import optional
 from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_base.identifiers.addresses import is_loopback
@@ -205,7 +206,8 @@ def _for_tests(world: World, options: argparse.Namespace) -> World:
             world = replace(world, scan_report=SharedFile(options.scanReport))
     except (OSError, ValueError) as error:
         raise _TestFileError(error) from None
-    if options.faults:
+    if options.faults:  # only test deployments have this flag
+        system.skip_drive_flushes()
         world = with_faults(world)
     return world
 
@@ -514,6 +516,8 @@ def _announce(log: Logger, options: argparse.Namespace, port: int) -> None:
         log.warning(
             7100012, "Writes are acknowledged before they are synced to disk (--durability none)"
         )
+    if notice := optional.absence("icu"):
+        log.warning(7100019, f"ICU is not installed: {notice}")
     if not getattr(options, "replSet", ""):
         log.bind(component="REPL").info(
             21331, "transition to primary complete; database writes are now permitted"

@@ -34,6 +34,7 @@ from psdb.launch.layout import HOST, Layout, Process, next_port
 from psdb.launch.ports import Ports
 from psdb.launch.setup_steps import BootstrapError
 from psdb.launch.shape import Shape
+from psdb_base import optional
 from psdb_base.errors import MongoError
 from psdb_wire.handshake import member_handshake
 from psdb_world.files import ownership
@@ -247,6 +248,7 @@ class _Supervisor:
             with suppress(MongoError, BootstrapError):
                 if await first_user.users_exist(bootstrap.run_user_command):
                     access_warning.print_warning()
+        optional.warn_if_absent("icu")
         print_line(f"PSDB is ready: {uri}{suffix}")
         if self._options.sharedPort:
             shared = f"mongodb://{HOST}:{self._options.sharedPort}/?loadBalanced=true"

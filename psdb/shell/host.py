@@ -19,6 +19,7 @@ from psdb.shell import script
 from psdb.shell.commands import COMMANDS, Exit, Session, UsageError, format_json
 from psdb.shell.driver import Driver
 from psdb.tools import dates
+from psdb_base import optional
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code
 
@@ -44,6 +45,8 @@ def _parse_decimal(text: str) -> Decimal128:
 def _compare_text(first: str, second: str) -> int:
     from psdb_query.collation.spec import Collation  # noqa: PLC0415 -- few scripts need it
 
+    if not (first + second).isascii():
+        optional.warn_if_absent("icu")
     collation = Collation.parse({"locale": "en_US"})
     assert collation is not None
     left, right = collation.sort_key(first), collation.sort_key(second)

@@ -19,7 +19,7 @@ from psdb.testing.faults import Fault
 from psdb.testing.scans import ScanReport
 from psdb.testing.users import User
 from psdb.testing.users import parse as parse_user
-from psdb_base import libraries, mongodb_versions
+from psdb_base import libraries, mongodb_versions, optional
 
 if TYPE_CHECKING:
     from pymongo import AsyncMongoClient, MongoClient
@@ -82,6 +82,7 @@ class Deployment:
     def start(self) -> Self:
         """Start the servers, wait until they accept commands, and return this deployment."""
         if self._description is None:
+            optional.warn_if_absent("icu")
             name, self._socket_path = self._shared or ("", path())
             report = ScanReport.active
             spec = {**self._spec, "scan_report": "" if report is None else str(report.path)}

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from psdb.launch.fork_server import Main
 from psdb.mongod.link import write_launchers
 from psdb.testserver.run import run as run_service
-from psdb_base import mongodb_versions
+from psdb_base import mongodb_versions, optional
 from psdb_world.platforms import system
 
 if TYPE_CHECKING:
@@ -33,6 +33,7 @@ def run(options: argparse.Namespace, main: Main) -> int:
         uri: str = answer["result"]["uri"]
         if options.mongodb_version:  # for the servers that the program launches itself
             os.environ[mongodb_versions.VARIABLE] = options.mongodb_version
+        optional.warn_if_absent("icu")
         if options.program:
             return await _run_program(service, options.program, uri)
         sys.stdout.write(f"{uri}\n" if options.print_uri else f"PSDB is ready: {uri}\n")

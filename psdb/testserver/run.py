@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from psdb.launch.fork_server import ForkServer, Launcher, Main
 from psdb.launch.imports import importing_server
+from psdb_world.platforms import system
 
 if TYPE_CHECKING:
     from psdb.testserver.service import Service
@@ -25,6 +26,7 @@ def run(work: Work, main: Main) -> int:
 
     Returns the exit code of `work` after all servers have exited.
     """
+    system.skip_drive_flushes()
     directory = Path(tempfile.mkdtemp(prefix="psdb-"))
     if sys.platform == "win32":
         return asyncio.run(_serve_without_fork(work, directory))

@@ -6,6 +6,7 @@ import re
 import subprocess
 
 import pytest
+from packaging.requirements import Requirement
 
 from image.projects import evaluate, output
 from support.sources import ROOT
@@ -105,7 +106,13 @@ def test_a_script_that_wraps_the_entry_point_of_mongodbs_image(single):
 def test_the_contents_of_the_image(single):
     with single() as project:
         project.up()
-        locked = re.findall(r"(?m)^[\w.-]+==\S+", (ROOT / "requirements-image.lock").read_text())
+        lines = re.findall(r"(?m)^\w[^\\]+", (ROOT / "requirements-image.lock").read_text())
+        image = {"sys_platform": "linux", "python_full_version": "3.13.0"}
+        locked = [
+            f"{one.name}{one.specifier}"
+            for one in map(Requirement, lines)
+            if one.marker is None or one.marker.evaluate(image)
+        ]
         installed = output(project.inside("db", "pip", "freeze")).lower().replace("_", "-")
         assert set(locked) <= set(installed.split())
         assert output(project.inside("db", "mongod", "--version")).startswith("db version v8")

@@ -27,6 +27,8 @@ from psdb_query.collation.tables import (
 if TYPE_CHECKING:
     from psdb_query.collation.spec import Collation
 
+VERSION: Final = "no ICU"
+
 
 def sort_keys(collation: Collation) -> Callable[[str], bytes]:
     """Return the sort key function of a collation."""

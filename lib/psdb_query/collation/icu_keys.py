@@ -15,6 +15,7 @@ import icu
 if TYPE_CHECKING:
     from psdb_query.collation.spec import Collation
 
+VERSION: Final = f"ICU {icu.ICU_VERSION}"
 _VALUE: Final[Any] = icu.UCollAttributeValue
 _STRENGTHS: Final = (
     _VALUE.PRIMARY,

@@ -1,19 +1,20 @@
 """Parsing and validation of collation specifications, and access to their sort keys.
 
-As in MongoDB, the keys come from ICU (`psdb_query.collation.icu_keys`). If its wheel is not
+As in MongoDB, the keys come from ICU (`psdb_query.collation.icu_keys`). If no build of PyICU is
 installed, an approximation is used instead (`psdb_query.collation.fallback_keys`).
 """
 
 from __future__ import annotations
 
 import importlib
-import importlib.util
+import warnings
 from collections.abc import Callable
 from functools import cache, cached_property, lru_cache
 from typing import Any, Final, Literal
 
 from msgspec import Struct
 
+from psdb_base import optional
 from psdb_base.documents.repeated_names import as_options
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
@@ -194,13 +195,15 @@ def _defaults(locale: str) -> dict[str, Any]:
 
 def sort_key_version() -> str:
     """Return the name and version of the library that makes the sort keys."""
-    if importlib.util.find_spec("icu"):
-        return f"ICU {importlib.import_module('icu').ICU_VERSION}"
-    return "no ICU"
+    return str(_library().VERSION)
 
 
 @cache
 def _library() -> Any:
     """Select the implementation. ICU is not imported until a collation needs it."""
-    name = "icu_keys" if importlib.util.find_spec("icu") else "fallback_keys"
-    return importlib.import_module(f"psdb_query.collation.{name}")
+    if not optional.absence("icu"):
+        try:
+            return importlib.import_module("psdb_query.collation.icu_keys")
+        except ImportError as error:  # as after an upgrade of the system's ICU
+            warnings.warn(f"{error}: {optional.PACKAGES['icu'].notice}", stacklevel=1)
+    return importlib.import_module("psdb_query.collation.fallback_keys")

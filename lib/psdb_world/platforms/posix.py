@@ -37,11 +37,26 @@ replace = os.replace
 """Rename a file atomically. The new name is durable after `sync_directory`."""
 
 
+_flushes_drive = True
+
+
+def skip_drive_flushes() -> None:
+    """Make this process, whose data is disposable, use a plain `fsync` on macOS.
+
+    A flush of the drive takes several milliseconds there, and only matters after a power cut.
+    """
+    global _flushes_drive  # noqa: PLW0603
+    _flushes_drive = False
+
+
 def _sync_full(descriptor: int) -> None:
     """Sync a file or directory on macOS, where only F_FULLFSYNC flushes the drive's cache.
 
     Falls back to `fsync` on file systems that do not support it.
     """
+    if not _flushes_drive:
+        os.fsync(descriptor)
+        return
     try:
         fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # type: ignore[attr-defined,unused-ignore]
     except OSError as error:

@@ -133,6 +133,10 @@ def replace(source: str | os.PathLike[str], target: str | os.PathLike[str]) -> N
 sync_data = os.fsync
 
 
+def skip_drive_flushes() -> None:
+    """Do nothing: only macOS has two kinds of sync."""
+
+
 def sync_directory(descriptor: int) -> None:
     try:
         api.FlushFileBuffers(msvcrt.get_osfhandle(descriptor))

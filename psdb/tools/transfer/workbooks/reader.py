@@ -19,7 +19,7 @@ from psdb.tools.transfer.tables.table import Row, Table, is_blank
 from psdb.tools.transfer.workbooks.inspection import SheetNotes, inspect
 from psdb.tools.transfer.workbooks.limits import check_size
 from psdb.tools.transfer.workbooks.xls_inspection import inspect_xls
-from psdb_base import libraries
+from psdb_base import libraries, optional
 
 if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
@@ -43,6 +43,8 @@ def is_workbook(file: BinaryIO) -> bool:
 
 def open_workbook(file: BinaryIO, options: ReadOptions) -> Table:
     """Load the sheet that the options name, or else the only one that holds a table."""
+    if notice := optional.absence("python_calamine"):
+        raise TransferError(notice)
     try:
         kind, sheets = _check(file)
         file.seek(0)
