@@ -1,0 +1,69 @@
+"""The table of outcomes that no serial run has, but that MongoDB also permits.
+
+`test_exceptions.py` produces each of them on a MongoDB cluster. Add no row without such a test.
+"""
+
+from __future__ import annotations
+
+from psdb_base.errors import Code
+from sim.explorer.cases import HELD
+from sim.explorer.contexts import CONTEXTS
+from sim.explorer.driver import RETRYABLE_CODES
+from sim.explorer.faults import FAULTS
+from sim.explorer.steps import Transaction
+
+ENDS_QUERIES = {
+    "drop", "dropDatabase", "renameCollection", "movePrimary", "moveCollection",
+    "reshardCollection", "unshardCollection", "removeShard",
+}  # fmt: skip
+"""The commands that drop a shard's copy of a collection."""
+
+
+def killed_query(case, step, failure):
+    """A query fails if its collection is dropped on a shard, or its range on a secondary."""
+    is_dropped = any(each.name in ENDS_QUERIES for each in case.change_steps)
+    return (
+        failure.code == Code.QUERY_PLAN_KILLED
+        and not step.is_atomic
+        and (is_dropped or CONTEXTS[case.context].on_secondary)
+    )
+
+
+def interrupted_command(case, step, failure):
+    """A fault fails a command that drivers do not retry. It may have been applied in part."""
+    if not FAULTS[case.fault].interrupts or isinstance(step, Transaction) or step.name == "getMore":
+        return False
+    is_retried = step.is_retryable_write or not (step.writes or failure.command == "getMore")
+    return failure.code in RETRYABLE_CODES and not (is_retried and CONTEXTS[case.context].retries)
+
+
+def conflicting_definitions(case, step, failure):
+    """One of two concurrent commands that define or place a collection can fail."""
+    return failure.code == Code.CONFLICTING_OPERATION_IN_PROGRESS and any(
+        each.is_ddl for each in case.request_steps
+    )
+
+
+def partial_view(case, step):
+    """Without a snapshot, a step on several documents can see a change in only some of them."""
+    return not step.is_atomic and not CONTEXTS[case.context].has_snapshot
+
+
+def read_during_commit(case, step):
+    """A plain read can miss a commit on one shard that an earlier read saw on another."""
+    is_commit = any(isinstance(each, Transaction) for each in case.data_steps)
+    context = CONTEXTS[case.context]
+    return is_commit and not (step.writes or context.level or context.transaction)
+
+
+ERRORS = killed_query, interrupted_command, conflicting_definitions
+MIXTURES = partial_view, read_during_commit
+
+
+def permits_error(case, step, failure):
+    return case.moment in HELD and any(row(case, step, failure) for row in ERRORS)
+
+
+def permits_mixture(case, step):
+    """Return whether each document of a step may come from another serial run."""
+    return any(row(case, step) for row in MIXTURES)
