@@ -22,6 +22,7 @@ from psdb_base.encoding.extjson import older_line
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_base.sharding.shard_keys import KeyPattern
+from psdb_query.bounds.ranges import PREFIX_END
 from psdb_store.indexes.index import Index, duplicate_key_error, indexed_fields
 from psdb_store.indexes.maintenance import IndexChange
 from psdb_store.log import effects
@@ -120,6 +121,8 @@ class Changes:
             else:
                 is_taken = len(set(id_keys)) < len(id_keys) or not c.ids.keys().isdisjoint(id_keys)
             if is_taken:
+                if intents is not None:
+                    intents.check_decided(filter(None, map(c.ids.get, id_keys)))
                 raise duplicate_key_error(c.ns, c.indexes["_id_"], rows.docs[0])
             if intents is not None:
                 intents.check_keys("_id_", id_keys, by)
@@ -150,6 +153,9 @@ class Changes:
             change.note_versions(rids, old_docs, docs, by is not None and by != "migration")
             if by is not None and docs and index.rejects_duplicates and index.ready:
                 if (key := change.duplicate(watches=self._is_large)) is not None:
+                    if c.intents is not None:
+                        holders = index.scan(key, key + PREFIX_END, limit=1)
+                        c.intents.check_decided(rid for _, rid in holders)
                     raise duplicate_key_error(c.ns, index, docs[0], key)
         if by is not None and (intents := c.intents) is not None:
             for index, change in self._entries.items():
@@ -196,6 +202,10 @@ class Changes:
     def rids(self) -> list[int]:
         """Return the ids of the records that change."""
         return list(chain.from_iterable(rows.rids for rows, _ in self._parts))
+
+    def versions(self) -> list[Record]:
+        """Return the versions that the changes replace or delete, and those that they store."""
+        return [record for rows, _ in self._parts for record in (*rows.olds, *rows.records(0))]
 
     def unique_keys(self) -> list[tuple[str, bytes]]:
         """Return the unique keys that the changes take, in the form of write intents."""

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import cache
 from itertools import filterfalse, repeat, takewhile
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -41,6 +42,7 @@ from psdb_world.hybrid_clock import int_to_timestamp, timestamp_to_int
 if TYPE_CHECKING:
     from psdb_store.records.catalog import Catalog
     from psdb_store.records.change_set import ChangeSet
+    from psdb_store.records.changes import Changes
     from psdb_store.records.collection import Collection
     from psdb_store.records.sessions import SessionTable
 
@@ -145,15 +147,17 @@ class PreparedTransaction:
         """Acquire write intents on the records and unique keys that the effects touch."""
         for changes in self.writes.current_changes(catalog):
             if bytes(changes.collection.uuid) in catalog.by_uuid:  # or else it is still private
-                self._acquire(changes.collection, changes.rids(), changes.unique_keys())
+                self._acquire(changes)
 
-    def _acquire(self, c: Collection, rids: list[int], keys: list[tuple[str, bytes]]) -> None:
+    def _acquire(self, changes: Changes) -> None:
+        c, rids, keys = changes.collection, changes.rids(), changes.unique_keys()
         c.next_rid = max(c.next_rid, max(rids) + 1)
         intents = c.intents = c.intents or WriteIntents()
         rids = list(filterfalse(intents.records.__contains__, rids))
         keys = list(filterfalse(intents.keys.__contains__, keys))
         intents.records.update(zip(rids, repeat(self)))
         intents.keys.update(zip(keys, repeat(self)))
+        intents.prepared[self] = cache(changes.versions)
         self._held.append((c, rids, keys))
 
     def release(self) -> None:
@@ -162,6 +166,7 @@ class PreparedTransaction:
         for c, rids, keys in held:
             if (intents := c.intents) is None:
                 continue
+            intents.prepared.pop(self, None)
             for rid in rids:
                 intents.records.pop(rid, None)
             for key in keys:

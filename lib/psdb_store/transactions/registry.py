@@ -45,7 +45,9 @@ class OpenTransactions:
         read.
         """
         state = self._state
-        view = state.versions.open_view(state.last_at if time is None else timestamp_to_int(time))
+        view = state.versions.open_view(
+            self._latest_time() if time is None else timestamp_to_int(time)
+        )
         transaction = Transaction(
             self._writer, state, self._creator, view, self.check_use, self.forget
         )
@@ -53,6 +55,20 @@ class OpenTransactions:
         transaction.reads_at_time = time is not None
         self._open[transaction] = None
         return transaction
+
+    def _latest_time(self) -> int:
+        """Return a time that also includes the commits which only other shards have logged."""
+        state = self._state
+        return max(state.last_at, self._writer.clock.number if len(state.prepared) else 0)
+
+    def renew(self, transaction: Transaction) -> bool:
+        """Move an unused snapshot to the latest time, and return whether that was possible."""
+        if not transaction.is_open or transaction.reads_at_time or transaction.touched:
+            return False
+        transaction.view.close()
+        transaction.view = self._state.versions.open_view(self._latest_time())
+        transaction.view.on_expired = transaction.end
+        return True
 
     def with_writes(self) -> list[Transaction]:
         return [one for one in self._open if one.steps or one.made]

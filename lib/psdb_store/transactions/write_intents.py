@@ -3,16 +3,21 @@
 A transaction holds an intent on each record that it updates or deletes, and on each unique index
 key that it adds. Keys that it removes need no intent: until the commit they remain in the index,
 where they block other writers.
+
+A prepared transaction may have committed on another shard, where clients already see it. Its
+intents therefore include its versions of the records, so that a write can wait for those that it
+might match, and a key that it may remove is not yet a duplicate.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_store.records.record import Record
 
 CONFLICT: Final = (
     "Caused by :: Write conflict during plan execution and yielding is disabled. :: Please retry "
@@ -60,13 +65,21 @@ class WriteIntents:
     Attributes:
         records: The holder of each record's intent, by record id.
         keys: The holder of each key's intent, by (index name, key).
+        prepared: For each prepared holder, returns the old and new versions of its records.
     """
 
-    __slots__ = ("keys", "records")
+    __slots__ = ("keys", "prepared", "records")
 
     def __init__(self) -> None:
         self.records: dict[int, IntentHolder] = {}
         self.keys: dict[tuple[str, bytes], IntentHolder] = {}
+        self.prepared: dict[IntentHolder, Callable[[], list[Record]]] = {}
+
+    def check_decided(self, rids: Iterable[int]) -> None:
+        """Raise IntentConflictError if a prepared transaction changes one of the records."""
+        for rid in rids:
+            if (holder := self.records.get(rid)) is not None and holder.is_prepared:
+                raise IntentConflictError(holder)
 
     def check_records(self, rids: Iterable[int], by: str) -> None:
         """Raise IntentConflictError if a non-transactional write must wait for one of the records.

@@ -329,6 +329,8 @@ class FindForWrite(_Write):
             within_slice(statement.check_filter)
         except TooLongError:
             return None
+        if statement.has_prepare_conflict(state.collection):
+            return None
         records = statement.look_up(state)
         if records is None or (records and len(records[0].raw) >= LARGE_BYTES):
             return None

@@ -7,6 +7,8 @@ primary
 read time
     Waits until this member has applied the client's cluster time. It precedes `ownership`, which
     must reflect the log up to that time.
+prepare conflicts
+    Makes a `linearizable` read wait for prepared transactions. A write waits in each statement.
 profiling
     Marks the operation for the profiler before any of it runs, or else allows it to use lookups.
 ownership

@@ -27,7 +27,7 @@ from psdb_shardsvr.middleware import write_block
 from psdb_shardsvr.middleware.local_database import LocalDatabase
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
-from psdb_shardsvr.transactions.waiting import decided
+from psdb_shardsvr.transactions.prepare_conflicts import decided, results_decided
 from psdb_world.hybrid_clock import HybridClock, timestamp_to_int
 
 if TYPE_CHECKING:
@@ -151,6 +151,12 @@ class Admissions:
         return after is None or (
             self._epoch.end is not None and 0 < after <= self._storage.engine.versions.committed_at
         )
+
+    def prepare_conflicts(self, request: Request[Any]) -> Awaitable[None] | None:
+        engine = self._storage.engine
+        if request.generic.read_concern.get("level") == "linearizable" and engine.state.prepared:
+            return results_decided(engine, request.node.contexts, request)
+        return None
 
     def profiling(self, request: Request) -> None:
         profiler, op = self._profiler, request.op

@@ -122,6 +122,12 @@ def command_stack(
                 "read time", admissions.read_time, no_op=NoOp(admissions.has_read_time)
             ),
             DeclaredAdmission(
+                "prepare conflicts",
+                admissions.prepare_conflicts,
+                _reads_at_levels,
+                no_op=NoOp(because="a template's level is local or majority"),
+            ),
+            DeclaredAdmission(
                 "profiling", admissions.profiling, no_op=NoOp(admissions.is_unprofiled)
             ),
             DeclaredAdmission(

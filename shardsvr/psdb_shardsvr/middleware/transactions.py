@@ -30,8 +30,10 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.states import not_primary
 from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions import reporting
+from psdb_shardsvr.transactions.prepare_conflicts import decided
 from psdb_shardsvr.transactions.sessions import Transactions, session_of
-from psdb_shardsvr.transactions.waiting import check_out_session, decided
+from psdb_shardsvr.transactions.waiting import check_out_session
+from psdb_store.transactions.transaction import Transaction
 from psdb_world.ports import Clock
 
 
@@ -145,7 +147,8 @@ class StatementSteps:
                 self._clock, transaction, request.op.elapsed_seconds() - started
             )
             try:
-                await decided(self._storage.engine, request, transaction.work.view.at)
+                if len(self._storage.engine.state.prepared):
+                    await self._wait_for_prepared(request, transaction.work)
                 for db, name in written:
                     if (refusal := self._refusal(db, name)) is not None:
                         transaction.work.end()
@@ -168,6 +171,13 @@ class StatementSteps:
             return reply
 
         return part
+
+    async def _wait_for_prepared(self, request: Request, work: Transaction) -> None:
+        """Wait for prepare conflicts. The client may have seen them commit on other shards."""
+        engine = self._storage.engine
+        is_later = await decided(engine, request, work.view.at) > work.view.at
+        if is_later and request.generic.start_transaction and engine.transactions.renew(work):
+            await decided(engine, request, work.view.at)
 
     def _refusal(self, db: str, name: str) -> MongoError | None:
         """Return the error for a write to a collection that transactions may not write."""

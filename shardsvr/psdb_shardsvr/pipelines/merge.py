@@ -16,6 +16,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import Pause, pausable
 from psdb_query.context import DEFAULT_CONTEXT, Env
+from psdb_query.filters import compile_filter
 from psdb_query.filters.shapes import id_key
 from psdb_query.stages.output import identifies, merge_update_error, no_unique_index
 from psdb_query.stages.output_targets import MergeKey, MergeStatement, MergeTarget
@@ -33,6 +34,7 @@ from psdb_shardsvr.planning.statement_cache import StatementCache, cache_of
 from psdb_shardsvr.reads.access_rules import plan_read
 from psdb_shardsvr.reads.read import Read
 from psdb_shardsvr.reads.source import Source
+from psdb_shardsvr.transactions.prepare_conflicts import has_prepared, matches_decided
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
@@ -96,6 +98,7 @@ class MergeExecutor(Struct):
         merge = _Merge(self, op, target, env, validates=validates)
         statements, done = target.statements(documents, env, key), 0
         failed: MongoError | None = None
+        await merge.wait_for_prepared(statements)
         while done < len(statements):
             await self.storage.engine.throttle()
             collection = await self.merged_into(op, target, statements[done])
@@ -156,6 +159,14 @@ class _Merge:
         self._context = executor.contexts.without_client(collation, scripts=True)
         self._cache: StatementCache
         self._pipelines: dict[tuple[str, ...], PipelineUpdate] = {}
+
+    @pausable
+    async def wait_for_prepared(self, statements: list[MergeStatement]) -> None:
+        c = self._executor.storage.collection(self._target.database, self._target.collection)
+        if c is not None and has_prepared(c):
+            if specs := [each.filter for each in statements if each.kind != "insert"]:
+                matches = compile_filter({"$or": specs}, self._context)
+                await matches_decided(self._op, c, matches, self._env)
 
     async def store(self, c: Collection, statements: list[MergeStatement]) -> Outcome:
         """Write the leading statements in one unit. Raises if the first cannot be computed."""

@@ -21,7 +21,7 @@ from psdb_server.parameters import Parameters
 from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.transactions.waiting import decided
+from psdb_shardsvr.transactions.prepare_conflicts import decided
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.snapshot import Snapshot
 from psdb_world.ports import Clock

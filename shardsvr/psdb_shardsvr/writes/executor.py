@@ -280,6 +280,7 @@ class StatementRun:
     async def _complete(self, statement: Statement) -> None:
         if not statement.pending:
             statement.check_filter()
+            await statement.wait_for_prepared()
         attempts = ATTEMPTS_MAX if statement.upsert and not statement.multi else 1
         while True:
             attempts -= 1

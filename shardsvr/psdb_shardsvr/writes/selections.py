@@ -84,6 +84,7 @@ class DocumentSelector:
         check_writable_name(request.db, statement.command.name)
         collection = await self._collections.ready(request.op, request.db, statement.command.name)
         if collection is None:
+            statement.scope.check()  # it may have moved during a wait
             check_no_text(statement.filter, f"{request.db}.{statement.command.name}")
         if collection is not None and collection.is_view:
             raise not_on_view(collection)

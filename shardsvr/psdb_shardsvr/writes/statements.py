@@ -16,7 +16,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.encoding.wide_documents import WideDocument, fields_of
 from psdb_base.former_behavior import Restriction
-from psdb_base.scheduling.pausing import LARGE_BYTES, pausable
+from psdb_base.scheduling.pausing import LARGE_BYTES, TooLongError, pausable, within_slice
 from psdb_query.context import CompileContext, Env
 from psdb_query.filters import Filter
 from psdb_query.projection import Projection
@@ -30,6 +30,7 @@ from psdb_shardsvr.planning.lookups import Lookup
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.sharding.scope import Scope
+from psdb_shardsvr.transactions.prepare_conflicts import conflicts, has_prepared, matches_decided
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.shard_key_change import LEAVING, KeyChanges
@@ -179,6 +180,26 @@ class Statement(Struct):
             self._uncharged, self.examined = lookup, lookup.docs_examined
         return records
 
+    def has_prepare_conflict(self, c: Collection) -> bool:
+        """Return whether it may have to `wait_for_prepared`, without pausing to find out."""
+        if self.command.in_transaction or not has_prepared(c):
+            return False
+        try:
+            return within_slice(self._has_conflict, c)
+        except TooLongError:
+            return True
+
+    @pausable
+    def _has_conflict(self, c: Collection) -> bool:
+        return any(conflicts(c, self.compiler.filter(self.spec), self.env))
+
+    @pausable
+    async def wait_for_prepared(self) -> None:
+        """Wait for prepared versions that it could match. A transaction has waited for all."""
+        c = self.collection
+        if c is not None and has_prepared(c) and not self.command.in_transaction:
+            await matches_decided(self.command.op, c, self.compiler.filter(self.spec), self.env)
+
     def charge(self) -> None:
         """Count the work of the latest lookup, once it is certain that its result is used."""
         work, self._uncharged = self._uncharged, None
@@ -285,7 +306,7 @@ class Statement(Struct):
         # Critical sections wait for a multi-document write to a sharded collection.
         if self.may_be_slow or (self.multi and self.scope.ownership is not None):
             return False
-        if (records := self.look_up(state)) is None:
+        if self.has_prepare_conflict(state.collection) or (records := self.look_up(state)) is None:
             return False
         if len(records) > 1:
             return self._write_all_now(unit, self.target(state.collection, is_new=False), records)

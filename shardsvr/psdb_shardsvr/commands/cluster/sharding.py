@@ -411,6 +411,8 @@ async def find_for_write(request: Request[Member]) -> Reply:
     source = {**args, "q": args["filter"]}
     statement = executor.compiler(request, name).selection(collection, scope, source)
     statement.check_filter()
+    await statement.wait_for_prepared()
+    scope.check()
     collection = request.node.collections.get(request.op, request.db, name)
     if collection is None:
         return {}

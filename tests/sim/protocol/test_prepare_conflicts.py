@@ -1,0 +1,123 @@
+"""A write sees what any client can have seen of a cross-shard transaction."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from sim.operations.scripted import DB, A, B, scripted
+from sim.protocol.steps import (
+    Transaction,
+    client_of,
+    held,
+    is_waiting,
+    numbered,
+    on_two_shards,
+    stored,
+)
+
+LINEARIZABLE = {"readConcern": {"level": "linearizable"}}
+
+
+def update(query, values, name="c", **options):
+    return {"update": name, "updates": [{"q": query, "u": {"$set": values}, **options}]}
+
+
+@asynccontextmanager
+async def half_committed(cluster):
+    """Commit on `A` but not on `B`, where 110 is inserted, 101 updated and 102 deleted."""
+    await on_two_shards(cluster, numbered([101, 102, 103], n=0), unique=True)
+    transaction = Transaction(cluster)
+    await transaction.run(insert="c", documents=numbered([1, 110], n=0))
+    await transaction.run(**update({"k": 101}, {"n": 1}))
+    await transaction.run(delete="c", deletes=[{"q": {"k": 102}, "limit": 1}])
+    async with held(
+        cluster, cluster.primary(B), "_shardsvrDecideTransaction", transaction.commit()
+    ):
+        await cluster.until(lambda: cluster.part(A).count == 4)  # three of them are orphans
+        yield
+
+
+MERGE = [
+    {"$documents": [{"k": 110, "n": 7}]},
+    {
+        "$merge": {
+            "into": "c",
+            "on": "k",
+            "whenMatched": [{"$set": {"n": 7}}],
+            "whenNotMatched": "fail",
+        }
+    },
+]
+WAITING = {
+    "update": (update({"k": 110}, {"n": 7}), {"nModified": 1}),
+    "without the key": (update({"n": 1}, {"n": 7}), {"nModified": 1}),
+    "many": (update({"_id": {"$gt": 105}}, {"n": 7}, multi=True), {"nModified": 1}),
+    "upsert": (update({"k": 110}, {"n": 7}, upsert=True), {"nModified": 1}),
+    "no change of the old version": (update({"k": 101}, {"n": 0}), {"nModified": 1}),
+    "delete": ({"delete": "c", "deletes": [{"q": {"_id": 110}, "limit": 1}]}, {"n": 1}),
+    "findAndModify": (
+        {"findAndModify": "c", "query": {"n": 1}, "remove": True},
+        {"value": {"_id": 101, "k": 101, "n": 1}},
+    ),
+    "a deleted _id": ({"insert": "c", "documents": [{"_id": 102, "k": 120}]}, {"n": 1}),
+    "a deleted key": ({"insert": "c", "documents": [{"_id": 120, "k": 102}]}, {"n": 1}),
+    "$merge": ({"aggregate": 1, "pipeline": MERGE, "cursor": {}}, {"ok": 1}),
+    "linearizable": ({"count": "c", "query": {"k": 110}, **LINEARIZABLE}, {"n": 1}),
+    "linearizable, deleted": ({"count": "c", "query": {"k": 102}, **LINEARIZABLE}, {"n": 0}),
+}
+
+
+@pytest.mark.parametrize("case", WAITING)
+@scripted
+async def test_a_request_waits_for_a_version_that_it_could_match(cluster, case):
+    command, expected = WAITING[case]
+    async with half_committed(cluster):
+        task = asyncio.ensure_future(cluster.data(**command))
+        assert await is_waiting(task)
+    assert (await task).items() >= expected.items()
+
+
+@scripted
+async def test_plain_reads_and_other_documents_do_not_wait(cluster):
+    async with half_committed(cluster), asyncio.timeout(1):
+        assert [row["k"] for row in await stored(cluster)] == [1, 101, 102, 103]
+        for n in range(5, 10):  # the later ones take the fast path
+            assert (await cluster.data(**update({"k": 103}, {"n": n})))["nModified"] == 1
+        assert (await cluster.data(**update({"n": 9}, {"n": 4}, multi=True)))["nModified"] == 1
+        assert (await cluster.data(count="c", query={"k": 103}, **LINEARIZABLE))["n"] == 1
+        assert (await cluster.data(insert="c", documents=numbered([104])))["n"] == 1
+        task = asyncio.ensure_future(cluster.data(**update({"k": 110}, {"n": 7})))
+        await asyncio.wait([task], timeout=0.2)
+    assert (await task)["nModified"] == 1
+
+
+@pytest.mark.parametrize("kind", ["update", "$merge", "transaction"])
+@scripted
+async def test_an_unsharded_collection_through_another_router(cluster, kind):
+    await on_two_shards(cluster)
+    other = client_of(cluster, second_router=True)
+    await other.command(DB, {"create": "u"})
+    transaction = Transaction(cluster)
+    await transaction.run(insert="c", documents=numbered([110]))
+    await transaction.run(insert="u", documents=[{"_id": 1}])
+    cluster.primary(B).member.clock.advance(cluster.primary(B).member.clock.next() + (5 << 32))
+    async with held(
+        cluster, cluster.primary(A), "_shardsvrDecideTransaction", transaction.commit()
+    ) as commit:
+        command = update({"_id": 1}, {"n": 7}, "u")
+        if kind == "$merge":
+            merge = {"$merge": {"into": "u", "whenNotMatched": "discard"}}
+            pipeline = [{"$documents": [{"_id": 1, "n": 7}]}, merge]
+            command = {"aggregate": 1, "pipeline": pipeline, "cursor": {}}
+        second = Transaction(cluster, client=other)
+        work = second.run(**command) if kind == "transaction" else other.command(DB, command)
+        task = asyncio.ensure_future(work)
+        assert await is_waiting(task)
+    assert (await task)["ok"], task.result()
+    assert commit.result()["ok"], commit.result()
+    if kind == "transaction":
+        await second.commit()
+    assert await stored(cluster, "u") == [{"_id": 1, "n": 7}]
