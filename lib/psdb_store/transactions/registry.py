@@ -95,9 +95,9 @@ class OpenTransactions:
         return prepared.index
 
     def abort_users_of(self, name: str) -> None:
-        """Abort the transactions that have used the named collection or database."""
+        """Abort the transactions that have used or created a collection, or one of a database."""
         for transaction in list(self._open):
-            if _uses(transaction, (name,)):
+            if any(name in (c.ns, c.db) for c in transaction.touched):
                 transaction.end()
 
     # -- catalog changes -------------------------------------------------------------------------
