@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any
 
 from msgspec import Struct, field
 
+from psdb_base.errors import MongoError
+from psdb_base.scheduling.pausing import paced, pausable
+from psdb_base.sharding.shard_keys import KeyPattern, Range
 from psdb_server.sessions.cursors import Cursors
 from psdb_shardsvr.catalog.local_catalog import LocalCatalog
 from psdb_shardsvr.coordination.coordinator import Coordinator, PrimaryOnlyService
@@ -16,6 +21,7 @@ from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration.copies import Copies
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_store.records.collection import Collection
+from psdb_store.records.record import Record
 from psdb_world.hybrid_clock import HybridClock
 from psdb_world.ports import World
 
@@ -26,13 +32,27 @@ class IncomingMigration(Struct):
     Attributes:
         donor: The name of the donor shard.
         seen: The monotonic time of the donor's last message.
+        pattern, bounds: The shard key, and the range that is arriving.
         measurements: The records received so far, for a time series collection.
     """
 
     ns: str
     donor: str
     seen: float
+    pattern: KeyPattern
+    bounds: Range
     measurements: Copies | None = None
+
+    @pausable
+    def copies_among(self, records: Iterable[Record | None]) -> list[Record]:
+        """Return the records in the range. Older cursors may still need the orphans of others."""
+        (low, high), copies = self.bounds, []
+        fields = {path.partition(".")[0] for path in self.pattern.names}
+        for record in paced(filter(None, records), 5):
+            with suppress(MongoError):  # a direct client stored an array, which is in no range
+                if low <= self.pattern.key(record.excerpt(fields)) < high:
+                    copies.append(record)
+        return copies
 
 
 class IncomingDatabase:

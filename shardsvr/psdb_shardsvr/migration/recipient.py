@@ -19,7 +19,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
-from psdb_base.scheduling.pausing import LARGE_BYTES, yield_point
+from psdb_base.scheduling.pausing import LARGE_BYTES, pausable, yield_point
 from psdb_base.sharding.shard_keys import KeyPattern
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.migration import outcomes, stranded
@@ -57,18 +57,20 @@ async def start(migrations: Migrations, args: Document) -> None:
             Code.CONFLICTING_OPERATION_IN_PROGRESS, "another migration is in progress on this shard"
         )
     now = migrations.world.clock.monotonic()
-    migrations.incoming[bytes(identifier)] = IncomingMigration(ns, args["fromShard"], now)
+    pattern = KeyPattern(args["key"])
+    incoming = IncomingMigration(
+        ns, args["fromShard"], now, pattern, pattern.range_of(args["range"])
+    )
+    migrations.incoming[bytes(identifier)] = incoming
     try:
-        await _prepare(migrations, args)
+        await _prepare(migrations, args, *incoming.bounds)
     except BaseException:
         migrations.incoming.pop(bytes(identifier), None)
         raise
 
 
-async def _prepare(migrations: Migrations, args: Document) -> None:
+async def _prepare(migrations: Migrations, args: Document, low: bytes, high: bytes) -> None:
     ns = args["ns"]
-    pattern = KeyPattern(args["key"])
-    low, high = (pattern.bound_key(args["range"][side]) for side in ("min", "max"))
     own = migrations.sharding.ownership(ns)
     if own is not None and own.ranges.overlaps(low, high):
         await migrations.sharding.refresh(ns)
@@ -144,6 +146,7 @@ async def take(migrations: Migrations, args: Document) -> None:
         found.seen = migrations.world.clock.monotonic()
 
 
+@pausable
 async def _take(migrations: Migrations, found: IncomingMigration, args: Document) -> None:
     db, _, name = found.ns.partition(".")
     collection = migrations.storage.engine.collection(db, name)
@@ -163,12 +166,13 @@ async def _take(migrations: Migrations, found: IncomingMigration, args: Document
             migrations.sharding, migrations.storage, collection, bytes(args["documents"]), check
         )
         check()
-        copies = [collection.by_id(collection.id_key(identifier)) for identifier in removed]
+        # The donor reports every changed document that is not in the range now.
+        records = [collection.by_id(collection.id_key(identifier)) for identifier in removed]
         await delete_orphans(
             migrations.sharding,
             migrations.storage.engine,
             collection,
-            list(filter(None, copies)),
+            found.copies_among(records),
             "migration",
             check,
         )
