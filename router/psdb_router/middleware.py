@@ -17,7 +17,7 @@ from psdb_router.transactions.sessions import (
     with_recovery_token,
 )
 from psdb_server.dispatch.command import Command, Request
-from psdb_server.dispatch.error_labels import SNAPSHOT_CODES
+from psdb_server.dispatch.error_labels import SNAPSHOT_CODES, is_transient
 from psdb_server.dispatch.middleware import Run
 from psdb_server.sessions.transactions import ENDING, check_namespace
 from psdb_wire.channel import error_of
@@ -53,6 +53,9 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
                 await _abort(transactions, transaction, failure)
             elif not transaction.ended and not _is_malformed(request, failure):
                 transaction.progress.aborted(failure)
+            if is_transient(failure.code) and not code_of(reply):
+                await _abort(transactions, transaction, failure)
+                raise MongoError(failure.code, failure.message)  # only a command error has labels
         return with_recovery_token(reply, transaction)
 
     return part

@@ -55,6 +55,7 @@ from psdb_router.writes.keyless_writes import (
     without_upsert,
 )
 from psdb_router.writes.statements import Result, Write
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import strip_times
 from psdb_server.peers.messages import STATEMENT_FIELDS
@@ -435,7 +436,8 @@ class WriteBatch:
         if write.changes_shard or self._routing.invalidate_for(error, self.ns):
             return error
         fails_transaction = type(error) is MoveInBatchError and self.passthrough.op.transaction
-        if error.code in COMMAND_ERROR_CODES or fails_transaction:
+        is_retried = error.code in RETRYABLE_CODES and "txnNumber" in self.passthrough.body
+        if error.code in COMMAND_ERROR_CODES or fails_transaction or is_retried:
             raise error
         self.result.errors.append((write.index, error))
         return None

@@ -27,7 +27,7 @@ class Cluster(ShardedScenario):
         return {}
 
     def parameters(self):
-        return {"ttlMonitorSleepSecs": 1}
+        return {"enableTestCommands": True, "ttlMonitorSleepSecs": 1}
 
     async def start(self):
         for node in [*self.nodes, *self.routers]:

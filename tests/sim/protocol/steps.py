@@ -59,7 +59,6 @@ async def drained(client, reply):
 
 
 async def fail_point(cluster, node, name, mode="alwaysOn", **data):
-    node.member.parameters["enableTestCommands"] = True
     command = {"configureFailPoint": name, "mode": mode, "data": data}
     await cluster.direct(node).command("admin", command)
 
