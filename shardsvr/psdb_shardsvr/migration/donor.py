@@ -20,7 +20,7 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
-from itertools import accumulate, islice
+from itertools import accumulate
 from typing import Any, Final, TypeAlias, TypeVar
 
 from bson.binary import Binary
@@ -30,6 +30,7 @@ from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
+from psdb_base.scheduling.pausing import paced, pausable
 from psdb_server.declarations.table import declared
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
 from psdb_shardsvr.coordination.coordinator import Kind, Phase, PrimaryOnlyService
@@ -84,6 +85,18 @@ class MigratingRange:
         """Return whether a document lies in the range."""
         return self.low <= self.own.pattern.key(document) < self.high
 
+    def current_versions(self, ids: dict[bytes, Any]) -> tuple[list[Record], list[Any]]:
+        """Return the records in the range that have some `_id` keys, and the other identifiers."""
+        copies: list[Record] = []
+        removed: list[Any] = []
+        for id_key, identifier in ids.items():
+            record: Record | None = self.collection.by_id(id_key)
+            if record is not None and self.holds(record.document()):
+                copies.append(record)
+            else:
+                removed.append(identifier)
+        return copies, removed
+
 
 class MigrationSource(SectionHolder):
     """The coordinator of one outgoing chunk migration.
@@ -108,6 +121,8 @@ class MigrationSource(SectionHolder):
         self._part: MigratingRange
         self._at = 0
         self._definition = b""
+        self._deferred: dict[bytes, Any] = {}  # the `_id` values of rejected copies, by key
+        self._duplicate: MongoError | None = None
         self._unpin: Callable[[], None] | None = None
 
     async def run(self) -> None:
@@ -156,6 +171,8 @@ class MigrationSource(SectionHolder):
         """
         with self._opened_on_error():  # safe: only this coordinator can send the commit
             await self._send_changes(self._part, self.context.storage.engine.log_end)
+            if self._duplicate is not None:  # no copy is outdated now
+                raise self._duplicate
             await self._commit()
         await self._apply_commit()
 
@@ -273,19 +290,38 @@ class MigrationSource(SectionHolder):
     ) -> None:
         """Send changes, split into messages of bounded size.
 
-        The order does not matter, because the recipient serves none of them before the commit.
+        The recipient serves none of them before the commit. Removals go first only because they
+        free unique keys.
         """
-        rids = (record.rid for record in records)
-        for raws in _by_size([record.raw for record in records], len):
-            fields: Document = {"documents": Binary(b"".join(raws))}
-            if self._part.collection.is_timeseries:  # measurements are identified by record id
-                fields["origins"] = list(islice(rids, len(raws)))
-            await self._send_one(**fields)
         removals = [{"_id": key} for key in removed]
         for removal in _by_size(removals, lambda key: len(bson_codec.encode(key))):
             await self._send_one(removed=removal)
+        for batch in _by_size(records, lambda record: len(record.raw)):
+            await self._send_copies(batch)
         for rows in _by_size(sessions, _session_bytes):
             await self._send_one(sessions=[_session_document(*row) for row in rows])
+
+    @pausable
+    async def _send_copies(self, records: list[Record]) -> None:
+        """Send one batch, or defer it if an outdated copy may hold one of its unique keys."""
+        collection = self._part.collection
+        fields: Document = {"documents": Binary(b"".join([record.raw for record in records]))}
+        if collection.is_timeseries:  # measurements are identified by record id
+            fields["origins"] = [record.rid for record in records]
+        try:
+            await self._send_one(**fields)
+        except MongoError as error:
+            if error.code != Code.DUPLICATE_KEY or error.extra.get("keyPattern") == {"_id": 1}:
+                raise
+            self._duplicate = error.copy()
+            for record in paced(records, 5):
+                identifier = record.excerpt({"_id"})["_id"]
+                self._deferred[collection.id_key(identifier)] = identifier
+
+    async def _send_deferred(self) -> None:
+        """Replace the deferred copies. All are removed first, as they may have exchanged keys."""
+        deferred, self._deferred, self._duplicate = self._deferred, {}, None
+        await self._send(self._part.current_versions(deferred)[0], list(deferred.values()), [])
 
     async def _send_one(self, **fields: Any) -> None:
         nothing: Document = {"documents": Binary(b""), "removed": [], "sessions": []}
@@ -336,6 +372,7 @@ class MigrationSource(SectionHolder):
                 await self._send(copies, removed, sessions)
                 self.counts["catchup"] += len(copies) + len(removed)
             await self.op.yield_point(len(entries))
+        await self._send_deferred()
         if _definition_of(part.collection) != self._definition:
             raise self._altered()
 
@@ -379,15 +416,7 @@ class MigrationSource(SectionHolder):
                     touched[collection.key_of(key, effect.rid)] = (
                         effect.rid if collection.is_timeseries else key.get("_id")
                     )
-        copies: list[Record] = []
-        removed: list[Any] = []
-        for id_key, identifier in touched.items():
-            record: Record | None = collection.by_id(id_key)
-            if record is not None and part.holds(record.document()):
-                copies.append(record)
-            else:
-                removed.append(identifier)
-        return copies, removed, sessions
+        return *part.current_versions(touched), sessions
 
     # -- commit ------------------------------------------------------------------------------------
 
