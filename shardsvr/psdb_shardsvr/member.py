@@ -267,7 +267,7 @@ class Member(Node):
             self.storage,
             self.catalog,
             self.parameters,
-            SnapshotCatalog(self.storage, self.identity, self.sharding, self.versions),
+            SnapshotCatalog(self.storage, self.identity, self.sharding),
             self.world.log,
             startup_entry=lambda: startup_entry(
                 self.host, self.started_ms, self.reported_options(), self.parameters.version

@@ -45,7 +45,9 @@ def replacement(store: CatalogStore, ns: str) -> Document:
     return {}
 
 
-def outcome_row(store: CatalogStore, identifier: Binary, outcome: str, ns: str = "") -> Document:
+def outcome_row(
+    store: CatalogStore, identifier: Binary | str, outcome: str, ns: str = ""
+) -> Document:
     """Return the document that records the final outcome of a migration or catalog change."""
     return {"_id": identifier, "outcome": outcome, "ns": ns, "at": store.clock.tick()}
 
@@ -56,6 +58,16 @@ def database_row(store: CatalogStore, db: str) -> Document:
     if row is None:
         raise MongoError(Code.NAMESPACE_NOT_FOUND, f"Database {db} not found")
     return row
+
+
+def database_for_shards(store: CatalogStore, db: str) -> Document | None:
+    """Return a database's document, with `droppedAt` if one of its name was recently dropped.
+
+    That one may have been on another shard, so this one cannot serve an earlier snapshot. The time
+    of creation would be too strict: a transaction's first insert can create its database.
+    """
+    row, drop = store.find("databases", db), store.find(OUTCOMES, db)
+    return row if row is None or drop is None else {**row, "droppedAt": drop["at"]}
 
 
 def moved_database(store: CatalogStore, db: str, shard: str, attempt: Binary) -> Changes:

@@ -5,7 +5,14 @@ from __future__ import annotations
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_configsvr.catalog import chunks
-from psdb_configsvr.catalog.routing import OUTCOMES, fence, outcome_row, replacement, wait_for_drop
+from psdb_configsvr.catalog.routing import (
+    OUTCOMES,
+    database_for_shards,
+    fence,
+    outcome_row,
+    replacement,
+    wait_for_drop,
+)
 from psdb_configsvr.foreign.leases import LEASE_SECONDS, WAIT_SECONDS
 from psdb_configsvr.member import ConfigMember
 from psdb_server.dispatch.command import Reply, Request, bind
@@ -45,7 +52,7 @@ async def get_ownership(request: Request[ConfigMember]) -> Reply:
     outcome = cluster.store.find(OUTCOMES, args["id"]) if "id" in args else None
     return {
         "outcome": None if outcome is None else outcome["outcome"],
-        "database": cluster.store.find("databases", ns.partition(".")[0]),
+        "database": database_for_shards(cluster.store, ns.partition(".")[0]),
         "ownership": None if row is None else _ownership(chunks.ChunkMap(cluster.store, row), args),
     } | replacement(cluster.store, ns)
 

@@ -102,7 +102,7 @@ async def _commit(change: Coordinator[ClusterContext], identifier: Binary) -> No
     change.end_phase(
         [
             (routing.OUTCOMES, routing.outcome_row(cluster.store, outcome_id, "committed", db))
-            for outcome_id in (change.document["id"], identifier)
+            for outcome_id in (change.document["id"], identifier, db)  # see `droppedAt`
         ],
         [("databases", db), *_zones_of(cluster.store, db)],
     )

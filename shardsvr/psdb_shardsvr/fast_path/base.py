@@ -35,6 +35,7 @@ from psdb_shardsvr.middleware.no_op import DeclaredStack
 from psdb_shardsvr.planning.lookup_plans import has_lookups
 from psdb_shardsvr.replication.replica_set import ReplicaSet
 from psdb_shardsvr.replication.replicated_writes import CommitWait
+from psdb_shardsvr.sharding.placement_history import check_snapshot_time
 from psdb_shardsvr.sharding.scope import Scope
 from psdb_shardsvr.sharding.state import ShardingState
 from psdb_shardsvr.sharding.versions import ShardVersionCheck
@@ -322,7 +323,7 @@ class CollectionCommand(FastPathCommand):
             is_restricted = collection.is_capped and work.reads_at_time  # in older versions
             if collection.changed_at <= work.view.at and not (work.made or is_restricted):
                 if work.reads_at_time or not (starts or collection in work.touched):
-                    context.versions.check_snapshot_time(collection, work.view.at)
+                    check_snapshot_time(context.sharding, collection.ns, work.view.at)
                 elements = self.execute(work.state(collection), template, work)
         except MongoError as error:
             without_traceback(error)

@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_base.sharding.shard_keys import Ranges
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.filters import Filter
 from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.placement_history import gained_ranges
 from psdb_shardsvr.sharding.shard_filter import ShardFilter
 
 if TYPE_CHECKING:
@@ -109,6 +111,10 @@ class Scope:
             problem = self._versions.mismatch(self._ns, routed)
             if problem is not None:
                 raise problem
+
+    def gained_ranges(self, snapshot: Any) -> Ranges | None:
+        """Return the part of `ownership` that is newer than a snapshot, if any."""
+        return self.ownership and gained_ranges(self._state, self.ownership, snapshot)
 
     def _check_after_pause(self) -> None:
         """Repeat the admission check if compiling a large request has let a migration finish."""

@@ -34,6 +34,14 @@ DELETED_MAX: Final = 16
 _DECODING_STEPS: Final = 5
 
 
+def deleted_between(own: Ownership, before: Record | None, after: Record | None) -> Ranges:
+    """Return the ranges whose deletion began between two versions of `config.cache.deletions`."""
+    old, new = (() if each is None else each.document()["ranges"] for each in (before, after))
+    known = {bytes(row["id"]) for row in old}
+    fresh = [row for row in new if bytes(row["id"]) not in known]
+    return own.ranges if len(fresh) == DELETED_MAX else Ranges(map(own.pattern.range_around, fresh))
+
+
 class ShardFilter:
     """Hides the documents that the shard did not own when a statement started.
 
@@ -99,14 +107,7 @@ class ShardFilter:
         deleted = self._state.records.get(names.DELETED, self.ownership.ns)
         if deleted is self._deleted or deleted is None:
             return
-        known = () if self._deleted is None else self._deleted.document()["ranges"]
-        before = {bytes(row["id"]) for row in known}
-        rows = deleted.document()["ranges"]
-        fresh = [row for row in rows if bytes(row["id"]) not in before]
-        pattern = self.ownership.pattern
-        if len(fresh) == DELETED_MAX or any(
-            self._own.overlaps(*pattern.range_around(row)) for row in fresh
-        ):
+        if deleted_between(self.ownership, self._deleted, deleted).within(self._own):
             raise MongoError(
                 Code.QUERY_PLAN_KILLED,
                 f"a range of {self.ownership.ns} migrated and was deleted during this read",

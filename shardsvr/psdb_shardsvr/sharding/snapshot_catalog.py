@@ -12,8 +12,8 @@ from typing import Any
 from psdb_base.errors import Code
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
+from psdb_shardsvr.sharding.placement_history import check_snapshot_time
 from psdb_shardsvr.sharding.state import ShardingState
-from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_store.records.catalog_history import snapshot_unavailable
 from psdb_store.records.collection import Collection
 from psdb_store.transactions.transaction import Transaction
@@ -22,21 +22,14 @@ from psdb_store.transactions.transaction import Transaction
 class SnapshotCatalog:
     """Resolves namespaces for a snapshot, which is a `Transaction` or a `SnapshotRead`."""
 
-    def __init__(
-        self,
-        storage: Storage,
-        identity: ShardIdentity,
-        sharding: ShardingState,
-        versions: ShardVersionCheck,
-    ) -> None:
+    def __init__(self, storage: Storage, identity: ShardIdentity, sharding: ShardingState) -> None:
         self._storage = storage
         self._identity = identity
         self._sharding = sharding
-        self._versions = versions
 
     def check_ownership(self, collection: Collection, at: int, code: Code) -> None:
         """Raise an error with `code` if a collection's data has moved since a time."""
-        self._versions.check_snapshot_time(collection, at, code)
+        check_snapshot_time(self._sharding, collection.ns, at, code)
 
     def for_read(self, snapshot: Any, ns: str, latest: Collection | None) -> Collection | None:
         """Return the collection that a snapshot reads. Raises SnapshotUnavailable (246)."""
@@ -76,9 +69,9 @@ class SnapshotCatalog:
         if latest is not None and latest.db == "local":  # it is not replicated, or is virtual
             return latest
         seen = self._storage.engine.catalog.history.as_of(ns, latest, at)
-        if seen is None and latest is not None and self._identity.is_shard:
-            # The collection may be older than the snapshot, and have moved here since.
-            self.check_ownership(latest, at, moved)
-            if not snapshot.reads_at_time or self._sharding.ownership(ns) is not None:
+        if seen is None and self._identity.is_shard:
+            # The collection may be older than the snapshot, and have been elsewhere then.
+            check_snapshot_time(self._sharding, ns, at, moved)
+            if latest is not None and (not snapshot.reads_at_time or self._sharding.ownership(ns)):
                 raise snapshot_unavailable(ns)
         return seen

@@ -21,12 +21,9 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.ownership import Ownership
 from psdb_shardsvr.sharding.scope import Attempts, Scope
-from psdb_store.transactions.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from psdb_base.sharding.shard_keys import Ranges
     from psdb_shardsvr.sharding.state import ShardingState
     from psdb_store.records.collection import Collection
     from psdb_store.records.record import Record
@@ -215,42 +212,6 @@ class ShardVersionCheck:
         own = self._state.ownership(ns) if is_sharded else None
         in_past = request.op.snapshot is not None
         return Scope(self._state, self, ns, routed, own, in_past=in_past, op=request.op)
-
-    def check_snapshot_time(
-        self, collection: Collection, at: int, code: Code = Code.SNAPSHOT_UNAVAILABLE
-    ) -> None:
-        """Raise an error with `code` if a snapshot predates the last ownership change.
-
-        Migrated documents carry the time at which they were copied, so the snapshot would miss
-        them. The check is skipped if nothing has ever moved.
-        """
-        records, ns, db = self._state.records, collection.ns, collection.db
-        changed = 0
-        own, row = self._state.ownership(ns), self._state.database(db)
-        if own is not None and own.version.major > 1:
-            changed = records.changed_at(names.COLLECTIONS, ns)
-        if row is not None and row["version"]["lastMod"] > 1:
-            changed = max(changed, records.changed_at(names.DATABASES, db))
-        if changed > at:
-            raise MongoError(
-                code,
-                f"the snapshot is older than what this shard owns of {ns}; please retry the "
-                "operation",
-            )
-
-    def gained_ranges(self, own: Ownership | None, snapshot: Any) -> Ranges | None:
-        """Return the ranges that have moved here since a `snapshot` transaction began, if any."""
-        if own is None or snapshot is None or not snapshot.reads_at_time or own.version.major <= 1:
-            return None
-        records = self._state.records
-        rows = records.collection(names.COLLECTIONS)
-        if rows is None or records.changed_at(names.COLLECTIONS, own.ns) <= snapshot.view.at:
-            return None
-        record = Snapshot(rows, snapshot.view).by_id(order.key(own.ns))
-        before = None if record is None else Ownership(record.document())
-        if before is None or before.version.timestamp != own.version.timestamp:
-            return own.ranges
-        return own.ranges.minus(before.ranges)
 
     def require_unsharded(self, ns: str) -> None:
         """Raise StaleConfig (13388) if the collection is sharded, contrary to the router's view."""

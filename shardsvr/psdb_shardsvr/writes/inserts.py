@@ -180,7 +180,7 @@ class InsertRun(Struct):
 
         validators = None if request.args.get("bypassDocumentValidation") else executor.validators
         target = Target(collection, validators, ownership=scope.ownership, op=request.op)
-        target.gained = executor.versions.gained_ranges(scope.ownership, request.op.snapshot)
+        target.gained = scope.gained_ranges(request.op.snapshot)
         fills = not request.args.get("bypassEmptyTsReplacement")
         batches = executor.batches(target, raws, decoded, self.done, end, fills=fills)
         ordered = self.ordered or self.writer.all_or_nothing

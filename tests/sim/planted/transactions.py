@@ -150,9 +150,9 @@ FAULTS: tuple[Fault, ...] = (
     ),
     _by_seeds(
         "a snapshot may be older than a move",
-        "psdb_shardsvr.sharding.versions",
-        "            raise MongoError(\n                code,",
-        "            MongoError(\n                code,",
+        "psdb_shardsvr.sharding.placement_history",
+        "if changed > at:",
+        "if False:",
     ),
     _by_seeds(
         "a new primary loses the list of participants",

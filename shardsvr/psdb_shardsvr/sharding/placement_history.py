@@ -1,0 +1,61 @@
+"""Checks that a snapshot is not older than the placement of what it reads or writes.
+
+Documents that move here carry the time at which they were copied, so an older snapshot would miss
+them.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from psdb_base.documents import order
+from psdb_base.errors import Code, MongoError
+from psdb_base.sharding.shard_keys import Ranges
+from psdb_shardsvr.sharding import documents as names
+from psdb_shardsvr.sharding.ownership import Ownership
+from psdb_shardsvr.sharding.shard_filter import deleted_between
+from psdb_shardsvr.sharding.state import ShardingState
+from psdb_store.records.record import Record
+from psdb_store.transactions.snapshot import Snapshot
+from psdb_world.hybrid_clock import timestamp_to_int
+
+
+def check_snapshot_time(
+    state: ShardingState, ns: str, at: int, code: Code = Code.SNAPSHOT_UNAVAILABLE
+) -> None:
+    """Raise an error with `code` if a collection may have been on another shard at a time."""
+    records, db, changed = state.records, ns.partition(".")[0], 0
+    own, row = state.ownership(ns), state.database(db)
+    if own is not None and own.version.major > 1:
+        changed = records.changed_at(names.COLLECTIONS, ns)
+    if row is not None and row["version"]["lastMod"] > 1:
+        changed = max(changed, records.changed_at(names.DATABASES, db))
+    if row is not None and "droppedAt" in row:
+        changed = max(changed, timestamp_to_int(row["droppedAt"]))
+    if changed > at:
+        raise MongoError(
+            code,
+            f"the snapshot is older than what this shard owns of {ns}; please retry the operation",
+        )
+
+
+def gained_ranges(state: ShardingState, own: Ownership, snapshot: Any) -> Ranges | None:
+    """Return the ranges that have moved here since a `snapshot` transaction began, if any."""
+    records = state.records
+    if snapshot is None or not snapshot.reads_at_time or own.version.major <= 1:
+        return None
+    if records.changed_at(names.COLLECTIONS, own.ns) <= snapshot.view.at:
+        return None
+
+    def earlier(name: str) -> Record | None:
+        rows = records.collection(name)
+        return None if rows is None else Snapshot(rows, snapshot.view).by_id(order.key(own.ns))
+
+    before = (
+        None if (record := earlier(names.COLLECTIONS)) is None else Ownership(record.document())
+    )
+    if before is None or before.version.timestamp != own.version.timestamp:
+        return own.ranges
+    # A range that has left is deleted before it can return.
+    left = deleted_between(own, earlier(names.DELETED), records.get(names.DELETED, own.ns))
+    return own.ranges.minus(before.ranges.minus(left))
