@@ -68,6 +68,7 @@ from psdb_shardsvr.replication.config import ReplSetConfig
 from psdb_shardsvr.replication.oplog.local_collections import LocalCollections
 from psdb_shardsvr.search.registry import SearchIndexes
 from psdb_shardsvr.sharding import config_servers
+from psdb_shardsvr.sharding.acquisitions import Acquisitions
 from psdb_shardsvr.sharding.documents import DELETIONS, Records
 from psdb_shardsvr.sharding.snapshot_catalog import SnapshotCatalog
 from psdb_shardsvr.sharding.state import ShardingState
@@ -189,9 +190,10 @@ class Member(Node):
             log,
             self.optimizations,
         )
-        self.versions = ShardVersionCheck(
+        self._versions = ShardVersionCheck(
             self.sharding, self.storage, self.replication, self.identity
         )
+        self.acquisitions = Acquisitions(self.sharding, self.storage, self.catalog, self._versions)
         self.coordinators = PrimaryOnlyService(
             self.storage, self.catalog, self.operations, world, log, self.tasks
         )
@@ -276,7 +278,7 @@ class Member(Node):
         self.new_documents = NewDocuments(self.clock, self.world.random, self.optimizations)
         self.writers = WriterFactory(self.storage, self.transactions)
         self.inserts = InsertExecutor(
-            self.storage, self.collections, self.versions, self.validators, self.new_documents
+            self.storage, self.collections, self.acquisitions, self.validators, self.new_documents
         )
         for name in _PLANNING_COMPONENTS:  # a copy of this member builds its own
             vars(self).pop(name, None)
@@ -291,7 +293,7 @@ class Member(Node):
             self.collections,
             selector,
             self.contexts,
-            self.versions,
+            self.acquisitions,
             self.validators,
             self.new_documents,
         )
@@ -307,7 +309,6 @@ class Member(Node):
             self.catalog,
             self.collections,
             self.contexts,
-            self.versions,
             self._output_stages,
         )
 
@@ -343,7 +344,7 @@ class Member(Node):
             replica_set,
             self.clock,
             self.profiler,
-            self.versions,
+            self._versions,
             self.settings,
             self.sharding.sections,
             self._epoch,
@@ -366,7 +367,6 @@ class Member(Node):
             storage,
             role,
             self.identity,
-            self.sharding.sections,
             self.transactions,
             self.session_checkout,
             self.world.clock,
@@ -374,9 +374,16 @@ class Member(Node):
         )
         direct = DirectAccess(self.identity, storage) if self.enforces_auth else None
         stack = command_stack(
-            admissions, self.read_concern, self.write_layers, self.local_database, direct
+            admissions,
+            self.acquisitions,
+            self.read_concern,
+            self.write_layers,
+            self.local_database,
+            direct,
         )
-        in_transactions = transaction_stack(admissions, statements, self.write_layers, direct)
+        in_transactions = transaction_stack(
+            admissions, self.acquisitions, statements, self.write_layers, direct
+        )
         self.compose(stack, in_transactions)
         self._stacks = stack, in_transactions
 
@@ -396,7 +403,7 @@ class Member(Node):
             self.new_documents,
             self.validators,
             self.contexts,
-            self.versions,
+            self._versions,
         )
 
     @property

@@ -203,6 +203,8 @@ class Declaration(_Named, frozen=True, kw_only=True):
     """Is accepted from another cluster's server, whose next command then gets a clear error."""
 
     # Storage and migrations
+    uses_others: bool = False
+    """A read that may use collections other than the one that its first field names."""
     uses_files: bool = False
     """Works on the files of its collection's storage engine, although it does not write."""
     is_change: Callable[[Document], bool] | None = None

@@ -18,6 +18,7 @@ from msgspec.structs import asdict, replace
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import pausable
+from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.arguments.fields import Field, FieldSet
 from psdb_server.declarations.model import Declaration
 from psdb_server.declarations.table import DECLARATIONS
@@ -113,6 +114,12 @@ class Request(Struct, typing.Generic[NodeT_co]):
     def rewritten(self, body: Document) -> Self:
         """Return this request with another command, which is not validated, in place of its own."""
         return replace(self, args=body, body=body)
+
+    @property
+    def routed(self) -> RoutingMetadata | None:
+        """The versions that a router has attached, in this process or on the wire."""
+        routed: RoutingMetadata | None = self.message.routed or self.generic.routed
+        return routed
 
     @property
     def log(self) -> Logger:

@@ -39,6 +39,7 @@ async def open_cursor(
     cursor.txn_number, cursor.committed = request.generic.transaction, op.committed
     cursor.no_timeout = bool(request.body.get("noCursorTimeout"))
     cursor.execution = None if op.execution is None else weakref.ref(op.execution)
+    cursor.acquisition = op.acquisition
     cursor.memory = request.node.cursors.memory
     try:
         if size:  # otherwise the query has not started

@@ -131,6 +131,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         committed: It reads only committed data.
         snapshot: The transaction or historical snapshot that it reads, or None for the latest
             state.
+        acquisition: On a shard, the collections that a routed read holds.
+        has_effect: It has written, or its cursor has returned a batch, so it must not start again.
         transaction: On a router, the enclosing transaction.
         targeted: On a router, the shards to which it has sent requests.
         forwarded: A router has forwarded the whole command to a shard.
@@ -173,6 +175,8 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
     profiled = False
     committed = False
     snapshot: SnapshotT | None = None
+    acquisition: Any = None
+    has_effect = False
     transaction: TransactionT | None = None
     targeted: frozenset[object] = frozenset()
     forwarded = False
@@ -320,6 +324,11 @@ class Operation(Generic[SnapshotT, TransactionT, ExecutionT]):
         except MongoError:
             self._was_cut_short = True
             raise
+
+    def verify_acquisition(self) -> None:
+        """Raise if a change of placement may have hidden documents from what it has read."""
+        if self.acquisition is not None:
+            self.acquisition.verify(self)
 
     def check_complete(self) -> None:
         """Raise the interruption again if `on_steps` has raised one.

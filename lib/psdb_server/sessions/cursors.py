@@ -139,6 +139,7 @@ class Cursor(Struct, eq=False):
         seconds_left: The remainder of the original `maxTimeMS`, shared by all `getMore` calls.
         committed: The original command reads only committed data.
         snapshot: The snapshot that the original command reads; see `Operation`.
+        acquisition: The collections that the original command holds; see `Operation`.
         txn_number: The transaction in which the cursor was opened, or None.
         operands: The objects of a large original command, which are freed in slices at the end.
         user: The `getMore` that has the cursor checked out.
@@ -159,6 +160,7 @@ class Cursor(Struct, eq=False):
     id: int = 0
     txn_number: int | None = None
     snapshot: Any = None
+    acquisition: Any = None
     pending: list[bytes] = field(default_factory=list)
     user: Operation | None = None
     failure: MongoError | None = None
@@ -213,6 +215,7 @@ class Cursor(Struct, eq=False):
                     wanted -= len(more)
                 if not more or self._is_drained or size > REPLY_BATCH_BYTES_MAX:
                     break
+            op.verify_acquisition()
             if size > YIELD_BYTES and op.connection is not None:
                 self.pending = documents  # in case the wait is interrupted
                 await op.connection.wait_to_reply(size)

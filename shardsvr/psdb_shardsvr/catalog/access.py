@@ -149,6 +149,8 @@ class CollectionAccess:
             collection.name == VIEWS
         ):
             return collection
+        if op.acquisition is not None:
+            op.acquisition.include(collection.ns)
         if op.snapshot is not None:
             self._snapshots.check_ownership(collection, op.snapshot.view.at, _moved_data_code(op))
             state: State = op.snapshot.state(collection)

@@ -12,6 +12,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.limits import YIELD_DOCUMENTS
 from psdb_base.scheduling.pausing import yield_point
+from psdb_query.stages.namespaces import foreign_names
 from psdb_query.stored_definitions import upgraded
 from psdb_server.arguments.namespaces import check_new_collection_name
 from psdb_server.dispatch.operations import Operation
@@ -144,6 +145,17 @@ class LocalCatalog:
             documents += documents_of(records)
             after = records[-1].rid
         return documents
+
+    def view_sources(self, ns: str) -> list[str]:
+        """Return the collections and views that a view reads, at any depth. Others have none."""
+        found = [ns]
+        for each in found:
+            db, _, name = each.partition(".")
+            if (view := self._storage.collection(db, name)) is not None and view.is_view:
+                joined = foreign_names(upgraded(view.options.get("pipeline", [])), db)
+                sources = map(".".join, [(db, view.options["viewOn"]), *joined])
+                found += [source for source in dict.fromkeys(sources) if source not in found]
+        return found[1:]
 
     def resolve_view(
         self, db: str, collection: Collection

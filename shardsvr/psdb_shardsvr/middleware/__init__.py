@@ -12,8 +12,8 @@ prepare conflicts
 profiling
     Marks the operation for the profiler before any of it runs, or else allows it to use lookups.
 ownership
-    Checks the router's versions. It is the last admission that waits, so a read starts with the
-    metadata that was checked.
+    Checks the placement of every collection that a routed request uses. The innermost middleware,
+    `holding`, then holds them; see `psdb_shardsvr.sharding.acquisitions`.
 raw data
     Rejects `rawData` on time series collections, which have no buckets.
 defaults

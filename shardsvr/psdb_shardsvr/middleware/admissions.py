@@ -174,13 +174,6 @@ class Admissions:
     def is_unprofiled(self, _template: RequestTemplate) -> bool:
         return not self._profiler.active
 
-    def ownership(self, request: Request) -> Awaitable[None] | None:
-        routed = request.message.routed or request.generic.routed
-        versions = self._versions
-        if routed is None or versions.admits(request, routed):
-            return None
-        return versions.admit(request, routed, request.target)
-
     def has_no_critical_section(self, _template: RequestTemplate) -> bool:
         return not self._sections.closed
 

@@ -31,7 +31,7 @@ class DirectWrites:
 
     def marked(self, run: Run) -> Run:
         def write(request: Request) -> Coroutine[Any, Any, Reply]:
-            is_routed = request.message.routed or request.generic.routed
+            is_routed = request.routed
             if is_routed or not self._sharding.has_sharded_collections:
                 return run(request)
             return self._mark_and_run(run, request)

@@ -6,7 +6,7 @@ write concern.
 
 from __future__ import annotations
 
-from psdb_server.declarations.model import Direct
+from psdb_server.declarations.model import Direct, Kind
 from psdb_server.dispatch.command import Command
 from psdb_server.dispatch.middleware import Admission, AdmissionCheck, Middleware
 from psdb_server.sessions.transactions import ENDING
@@ -22,6 +22,7 @@ from psdb_shardsvr.middleware.no_op import (
 from psdb_shardsvr.middleware.read_concern import ReadConcernLayer
 from psdb_shardsvr.middleware.transactions import StatementSteps
 from psdb_shardsvr.middleware.writes import WriteLayers
+from psdb_shardsvr.sharding.acquisitions import Acquisitions
 
 
 def _writes(command: Command) -> bool:
@@ -105,8 +106,18 @@ def _direct_steps(direct: DirectAccess | None) -> tuple[Middleware, ...]:
     return (step,)
 
 
+def _holding_step(acquisitions: Acquisitions) -> Middleware:
+    return DeclaredMiddleware(
+        "holding",
+        acquisitions.holding,
+        lambda command: command.kind in (Kind.READ, Kind.DDL),
+        no_op=NoOp(because="the fast path does not yield, so no placement changes meanwhile"),
+    )
+
+
 def command_stack(
     admissions: Admissions,
+    acquisitions: Acquisitions,
     reads: ReadConcernLayer,
     writes: WriteLayers,
     local: LocalDatabase,
@@ -132,7 +143,7 @@ def command_stack(
             ),
             DeclaredAdmission(
                 "ownership",
-                admissions.ownership,
+                acquisitions.admit,
                 no_op=NoOp(admissions.has_no_critical_section, admissions.has_version),
             ),
             DeclaredAdmission(
@@ -167,12 +178,17 @@ def command_stack(
                 _checks_out_session,
                 no_op=NoOp(writes.is_session_free),
             ),
+            _holding_step(acquisitions),
         ),
     )
 
 
 def transaction_stack(
-    admissions: Admissions, steps: StatementSteps, writes: WriteLayers, direct: DirectAccess | None
+    admissions: Admissions,
+    acquisitions: Acquisitions,
+    steps: StatementSteps,
+    writes: WriteLayers,
+    direct: DirectAccess | None,
 ) -> DeclaredStack:
     """Return the stack of commands that belong to a transaction."""
     unset = NoOp(per_epoch=admissions.has_no_settings)
@@ -191,7 +207,7 @@ def transaction_stack(
             ),
             DeclaredAdmission(
                 "ownership",
-                steps.ownership(admissions.ownership),
+                acquisitions.admit,
                 _is_statement,
                 no_op=NoOp(admissions.has_no_critical_section, admissions.has_version),
             ),
@@ -216,5 +232,6 @@ def transaction_stack(
             DeclaredMiddleware(
                 "transaction", steps.as_part, _is_statement, no_op=NoOp(steps.has_nothing_prepared)
             ),
+            _holding_step(acquisitions),
         ),
     )

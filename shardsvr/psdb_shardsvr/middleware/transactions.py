@@ -10,15 +10,13 @@ transaction
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
-
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_server.auth.targets import written_namespaces
 from psdb_server.declarations.model import Declaration, Kind
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.error_labels import is_transient
-from psdb_server.dispatch.middleware import AdmissionCheck, Run
+from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.replies import write_error
 from psdb_server.dispatch.templates import RequestTemplate
 from psdb_server.sessions.transactions import check_namespace, not_supported
@@ -28,7 +26,6 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.replication.states import not_primary
-from psdb_shardsvr.sharding.critical_sections import CriticalSections
 from psdb_shardsvr.transactions import reporting
 from psdb_shardsvr.transactions.prepare_conflicts import decided
 from psdb_shardsvr.transactions.sessions import Transactions, session_of
@@ -45,7 +42,6 @@ class StatementSteps:
         storage: Storage,
         role: ReplicationRole,
         identity: ShardIdentity,
-        sections: CriticalSections,
         transactions: Transactions,
         checkout: SessionCheckout,
         clock: Clock,
@@ -54,7 +50,6 @@ class StatementSteps:
         self._storage = storage
         self._role = role
         self._identity = identity
-        self._sections = sections
         self._transactions = transactions
         self._checkout = checkout
         self._clock = clock
@@ -79,27 +74,6 @@ class StatementSteps:
     @property
     def _has_transactions(self) -> bool:
         return self._role.is_replicated or self._identity.is_shard
-
-    def ownership(self, check: AdmissionCheck) -> AdmissionCheck:
-        """Wrap the version check so that it fails instead of waiting for a critical section.
-
-        Waiting could deadlock: the section's holder may wait for a write that waits for this
-        transaction.
-        """
-        sections = self._sections
-
-        def check_without_waiting(request: Request) -> Awaitable[None] | None:
-            if sections.closed and not request.generic.start_transaction:
-                ns = f"{request.db}.{request.target}"
-                if ns in sections.closed or request.db in sections.closed:
-                    raise MongoError(
-                        Code.LOCK_TIMEOUT,
-                        f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
-                        "its ownership is changing",
-                    )
-            return check(request)
-
-        return check_without_waiting
 
     def with_session(self, run: Run) -> Run:
         """Run a command with its session checked out."""
@@ -133,7 +107,7 @@ class StatementSteps:
             transaction = self._transactions.enter(
                 *session_of(request),
                 generic.read_concern if generic.start_transaction else None,
-                is_routed=(request.message.routed or generic.routed) is not None,
+                is_routed=request.routed is not None,
                 router=request.connection.process_id,
                 execution=request.body.get("$execution"),
             )

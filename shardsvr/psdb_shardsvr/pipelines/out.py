@@ -79,6 +79,8 @@ class OutExecutor(Struct):
                 async for raws, documents in _encoded(batch):
                     await self.inserts.fill(writer, filled, raws, documents)
             op.check_complete()
+            op.verify_acquisition()
+            op.acquisition, op.has_effect = None, True  # it reads nothing more
             await self.catalog.change(
                 self.storage.engine.rename_collection(
                     made,

@@ -43,7 +43,6 @@ from psdb_shardsvr.reads.read_plan import ReadPlan
 from psdb_shardsvr.reads.source import Source
 from psdb_shardsvr.replication.oplog.local_collections import is_log
 from psdb_shardsvr.sharding.scope import Scope
-from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_store.indexes.index import Index
 from psdb_store.indexes.keys import component
 from psdb_store.records.collection import Collection
@@ -78,7 +77,6 @@ class PipelineRunner:
         catalog: LocalCatalog,
         collections: CollectionAccess,
         contexts: QueryContexts,
-        versions: ShardVersionCheck,
         make_output: Callable[[], tuple[OutExecutor, MergeExecutor]],
     ) -> None:
         self.world = world
@@ -87,7 +85,6 @@ class PipelineRunner:
         self.catalog = catalog
         self.collections = collections
         self.contexts = contexts
-        self.versions = versions
         self._make_output = make_output
 
     @cached_property
@@ -202,8 +199,6 @@ class Ports:
 
     def foreign(self, database: str, collection: str) -> Foreign:
         """Open another collection or view, which must be stored entirely on this member."""
-        if self.scope is not None and self.scope.routed is not None:
-            self.runner.versions.require_unsharded(f"{database}.{collection}")
         return Foreign(self, database, collection)
 
     async def source(
@@ -248,6 +243,8 @@ class Ports:
 
     async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
         """Write a batch into a collection; see `psdb_shardsvr.pipelines.merge`."""
+        self.op.verify_acquisition()
+        self.op.has_effect = True
         return await self.runner.merges.merge(
             self.op, target, key, batch, env, validates=self.validates
         )

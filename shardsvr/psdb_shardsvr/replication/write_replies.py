@@ -25,7 +25,7 @@ def answer(request: Request, reply: Reply, concern: Document) -> Reply:
     command = request.command
     if concern.get("w") != 0 or not command.statements or command.empty_reply is None:
         return reply
-    if request.message.routed is not None or request.generic.routed is not None:
+    if request.routed is not None:
         return reply  # the router needs the real result
     return dict(command.empty_reply)
 

@@ -7,17 +7,15 @@ holder waits for multi-document writes that were already running (`wait_for_writ
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 from psdb_base.errors import Code, MongoError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from psdb_server.dispatch.command import Request
     from psdb_store.transactions.prepared import PreparedTransactions
-
-T = TypeVar("T")
 
 
 class Section:
@@ -72,12 +70,22 @@ class CriticalSections:
         self.closed = {}
 
     async def wait(self, request: Request, ns: str) -> None:
-        """Wait until neither the collection nor its database is in a critical section."""
+        """Wait until neither the collection nor its database is in a critical section.
+
+        A transaction that has begun raises LockTimeout (24) instead. Waiting could deadlock: the
+        section's holder may wait for a write that waits for this transaction.
+        """
         db = ns.partition(".")[0]
         while True:
             section = self.closed.get(ns) or self.closed.get(db)
             if section is None:
                 return
+            if request.generic.autocommit is not None and not request.generic.start_transaction:
+                raise MongoError(
+                    Code.LOCK_TIMEOUT,
+                    f"Unable to acquire IX lock on '{{Collection : {ns}}}': "
+                    "its ownership is changing",
+                )
             try:
                 async with asyncio.timeout(request.op.remaining_seconds()):
                     await section.opened.wait()
@@ -103,13 +111,16 @@ class CriticalSections:
                 Code.LOCK_BUSY, f"a multi-document write or transaction of {ns} does not end"
             ) from None
 
-    async def multi_write(self, ns: str, work: Callable[[], Awaitable[T]]) -> T:
-        """Run a multi-document write, registered so that `wait_for_writers` waits for it."""
-        self.multi_writes[ns] = self.multi_writes.get(ns, 0) + 1
+    @contextmanager
+    def writing(self, *namespaces: str) -> Iterator[None]:
+        """Register a write that cannot stop halfway, so that `wait_for_writers` waits for it."""
+        for ns in namespaces:
+            self.multi_writes[ns] = self.multi_writes.get(ns, 0) + 1
         try:
-            return await work()
+            yield
         finally:
-            self.multi_writes[ns] -= 1
-            if not self.multi_writes[ns]:
-                del self.multi_writes[ns]
-                self._idle.set()
+            for ns in namespaces:
+                self.multi_writes[ns] -= 1
+                if not self.multi_writes[ns]:
+                    del self.multi_writes[ns]
+                    self._idle.set()

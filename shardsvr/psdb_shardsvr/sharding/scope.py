@@ -58,9 +58,7 @@ class VersionCheck(Protocol):
 
     attempts: Attempts
 
-    def holds(self, ns: str, db: str, routed: RoutingMetadata) -> bool: ...
-
-    def mismatch(self, ns: str, routed: RoutingMetadata) -> MongoError | None: ...
+    def check(self, ns: str, routed: RoutingMetadata) -> None: ...
 
 
 class Scope:
@@ -71,7 +69,7 @@ class Scope:
         ownership: The shard's ownership when the statement started, or None if unsharded.
     """
 
-    __slots__ = ("_db", "_in_past", "_ns", "_op", "_state", "_versions", "ownership", "routed")
+    __slots__ = ("_in_past", "_ns", "_op", "_state", "_versions", "ownership", "routed")
 
     def __init__(
         self,
@@ -88,7 +86,6 @@ class Scope:
         self._state = state
         self._versions = versions
         self._ns = ns
-        self._db = ns.partition(".")[0]
         self.routed = routed
         self.ownership = ownership
         self._in_past = in_past
@@ -107,10 +104,8 @@ class Scope:
         routed = self.routed
         if routed is not None and routed.attempt is not None:
             self._versions.attempts.check(routed.attempt)
-        if routed is not None and not self._versions.holds(self._ns, self._db, routed):
-            problem = self._versions.mismatch(self._ns, routed)
-            if problem is not None:
-                raise problem
+        if routed is not None:
+            self._versions.check(self._ns, routed)
 
     def gained_ranges(self, snapshot: Any) -> Ranges | None:
         """Return the part of `ownership` that is newer than a snapshot, if any."""

@@ -8,8 +8,7 @@ refreshes from the config server.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from psdb_base.collection_definitions import INTERNAL_DATABASES
 from psdb_base.documents import order
@@ -21,14 +20,13 @@ from psdb_shardsvr.core.role import ReplicationRole
 from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
-from psdb_shardsvr.sharding.scope import Attempts, Scope
+from psdb_shardsvr.sharding.scope import Attempts
 
 if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
     from psdb_store.records.collection import Collection
     from psdb_store.records.record import Record
 
-T = TypeVar("T")
 
 _REFRESHES_MAX: Final = 2
 _APPLY_POLLS: Final = 20
@@ -82,15 +80,20 @@ class ShardVersionCheck:
         self.attempts = Attempts()
         self._admitted: dict[str, CachedVersionCheck] = {}
 
-    def admits(self, request: Request, routed: RoutingMetadata) -> bool:
-        """Return whether a request on one unsharded collection can start without `admit`.
+    def admits(self, expected: dict[str, RoutingMetadata]) -> bool:
+        """Return whether a request with these versions can start without `admit`."""
+        return not self._state.sections.closed and all(
+            self._holds(ns, routed) or self.mismatch(ns, routed) is None
+            for ns, routed in expected.items()
+        )
 
-        The result is cached for as long as the metadata records behind it are unchanged.
-        """
-        target = request.target
-        return type(target) is str and self.holds(f"{request.db}.{target}", request.db, routed)
+    def check(self, ns: str, routed: RoutingMetadata) -> None:
+        """Raise the error of `mismatch`, if any."""
+        if not self._holds(ns, routed):
+            if (problem := self.mismatch(ns, routed)) is not None:
+                raise problem
 
-    def holds(self, ns: str, db: str, routed: RoutingMetadata) -> bool:
+    def _holds(self, ns: str, routed: RoutingMetadata) -> bool:
         """Return True if the collection is unsharded and the versions match; False if in doubt."""
         if self._state.sections.closed or routed.shard is not UNSHARDED:
             return False
@@ -105,25 +108,14 @@ class ShardVersionCheck:
             return False
         if len(self._admitted) > _ADMITTED_MAX:
             self._admitted.clear()
-        db_key = order.key(db)
+        db_key = order.key(ns.partition(".")[0])
         self._admitted[ns] = CachedVersionCheck(
             collections, order.key(ns), databases, db_key, databases.by_id(db_key), routed.database
         )
         return True
 
-    async def admit(self, request: Request, routed: RoutingMetadata, target: Any) -> None:
-        """Wait until a request may start. Raises StaleConfig or StaleDbVersion on a mismatch."""
-        if routed.sources is not None:
-            for source in routed.sources:
-                ns = source["ns"]
-                await self._admit_one(request, ns, _source_versions(source))
-            return
-        if type(target) is dict:
-            target = next(iter(target.values()), None)  # explain
-        name = target if type(target) is str else None
-        await self._admit_one(request, f"{request.db}.{name or ''}", routed)
-
-    async def _admit_one(self, request: Request, ns: str, routed: RoutingMetadata) -> None:
+    async def admit(self, request: Request, ns: str, routed: RoutingMetadata) -> None:
+        """Wait until a request may use a collection. Raises the error of `mismatch`."""
         refreshes = 0
         while True:
             await self._state.sections.wait(request, ns)
@@ -197,66 +189,22 @@ class ShardVersionCheck:
                 return False
         return True
 
-    # -- during a statement ----------------------------------------------------------------------
+    async def primary_version(self, request: Request, ns: str) -> Document | None:
+        """Return the version of a collection's database, for a request that states none.
 
-    def scope(self, request: Request, name: str) -> Scope:
-        """Return the versions and ownership that a statement on a collection depends on."""
-        routed: RoutingMetadata | None = request.message.routed or request.generic.routed
-        ns = f"{request.db}.{name}"
-        if routed is None:
-            return Scope(self._state, self, ns, None, None)
-        if routed.sources is not None:
-            found = [row for row in routed.sources if row["ns"] == ns]
-            routed = _source_versions(found[0]) if found else RoutingMetadata()
-        is_sharded = routed.shard is not None and routed.shard.is_sharded
-        own = self._state.ownership(ns) if is_sharded else None
-        in_past = request.op.snapshot is not None
-        return Scope(self._state, self, ns, routed, own, in_past=in_past, op=request.op)
-
-    def require_unsharded(self, ns: str) -> None:
-        """Raise StaleConfig (13388) if the collection is sharded, contrary to the router's view."""
-        own = self._state.ownership(ns)
-        if own is not None:
-            raise self._stale(ns, UNSHARDED, own.version)
-
-    async def write_output(self, request: Request, ns: str, work: Callable[[], Awaitable[T]]) -> T:
-        """Run the `work` of a command that writes its results to another collection.
-
-        A router's versions describe only the source. The target must be here too, and stay here.
+        Raises StaleDbVersion (249) if the cluster's database is not on this shard.
         """
-        routed = request.message.routed or request.generic.routed
-        if routed is None or routed.database is None:
-            return await work()
-
-        async def checked() -> T:
-            await self.require_primary_shard(ns.partition(".")[0])
-            self.require_unsharded(ns)
-            return await work()
-
-        await self._state.sections.wait(request, ns)
-        return await self._state.sections.multi_write(ns, checked)
-
-    async def require_primary_shard(self, db: str) -> None:
-        """Raise StaleDbVersion (249) if a database of the cluster is not on this shard."""
+        db, state = ns.partition(".")[0], self._state
         if db in INTERNAL_DATABASES or self._identity.config_host is None:
-            return
-        if not await self._state.is_primary_shard(db):
+            return None
+        if not self._role.is_primary:
+            return None  # it forwards the request to its primary
+        await state.sections.wait(request, ns)
+        if state.database(db) is None:
+            await state.refresh(ns)
+        if (row := state.database(db)) is None:
             raise MongoError(
                 Code.STALE_DB_VERSION, f"this is not the primary shard of {db}", extra={"db": db}
             )
-
-    async def admit_renaming(self, request: Request, *namespaces: str) -> None:
-        """Wait out critical sections, then raise StaleConfig (13388) if a namespace is sharded."""
-        sections = self._state.sections
-        scopes = [*namespaces, *(ns.partition(".")[0] for ns in namespaces)]
-        while closed := [ns for ns in scopes if ns in sections.closed]:
-            await sections.wait(request, closed[0])
-        for ns in namespaces:
-            self.require_unsharded(ns)
-
-
-def _source_versions(row: Document) -> RoutingMetadata:
-    version = row.get("shardVersion")
-    return RoutingMetadata(
-        None if version is None else ShardVersion.parse(version), row.get("databaseVersion")
-    )
+        version: Document = row["version"]
+        return version

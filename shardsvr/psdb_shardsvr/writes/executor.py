@@ -33,8 +33,8 @@ from psdb_shardsvr.catalog import timeseries
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.catalog.collections import check_writable_name
 from psdb_shardsvr.planning.lookup_plans import has_lookups
+from psdb_shardsvr.sharding.acquisitions import Acquisitions
 from psdb_shardsvr.sharding.scope import Scope
-from psdb_shardsvr.sharding.versions import ShardVersionCheck
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.new_documents import NewDocuments
 from psdb_shardsvr.writes.results import Result, count_result
@@ -69,7 +69,7 @@ class StatementExecutor(Struct):
     collections: CollectionAccess
     selector: DocumentSelector
     contexts: QueryContexts
-    versions: ShardVersionCheck
+    acquisitions: Acquisitions
     validators: Validators
     new_documents: NewDocuments
 
@@ -88,7 +88,7 @@ class StatementExecutor(Struct):
         """Return what a statement is compiled for. Raises if the request's versions are stale."""
         c, scope = (
             self.collections.get(request.op, request.db, name),
-            self.versions.scope(request, name),
+            self.acquisitions.scope(request, name),
         )
         scope.check()
         return c, scope

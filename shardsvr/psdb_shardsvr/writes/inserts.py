@@ -20,7 +20,7 @@ from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import write_error
 from psdb_shardsvr.catalog.access import CollectionAccess
 from psdb_shardsvr.core.storage import Storage
-from psdb_shardsvr.sharding.versions import ShardVersionCheck
+from psdb_shardsvr.sharding.acquisitions import Acquisitions
 from psdb_shardsvr.writes import units
 from psdb_shardsvr.writes.batch import Batch
 from psdb_shardsvr.writes.new_documents import NewDocuments
@@ -54,7 +54,7 @@ class InsertExecutor(Struct):
 
     storage: Storage
     collections: CollectionAccess
-    versions: ShardVersionCheck
+    acquisitions: Acquisitions
     validators: Validators
     new_documents: NewDocuments
 
@@ -165,7 +165,7 @@ class InsertRun(Struct):
         self, collection: Collection, raws: list[bytes], decoded: list[Document] | None
     ) -> None:
         executor, request = self.executor, self.request
-        scope = executor.versions.scope(request, self.name)
+        scope = executor.acquisitions.scope(request, self.name)
         scope.check()
         end = len(raws)
         if not self.writer.is_first_attempt(self.first + end):

@@ -136,7 +136,8 @@ class DocumentSelector:
                     await op.yield_point()
 
         statement.scope.check()
-        await self._sections.multi_write(collection.ns, change_all)
+        with self._sections.writing(collection.ns):
+            await change_all()
         return True
 
     async def _change_few(

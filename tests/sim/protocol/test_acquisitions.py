@@ -2,8 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+
+import pytest
+
+from psdb_base.errors import MongoError
 from sim.operations.scripted import DB, A, B, C, scripted
-from sim.protocol.steps import TRANSIENT, Transaction, numbered, stored
+from sim.protocol.steps import (
+    TRANSIENT,
+    Transaction,
+    client_of,
+    drained,
+    is_waiting,
+    numbered,
+    stored,
+)
 
 
 @scripted
@@ -50,3 +63,76 @@ async def test_a_snapshot_cannot_insert_into_a_chunk_that_has_returned(cluster):
     await cluster.move(100, A)
     assert (await transaction.run(insert="c", documents=numbered([2]))).get("n") == 1
     assert (await transaction.run(insert="c", documents=numbered([102]))).get("code") == 272
+
+
+JOIN = {"$lookup": {"from": "c", "localField": "_id", "foreignField": "_id", "as": "j"}}
+ADD = {"$merge": {"into": "sums", "whenMatched": [{"$set": {"n": {"$add": ["$n", 1]}}}]}}
+
+
+async def aggregated(client, source, *stages):
+    command = {"aggregate": source, "pipeline": list(stages), "cursor": {}}
+    return await drained(client, await client.command(DB, command))
+
+
+@pytest.mark.parametrize("source", ["old", 1])
+@scripted
+async def test_a_stale_router_unites_with_a_collection_that_has_moved(cluster, source):
+    old = numbered(range(1000, 6000), n=1) if source == "old" else []
+    await cluster.data(insert="old", documents=old or [{}])
+    await cluster.data(insert="c", documents=numbered([1, 101], n=1))
+    stale = client_of(cluster, second_router=True)
+    await stale.command(DB, {"find": "c"})
+    await cluster.admin(moveCollection="d.c", toShard=B)
+    stages = [*([] if old else [{"$documents": []}]), {"$unionWith": "c"}]
+    await aggregated(stale, source, *stages, ADD)
+    assert await stored(cluster, "sums") == numbered([1, 101], n=1) + old
+    explained = {"aggregate": source, "pipeline": stages, "cursor": {}}
+    assert (await stale.command(DB, {"explain": explained}))["mergeType"] == "router"
+
+
+async def joining(cluster, source="u"):
+    """Open a cursor that has joined only a part of its input."""
+    for name in ("u", "c"):
+        await cluster.data(insert=name, documents=numbered(range(3000)))
+    await cluster.data(create="v", viewOn="u", pipeline=[JOIN])
+    stages = [JOIN] if source == "u" else []
+    return await cluster.data(aggregate=source, pipeline=stages, cursor={"batchSize": 1})
+
+
+@pytest.mark.parametrize("change", ["moveCollection", "movePrimary", "range deletion"])
+@scripted
+async def test_a_join_fails_if_its_documents_leave(cluster, change):
+    reply = await joining(cluster, "u" if change == "moveCollection" else "v")
+    if change == "moveCollection":
+        await cluster.admin(moveCollection="d.c", toShard=B)
+    elif change == "movePrimary":
+        await cluster.admin(movePrimary=DB, to=B)
+    else:
+        await cluster.admin(shardCollection="d.c", key={"_id": 1})
+        await cluster.admin(moveRange="d.c", min={"_id": 2990}, toShard=B, waitForDelete=True)
+    with pytest.raises(MongoError) as raised:
+        await drained(cluster.inner, reply)
+    assert raised.value.code == 175
+
+
+@scripted
+async def test_a_join_continues_while_its_documents_stay(cluster):
+    reply = await joining(cluster)
+    await cluster.admin(shardCollection="d.c", key={"_id": 1})
+    await cluster.admin(moveRange="d.c", min={"_id": 2990}, toShard=B)
+    assert [row["j"][0] for row in await drained(cluster.inner, reply)] == numbered(range(3000))
+
+
+@scripted
+async def test_a_move_waits_for_a_change_of_a_definition(cluster):
+    await cluster.data(insert="c", documents=numbered([1]))
+    async with cluster.primary(A).member.engine.catalog_lock:
+        rename = {"renameCollection": "d.c", "to": "d.new"}
+        renaming = asyncio.ensure_future(client_of(cluster).command("admin", rename))
+        creating = asyncio.ensure_future(client_of(cluster).command(DB, {"create": "empty"}))
+        assert await is_waiting(renaming)
+        move = asyncio.ensure_future(cluster.admin(movePrimary=DB, to=B))
+        assert await is_waiting(move)
+    await asyncio.gather(renaming, creating, move)
+    listed = await drained(cluster.inner, await cluster.data(listCollections=1))
+    assert sorted(row["name"] for row in listed) == ["empty", "new"]

@@ -428,9 +428,8 @@ async def explain(request: Request[Router]) -> Any:
         if isinstance(placement, ChunkMap) and is_change_stream(stages):  # it is never split
             parts = await run_on_shards(request, placement)
             return {"shards": parts, "serverInfo": server_info(router.host), "command": inner}
-        if type(name) is str and (
-            isinstance(placement, ChunkMap)
-            or await needs_router(router.routing, db, stages, placement)
+        if isinstance(placement, ChunkMap) or await needs_router(
+            router.routing, db, stages, placement
         ):
             return await routed.split_pipelines.explain(explained, placement, verbosity)
     if isinstance(placement, ChunkMap) and type(inner) is dict:

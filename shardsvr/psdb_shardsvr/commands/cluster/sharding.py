@@ -401,9 +401,9 @@ async def find_for_write(request: Request[Member]) -> Reply:
     If the statement has already been executed on this shard, report that instead.
     """
     args, name = request.args, str(request.target)
-    routed = request.message.routed or request.generic.routed
+    routed = request.routed
     if routed is not None and routed.attempt is not None:
-        request.node.versions.attempts.begin(routed.attempt)
+        request.node.acquisitions.attempts.begin(routed.attempt)
     if request.node.writers.for_request(request).result(0) is not None:
         return {"executed": True}
     executor = request.node.statements

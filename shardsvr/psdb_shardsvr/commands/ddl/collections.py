@@ -268,11 +268,16 @@ async def rename_collection(request: Request[Member]) -> Reply:
     source_db, source_name = _split(request.target, "source")
     to_db, to_name = _split(request.args["to"], "target")
     check_new_collection_name(to_db, to_name)
-    await member.versions.admit_renaming(request, request.target, request.args["to"])
-    if request.name == "_shardsvrRenameIfUnchanged":  # a router's `$out` sends no version
-        await member.versions.require_primary_shard(to_db)
-        # That may have waited for the config servers.
-        await member.versions.admit_renaming(request, request.target, request.args["to"])
+    namespaces = request.target, request.args["to"]
+    is_output = request.name == "_shardsvrRenameIfUnchanged"  # a router's `$out` sends no version
+    async with member.acquisitions.untracked(request, *namespaces, on_primary_shard=is_output):
+        return await _rename(request, source_db, source_name, to_db, to_name)
+
+
+async def _rename(
+    request: Request[Member], source_db: str, source_name: str, to_db: str, to_name: str
+) -> Reply:
+    member = request.node
     if member.collections.latest(request.op, source_db, source_name) is None:
         check_database_name(source_db)  # only if missing: existing names are always accepted
     request.node.collections.check_uuid(

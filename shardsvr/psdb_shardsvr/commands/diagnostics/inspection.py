@@ -39,8 +39,6 @@ async def file_md5(request: Request[Member]) -> Reply:
 
 async def _chunks(request: Request[Member], name: str) -> AsyncIterator[list[Document]]:
     member = request.node
-    if request.message.routed or request.generic.routed:
-        member.versions.require_unsharded(f"{request.db}.{name}")
     collection = member.collections.latest(request.op, request.db, name)
     if collection is None:
         return

@@ -60,8 +60,7 @@ async def aggregate(request: Request[Member]) -> Reply:
         return await first_batch(request, source, size)
     check_output_read_concern(request.generic.read_concern.get("level"), writing.name)
     # A pipeline with an output stage runs even if the batch size is 0.
-    run, target = partial(first_batch, request, source, size or 1), ".".join(writing.foreign[0])
-    return await _write(request, partial(request.node.versions.write_output, request, target, run))
+    return await _write(request, partial(first_batch, request, source, size or 1))
 
 
 _PREPARED_OPTIONS: Final = frozenset(

@@ -13,7 +13,6 @@ from psdb_query.context import Collation
 from psdb_query.stages.diagnostics import check_read_concern
 from psdb_query.stages.encoding import encode_batches
 from psdb_query.stages.fragments import accepts_fragments, fragments_of
-from psdb_query.stages.model import close
 from psdb_query.stages.namespaces import foreign_names, stage_uses
 from psdb_query.stages.ports import Batch
 from psdb_query.stages.table import STAGES, row_of
@@ -22,14 +21,13 @@ from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.query_contexts import parse_collation
 from psdb_server.sessions.cursors import BatchSource
-from psdb_shardsvr.catalog.collections import VIEW_DEPTH_MAX, check_no_text, view_collation_error
+from psdb_shardsvr.catalog.collections import check_no_text, view_collation_error
 from psdb_shardsvr.commands.queries.pipeline_ports import ports_for
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.planning.indexes import same_collation
 from psdb_shardsvr.planning.statement_cache import compiler_for
 from psdb_shardsvr.reads.read import read_of
 from psdb_shardsvr.reads.read_plan import ReadPlan
-from psdb_shardsvr.sharding.scope import Scope
 from psdb_store.records.collection import Collection
 
 
@@ -117,9 +115,7 @@ class Aggregation:
                 _check_joined_views(request, given, context.collation)
         if collection is None and (match := self.pipeline.match) is not None:
             check_no_text(match.filter, f"{request.db}.{name}")
-        scope = member.versions.scope(request, name) if name is not None else None
-        joined = self.pipeline.foreign if name is None and args.get("fromRouter") else ()
-        self._joined = [member.versions.scope(request, other) for _, other in joined]
+        scope = member.acquisitions.scope(request, name) if name is not None else None
         self.ports = ports_for(
             request, scope, validates=not args.get("bypassDocumentValidation", False)
         )
@@ -138,39 +134,18 @@ class Aggregation:
         if op.profiled and (plan or self.pipeline.source_stage):
             if any(stage.name == "$sort" for stage in (plan or self.pipeline).stages):
                 op.profile_fields = {"hasSortStage": True}
-        batches = self.ports.run(self.collection, self.pipeline, plan, run, encodes=encodes)
-        return _checking_versions(batches, self._joined) if self._joined else batches
-
-
-async def _checking_versions(
-    groups: AsyncIterator[Batch], joined: list[Scope]
-) -> AsyncIterator[Batch]:
-    """Reject a router's block of a join if a collection has moved while it was read.
-
-    A range deletion does not wait for readers on secondaries. All reads precede the first group.
-    """
-    try:
-        batch = await anext(groups, None)
-        for scope in joined:
-            scope.check()
-        while batch is not None:
-            yield batch
-            batch = await anext(groups, None)
-    finally:
-        await close(groups)
+        return self.ports.run(self.collection, self.pipeline, plan, run, encodes=encodes)
 
 
 def _check_local(
     request: Request[Member], view: Collection, name: str, pipeline: list[Any], collation: Any
 ) -> None:
     """Return the view's definition to the router, as an error, if it reads sharded data."""
-    if not (request.message.routed or request.generic.routed):
+    if not request.routed:
         return
-    member, db = request.node, request.db
-    touched = [(db, name), *foreign_names(pipeline, db)]
-    if not any(_reads_sharded(member, *pair) for pair in touched):
+    if not _reads_sharded(request.node, view):
         return
-    resolved: Document = {"ns": f"{db}.{name}", "pipeline": pipeline}
+    resolved: Document = {"ns": f"{request.db}.{name}", "pipeline": pipeline}
     if collation is not None:
         resolved["collation"] = collation
     raise MongoError(
@@ -204,12 +179,12 @@ def _reads_by_name(spec: list[Any]) -> bool:
 
 def _check_joined(request: Request[Member], spec: list[Any]) -> None:
     """Raise an error for the router if the pipeline joins a view over sharded collections."""
-    if not (request.message.routed or request.generic.routed):
+    if not request.routed:
         return
     member = request.node
     for db, name in foreign_names(spec, request.db):
         collection = member.collections.latest(request.op, db, name)
-        if collection is not None and collection.is_view and _reads_sharded(member, db, name):
+        if collection is not None and _reads_sharded(member, collection):
             raise MongoError(
                 Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD,
                 f"Command on view must be executed by a router: {db}.{name}",
@@ -232,15 +207,6 @@ def _reads_statistics(spec: list[Any]) -> bool:
     )
 
 
-def _reads_sharded(member: Member, db: str, name: str, depth: int = 0) -> bool:
-    """Return whether a namespace is a sharded collection or a view that reads one."""
-    if member.sharding.ownership(f"{db}.{name}") is not None:
-        return True
-    collection = member.engine.collection(db, name)
-    if collection is None or not collection.is_view or depth > VIEW_DEPTH_MAX:
-        return False
-    base, pipeline, _collation = member.catalog.resolve_view(db, collection)
-    return any(
-        _reads_sharded(member, *pair, depth + 1)
-        for pair in [(db, base), *foreign_names(pipeline, db)]
-    )
+def _reads_sharded(member: Member, view: Collection) -> bool:
+    """Return whether a collection is a view that reads a tracked one."""
+    return any(map(member.sharding.ownership, member.catalog.view_sources(view.ns)))

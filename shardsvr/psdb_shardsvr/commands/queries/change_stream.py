@@ -57,7 +57,7 @@ async def open_stream(request: Request[Member], name: str | None, size: int) -> 
 
 def _check_place(member: Member, request: Request[Member], name: str | None) -> None:
     """Reject a change stream on a view, a time series or a standalone server."""
-    routed = request.message.routed or request.generic.routed or request.args.get("fromRouter")
+    routed = request.routed or request.args.get("fromRouter")
     if member.replica_set is None and member.identity.config_host is None and not routed:
         raise MongoError(40573, "The $changeStream stage is only supported on replica sets")
     collection = None if name is None else member.collections.latest(request.op, request.db, name)

@@ -52,6 +52,7 @@ async def get_more(request: Request[Member]) -> Reply:
             )
         if execution is not None and "find" in cursor.command:
             execution.node.check_indexes(execution.query)
+        request.op.acquisition, request.op.has_effect = cursor.acquisition, True
         batch = await _next_batch(request, cursor)
         request.op.check()  # do not return results if the operation was killed meanwhile
     except MongoError as error:

@@ -118,7 +118,7 @@ def _explained(
         if (index := express_index(plan.query, plan.winner)) is not None:
             as_express(document, index)
     if not request.command.writes:
-        if request.node.versions.scope(request, request.target).ownership is not None:
+        if request.node.acquisitions.scope(request, request.target).ownership is not None:
             add_shard_filter(document)
     return document
 

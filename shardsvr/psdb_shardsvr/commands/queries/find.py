@@ -282,7 +282,7 @@ def _open_tail(request: Request[Member], collection: Collection) -> TailSource:
         member.world.clock,
         member.collections.state_of(request.op, collection),
         collection,
-        member.versions.scope(request, request.target).guarded(read.filter),
+        member.acquisitions.scope(request, request.target).guarded(read.filter),
         read.env,
         read.options["projection"],
         request.args,

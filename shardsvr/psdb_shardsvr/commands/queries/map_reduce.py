@@ -39,10 +39,7 @@ async def map_reduce(request: Request[Member]) -> Reply:
         await job.take_all(source.run())
         return {"results": [result async for batch in job.results() for result in batch]}
     member.write_admission.check_primary()
-    run, target = partial(_write, source, job, output), f"{output.database}.{output.collection}"
-    return await member.write_layers.write_through(
-        request, partial(member.versions.write_output, request, target, run)
-    )
+    return await member.write_layers.write_through(request, partial(_write, source, job, output))
 
 
 async def _write(source: Aggregation, job: Job, output: Output) -> Reply:

@@ -26,7 +26,7 @@ def ports_for(
         rows,
         partial(_open_search, member),
         validates=validates,
-        through_router=bool(request.message.routed or request.generic.routed),
+        through_router=bool(request.routed),
     )
 
 

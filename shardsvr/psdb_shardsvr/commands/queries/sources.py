@@ -12,7 +12,7 @@ from psdb_store.records.collection import Collection
 
 def source_of(request: Request[Member], collection: Collection) -> Source:
     state = request.node.collections.state_of(request.op, collection)
-    return Source(request.op, state, request.node.versions.scope(request, request.target))
+    return Source(request.op, state, request.node.acquisitions.scope(request, request.target))
 
 
 def prepared_source(request: Request[Member], collection: Collection | None) -> Source | None:
