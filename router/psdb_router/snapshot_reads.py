@@ -17,15 +17,10 @@ ATTEMPTS_MAX: Final = 20
 
 
 class SnapshotTime:
-    """The cluster time at which a read and its cursor see the data.
-
-    Attributes:
-        has_written: The router has begun to store the read's results.
-    """
+    """The cluster time at which a read and its cursor see the data."""
 
     def __init__(self, time: Timestamp) -> None:
         self.time = time
-        self.has_written = False
 
     def pin(self) -> None:
         """Do nothing: the shards hold the snapshot."""
@@ -46,7 +41,7 @@ def may_retry(request: Request, error: MongoError) -> bool:
         return False
     if op.snapshot is None:  # a shard ran all of it, and may have written
         return not any(row_of(stage).writes for stage in request.body.get("pipeline", ()))
-    return not op.snapshot.has_written
+    return not op.has_effect
 
 
 def pin_snapshot_time(request: Request, clock: HybridClock) -> Document:

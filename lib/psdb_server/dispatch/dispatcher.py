@@ -26,6 +26,7 @@ from psdb_server.dispatch.command_table import CommandTable
 from psdb_server.dispatch.error_labels import (
     INJECTED_STATE_CHANGE_CODES,
     STATE_CHANGE_CODES,
+    after_effect,
     labeled,
 )
 from psdb_server.dispatch.middleware import MiddlewareStack
@@ -170,7 +171,9 @@ class CommandNode(NodeBase):
             raw = replies.message_of(message.request_id, reply.content, ok + self.reply_times(op))
         except Exception as error:  # noqa: BLE001 -- the one place where errors become replies
             failure = error
-            return self.error_message(labeled(error, body), message)
+            if isinstance(error, MongoError) and op is not None and op.has_effect:
+                failure = after_effect(error)
+            return self.error_message(labeled(failure, body), message)
         except asyncio.CancelledError as canceled:
             if op is None:
                 raise

@@ -50,6 +50,8 @@ INJECTED_STATE_CHANGE_CODES: Final = STATE_CHANGE_CODES - {
 
 
 TRANSIENT_TRANSACTION_ERROR: Final = "TransientTransactionError"
+STALE_CODES: Final = frozenset({int(Code.STALE_CONFIG), int(Code.STALE_DB_VERSION)})
+"""Errors which mean that a request has not run, so that a router sends it again."""
 SNAPSHOT_CODES: Final = frozenset(
     {
         int(Code.MIGRATION_CONFLICT),
@@ -64,11 +66,17 @@ _TRANSIENT_CODES: Final = frozenset(
         int(Code.NO_SUCH_TRANSACTION),
         int(Code.PREPARED_TRANSACTION_IN_PROGRESS),
         *SNAPSHOT_CODES,
-        int(Code.STALE_CONFIG),
-        int(Code.STALE_DB_VERSION),
+        *STALE_CODES,
         int(Code.WRITE_CONFLICT),
     }
 )
+
+
+def after_effect(error: MongoError) -> MongoError:
+    """Return the error of a request that has had an effect, which no router takes for "not run"."""
+    if error.code not in STALE_CODES:
+        return error
+    return MongoError(Code.QUERY_PLAN_KILLED, error.message, labels=error.labels)
 
 
 def is_transient(code: int) -> bool:

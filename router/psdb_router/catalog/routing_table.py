@@ -20,6 +20,7 @@ from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_server.auth.client_login import unconfirmed
+from psdb_server.dispatch.error_labels import STALE_CODES
 from psdb_server.peers.shards import Shard
 from psdb_server.prepared.parts import PreparedParts
 from psdb_wire.connectors import Connectors
@@ -27,7 +28,6 @@ from psdb_wire.pool import ConnectionPool
 from psdb_world.hybrid_clock import HybridClock
 
 CONFIG_DATABASES = frozenset({"admin", "config", "local"})
-STALE_CODES: Final = frozenset({int(Code.STALE_CONFIG), int(Code.STALE_DB_VERSION)})
 REROUTE_CODES: Final = STALE_CODES | {int(Code.COMMAND_ON_SHARDED_VIEW_NOT_SUPPORTED_ON_MONGOD)}
 """Shard errors that the router handles itself by routing the request again."""
 _KNOWN_MAX: Final = 100_000

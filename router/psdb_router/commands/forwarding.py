@@ -37,6 +37,7 @@ from psdb_router.writes.statements import Result
 from psdb_server.arguments.namespaces import BUCKETS, reads_statistics
 from psdb_server.declarations.table import DECLARATIONS
 from psdb_server.dispatch.command import Command, Handler, Request
+from psdb_server.dispatch.error_labels import STALE_CODES, after_effect
 from psdb_server.peers.messages import NOT_OK, STATEMENT_FIELDS
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT, CHECKSUM_PRESENT, MORE_TO_COME, Message, append_fields
@@ -151,6 +152,15 @@ async def _resolve_buckets(request: Request[Router], name: str) -> str:
 
 async def _attempt(request: Request[Router], route: Route, name: str) -> Any:
     """Run a command on the current placement of its collection. Raises if that is stale."""
+    try:
+        return await _route(request, route, name)
+    except MongoError as error:
+        if error.code in STALE_CODES and (request.op.has_effect or route.uses_cursor):
+            raise after_effect(error) from error
+        raise
+
+
+async def _route(request: Request[Router], route: Route, name: str) -> Any:
     routing, request.op.targeted = request.node.routing, frozenset()
     reply = NotImplemented if route.custom is None else await route.custom(request)
     if reply is NotImplemented:

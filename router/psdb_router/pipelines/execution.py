@@ -160,8 +160,7 @@ class RouterPorts:
         return await self._output.merge_key(target)
 
     async def merge(self, target: Any, key: Any, batch: Batch, env: Env) -> MongoError | None:
-        if self.op.snapshot is not None:
-            self.op.snapshot.has_written = True
+        self.op.has_effect = True
         return await self._output.merge(target, key, batch, env)
 
 

@@ -19,7 +19,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.identifiers.session_id import SessionId
 from psdb_base.sharding.shard_versions import CONFIG_SHARD
-from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
+from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.foreign.database import ForeignDatabase
 from psdb_router.foreign.transactions import ForeignTransaction, moved_during_transaction
 from psdb_router.housekeeping import Housekeeping
@@ -28,6 +28,7 @@ from psdb_router.transactions.metrics import UNCOUNTED, Progress, TransactionMet
 from psdb_server.declarations.model import Kind
 from psdb_server.declarations.table import declaration_of
 from psdb_server.dispatch.command import RawReply, Request
+from psdb_server.dispatch.error_labels import STALE_CODES
 from psdb_server.peers.messages import is_error
 from psdb_server.peers.shards import Shard
 from psdb_wire.connection import Connection

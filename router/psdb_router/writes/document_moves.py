@@ -19,7 +19,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable
+from psdb_router.catalog.routing_table import RoutingTable
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
 from psdb_router.transactions.commit import commit_internal
@@ -28,7 +28,7 @@ from psdb_router.transactions.sessions import (
     RoutedTransactions,
     abort_participants,
 )
-from psdb_server.dispatch.error_labels import RETRYABLE_CODES, is_transient
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES, STALE_CODES, is_transient
 from psdb_server.peers.messages import decoded
 from psdb_server.sessions.transactions import converted_write_retried
 from psdb_wire.channel import error_of

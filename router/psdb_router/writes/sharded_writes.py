@@ -37,7 +37,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata, original_uuid
 from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
 from psdb_router.catalog.older_targeting import shards_of_single_write
-from psdb_router.catalog.routing_table import STALE_CODES, RoutingTable, Target
+from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
 from psdb_router.passthrough import Passthrough
 from psdb_router.writes.document_moves import (
@@ -55,7 +55,7 @@ from psdb_router.writes.keyless_writes import (
     without_upsert,
 )
 from psdb_router.writes.statements import Result, Write
-from psdb_server.dispatch.error_labels import RETRYABLE_CODES
+from psdb_server.dispatch.error_labels import RETRYABLE_CODES, STALE_CODES
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES
 from psdb_server.dispatch.replies import strip_times
 from psdb_server.peers.messages import STATEMENT_FIELDS

@@ -13,7 +13,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import paced, pausable
 from psdb_router.catalog.chunk_map import ChunkRange
-from psdb_router.catalog.routing_table import STALE_CODES
+from psdb_server.dispatch.error_labels import STALE_CODES
 from psdb_server.dispatch.replies import write_error
 
 REROUTE_WRITE_CODES: Final = STALE_CODES | {int(Code.WOULD_CHANGE_OWNING_SHARD)}

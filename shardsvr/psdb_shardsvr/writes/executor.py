@@ -27,6 +27,7 @@ from psdb_base.scheduling.pausing import (
 )
 from psdb_server.auth.grants import Access
 from psdb_server.dispatch.command import Request
+from psdb_server.dispatch.error_labels import after_effect
 from psdb_server.dispatch.operations import COMMAND_ERROR_CODES, Operation
 from psdb_server.query_contexts import QueryContexts
 from psdb_shardsvr.catalog import timeseries
@@ -199,6 +200,10 @@ class StatementRun:
                 self._op.write_time = None
                 await self._complete(unfinished)
                 self._finish(unfinished.result, unfinished.size)
+        except MongoError as error:
+            if unfinished is not None and unfinished.matched and not self._writer.all_or_nothing:
+                raise after_effect(error).copy() from None
+            raise
         finally:  # a statement that fails or matches nothing has worked too
             if self._is_bulk_write or len(self.results) < len(self._sources):
                 count_work(max(self._op.examined()) - examined, self._written)

@@ -136,3 +136,19 @@ async def test_a_move_waits_for_a_change_of_a_definition(cluster):
     await asyncio.gather(renaming, creating, move)
     listed = await drained(cluster.inner, await cluster.data(listCollections=1))
     assert sorted(row["name"] for row in listed) == ["empty", "new"]
+
+
+@scripted
+async def test_a_merge_that_has_written_is_not_started_again(cluster):
+    await cluster.data(insert="u", documents=numbered(range(5000), n=1))
+    await cluster.data(insert="c", documents=numbered([-1], n=1))
+    await cluster.data(create="sums")
+    obstacle = Transaction(cluster)
+    await obstacle.run(insert="sums", documents=[{"_id": 5}])
+    merging = asyncio.ensure_future(aggregated(client_of(cluster), "u", {"$unionWith": "c"}, ADD))
+    assert await is_waiting(merging)
+    await cluster.admin(moveCollection="d.c", toShard=B)
+    await obstacle.run("admin", abortTransaction=1)
+    (outcome,) = await asyncio.gather(merging, return_exceptions=True)
+    assert (await cluster.data(distinct="sums", key="n"))["values"] == [1]
+    assert outcome.code == 175

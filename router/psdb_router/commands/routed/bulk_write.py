@@ -13,7 +13,7 @@ from psdb_base.scheduling.large_requests import retain
 from psdb_base.scheduling.pausing import pace, paced, pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router.catalog.chunk_map import ChunkMap
-from psdb_router.catalog.routing_table import STALE_CODES, Target
+from psdb_router.catalog.routing_table import Target
 from psdb_router.passthrough import Passthrough
 from psdb_router.server import Router
 from psdb_router.writes.sharded_writes import WriteBatch
@@ -22,6 +22,7 @@ from psdb_server.arguments.generic import GENERIC_FIELDS
 from psdb_server.arguments.namespaces import split_namespace
 from psdb_server.arguments.writes import bulk_write_of
 from psdb_server.dispatch.command import RawReply, Request
+from psdb_server.dispatch.error_labels import STALE_CODES
 from psdb_server.dispatch.first_batch import listing
 from psdb_server.dispatch.replies import document_elements, error_document
 from psdb_server.sessions.cursors import batch_size_of
