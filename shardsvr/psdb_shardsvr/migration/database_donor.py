@@ -109,6 +109,8 @@ async def drop_moved_collections(
     spec = migrations.sharding.records.find(names.COORDINATORS, identifier)
     if database is None or database["primary"] == migrations.identity.shard_name or spec is None:
         return
+    # The placement comes first, or a secondary would report the collections as empty.
+    await migrations.sharding.records.write(remove=[(names.DATABASES, spec["ns"])])
     engine = migrations.storage.engine
     is_visible = Former.MOVE_PRIMARY_DROPS.applies(migrations.sharding.optimizations.version)
     origin = "" if is_visible else "migration"

@@ -134,7 +134,9 @@ class Acquisitions:
         if request.routed is None:
             return None
         expected = request.once(self._expected)
-        if not request.command.stores_result(request.body) and self._versions.admits(expected):
+        if not request.command.stores_result(request.body) and self._versions.admits(
+            request, expected
+        ):
             return None
         return self._admit(request, expected)
 

@@ -2,6 +2,9 @@
 
 A section is "closed" while it blocks requests. Versioned requests wait before they start. The
 holder waits for multi-document writes that were already running (`wait_for_writers`).
+
+These objects exist on the primary. A secondary observes a section through its holder's document in
+the log (`ShardingState.has_logged_section`).
 """
 
 from __future__ import annotations

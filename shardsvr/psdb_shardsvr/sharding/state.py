@@ -102,6 +102,19 @@ class ShardingState:
         row = reply["database"]
         return row is not None and row["primary"] == self._identity.shard_name
 
+    def has_logged_section(self, ns: str, at: int) -> bool:
+        """Return whether the log shows a critical section that began by a time and has not ended.
+
+        Its holder logs it before the config server can commit the change. A migration is not yet in
+        its section while it is `cloning`.
+        """
+        return any(
+            row["ns"] in (ns, ns.partition(".")[0])
+            and row.get("phase") != "cloning"
+            and self.records.changed_at(names.COORDINATORS, row["_id"]) <= at
+            for row in self.records.all(names.COORDINATORS)
+        )
+
     def tasks(self, ns: str) -> list[Document]:
         """Return the range deletions of a collection."""
         collection = self.records.collection(names.DELETIONS)

@@ -21,6 +21,7 @@ from psdb_shardsvr.core.shard_identity import ShardIdentity
 from psdb_shardsvr.core.storage import Storage
 from psdb_shardsvr.sharding import documents as names
 from psdb_shardsvr.sharding.scope import Attempts
+from psdb_world.hybrid_clock import timestamp_to_int
 
 if TYPE_CHECKING:
     from psdb_shardsvr.sharding.state import ShardingState
@@ -80,12 +81,25 @@ class ShardVersionCheck:
         self.attempts = Attempts()
         self._admitted: dict[str, CachedVersionCheck] = {}
 
-    def admits(self, expected: dict[str, RoutingMetadata]) -> bool:
+    def admits(self, request: Request, expected: dict[str, RoutingMetadata]) -> bool:
         """Return whether a request with these versions can start without `admit`."""
         return not self._state.sections.closed and all(
-            self._holds(ns, routed) or self.mismatch(ns, routed) is None
+            (self._holds(ns, routed) or self.mismatch(ns, routed) is None)
+            and not self._follows_handover(request, ns)
             for ns, routed in expected.items()
         )
+
+    def _follows_handover(self, request: Request, ns: str) -> bool:
+        """Return whether a secondary's read may depend on a write to the data's next owner.
+
+        Such a write is later than the start of the critical section, which this member has applied
+        while it waited for the read's time. A read without a time may be stale in any case.
+        """
+        concern = request.generic.read_concern
+        if not concern or self._role.is_primary:
+            return False
+        time = concern.get("atClusterTime") or concern.get("afterClusterTime")
+        return time is not None and self._state.has_logged_section(ns, timestamp_to_int(time))
 
     def check(self, ns: str, routed: RoutingMetadata) -> None:
         """Raise the error of `mismatch`, if any."""
@@ -119,6 +133,10 @@ class ShardVersionCheck:
         refreshes = 0
         while True:
             await self._state.sections.wait(request, ns)
+            if self._follows_handover(request, ns):
+                await asyncio.sleep(_APPLY_SECONDS)
+                request.op.check()
+                continue
             problem = self.mismatch(ns, routed)
             if problem is None:
                 return

@@ -1,0 +1,49 @@
+"""Reads from secondaries during a handover, and while they lag."""
+
+from __future__ import annotations
+
+import asyncio
+
+from sim.operations.scripted import DB, A, B, scripted
+from sim.protocol.steps import client_of, is_waiting, numbered
+
+SECONDARY = {"$readPreference": {"mode": "secondary"}}
+SET = {"update": "c", "updates": [{"q": {"k": 1}, "u": {"$set": {"n": 1}}}]}
+
+
+@scripted(members=2)
+async def test_a_causal_read_waits_for_the_end_of_a_handover(cluster):
+    await cluster.shard(numbered([1], n=0))
+    stale, writer = client_of(cluster, second_router=True), client_of(cluster)
+    await stale.command(DB, {"find": "c"})
+    donor = cluster.primary(A).member
+    fetch, may_fetch = donor.sharding.fetch_metadata, asyncio.Event()
+
+    async def delayed(ns):
+        await may_fetch.wait()
+        return await fetch(ns)
+
+    donor.sharding.fetch_metadata = delayed
+    move = asyncio.ensure_future(cluster.move(1, B))
+    assert await is_waiting(move)
+    await writer.command("admin", {"flushRouterConfig": 1})
+    written = await writer.command(DB, SET)
+    read = {"distinct": "c", "key": "n", "$clusterTime": written["$clusterTime"], **SECONDARY}
+    assert (await stale.command(DB, read))["values"] == [0]  # it is not causal, and does not wait
+    concern = {"level": "majority", "afterClusterTime": written["operationTime"]}
+    causal = asyncio.ensure_future(stale.command(DB, {**read, "readConcern": concern}))
+    await is_waiting(causal)
+    may_fetch.set()
+    assert (await causal)["values"] == [1]
+
+
+@scripted(members=2)
+async def test_no_read_misses_a_collection_while_its_database_moves(cluster):
+    for n in range(10):
+        await cluster.data(insert=f"c{n}", documents=[{}])
+    reader, count = client_of(cluster, second_router=True), {"count": "c0", **SECONDARY}
+    await reader.command(DB, count)
+    move = asyncio.ensure_future(cluster.admin(movePrimary=DB, to=B))
+    while not move.done():
+        assert (await reader.command(DB, count))["n"] == 1
+    await move
