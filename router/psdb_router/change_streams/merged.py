@@ -20,7 +20,7 @@ from psdb_query.describe import text_of
 from psdb_query.event_pipeline import EventPipeline, check_size, with_full_document
 from psdb_query.filters.filter import compile_filter
 from psdb_query.stages.model import Run
-from psdb_router.catalog.routing_table import RoutingTable
+from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.change_streams.shard_stream import ShardStream, token_of
 from psdb_router.foreign.change_streams import moved_error
 from psdb_router.pipelines.execution import RouterPorts, read_all
@@ -189,7 +189,10 @@ class MergedEvents:
         collection was sharded has only the `_id`, which is no longer unique.
         """
         ns, key = event["ns"], event["documentKey"]
-        batches = read_all(self._ports, ns["db"], ns["coll"], key)
+        placement = await self._ports.routing.find(ns["db"], ns["coll"])
+        has_own_clock = isinstance(placement, Target) and placement.is_foreign
+        after = None if has_own_clock else event["clusterTime"]
+        batches = read_all(self._ports, ns["db"], ns["coll"], key, after=after)
         found = [document async for batch in batches for document in batch]
         if self._ports.passthrough.body.get("collation"):  # it can equate the keys of two documents
             exact = compile_filter(key, DEFAULT_CONTEXT)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Final, NoReturn, TypeVar
 
+from bson.timestamp import Timestamp
 from msgspec.structs import replace
 
 from psdb_base.documents.values import Document
@@ -332,11 +333,22 @@ def _has_no_collation(placement: ChunkMap | Target) -> bool:
 
 
 async def read_all(
-    ports: RouterPorts, db: str, name: str, spec: Document, work: Work | None = None
+    ports: RouterPorts,
+    db: str,
+    name: str,
+    spec: Document,
+    work: Work | None = None,
+    *,
+    after: Timestamp | None = None,
 ) -> AsyncIterator[Batch]:
-    """Read the documents that match a filter from a collection or view, on any shards."""
+    """Read the documents that match a filter from a collection or view, on any shards.
+
+    With `after`, they are committed and at least as recent as that cluster time.
+    """
     passthrough = ports.passthrough
     command: Document = {"find": name, "filter": spec, **passthrough.for_read()}
+    if after is not None:
+        command["readConcern"] = {"level": "majority", "afterClusterTime": after}
     # The pipeline's collation overrides the collection's default.
     command["collation"] = passthrough.body.get("collation") or {"locale": "simple"}
     try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from sim.operations.scripted import DB, A, B, scripted
-from sim.protocol.steps import client_of, is_waiting, numbered
+from sim.protocol.steps import client_of, fail_point, is_waiting, numbered
 
 SECONDARY = {"$readPreference": {"mode": "secondary"}}
 SET = {"update": "c", "updates": [{"q": {"k": 1}, "u": {"$set": {"n": 1}}}]}
@@ -47,3 +47,27 @@ async def test_no_read_misses_a_collection_while_its_database_moves(cluster):
     while not move.done():
         assert (await reader.command(DB, count))["n"] == 1
     await move
+
+
+@scripted(members=3)
+async def test_a_looked_up_document_is_not_older_than_its_event(cluster):
+    await cluster.shard(numbered(range(20), n=0))
+    stage = {"$changeStream": {"fullDocument": "updateLookup"}}
+    watcher, command = client_of(cluster), {"aggregate": "c", "pipeline": [stage], "cursor": {}}
+    cursor = (await watcher.command(DB, command | SECONDARY))["cursor"]
+    members = cluster.groups[A]
+    lagging = next(one for one in members if not (one.member.is_primary or one.member.cursors.open))
+    await fail_point(cluster, lagging, "rsSyncApplyStop")
+    await cluster.data(update="c", updates=[{"q": {}, "u": {"$set": {"n": 1}}, "multi": True}])
+
+    async def watch():
+        events = []
+        while len(events) < 20:
+            reply = await watcher.command(DB, {"getMore": cursor["id"], "collection": "c"})
+            events += reply["cursor"]["nextBatch"]
+        return [event["fullDocument"] for event in events]
+
+    watching = asyncio.ensure_future(watch())
+    await asyncio.wait([watching], timeout=4)
+    await fail_point(cluster, lagging, "rsSyncApplyStop", "off")
+    assert await watching == numbered(range(20), n=1)
