@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+import re
+from typing import Any, Final
 
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
@@ -16,12 +17,17 @@ from psdb_router.transactions.sessions import (
     code_of,
     with_recovery_token,
 )
-from psdb_server.dispatch.command import Command, Request
-from psdb_server.dispatch.error_labels import SNAPSHOT_CODES, is_transient
+from psdb_server.declarations.model import Kind
+from psdb_server.dispatch.command import Command, RawReply, Request
+from psdb_server.dispatch.error_labels import is_transient
 from psdb_server.dispatch.middleware import Run
+from psdb_server.dispatch.replies import close_body
 from psdb_server.sessions.transactions import ENDING, check_namespace
 from psdb_wire.channel import error_of
 from psdb_wire.frames import BODY_AT
+
+_HAS_BULK_ERRORS: Final = re.compile(rb"\x10nErrors\0(?!\0{4})")
+_IN_LATER_BATCH: Final = {"code": Code.OPERATION_FAILED, "errmsg": "an operation has failed"}
 
 
 def is_statement(command: Command) -> bool:
@@ -30,7 +36,11 @@ def is_statement(command: Command) -> bool:
 
 
 def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -> Run:
-    """Wrap a handler to run in its transaction; an error on the router aborts the transaction."""
+    """Wrap a handler to run in its transaction.
+
+    Every failed statement arrives here, whether the router or a shard has found its error, and
+    aborts the transaction on all participants. No shard is assumed to have done so itself.
+    """
 
     async def part(request: Request) -> Any:
         check_namespace(request.command, request.db, request.target)
@@ -46,15 +56,11 @@ def run_in_transaction(transactions: RoutedTransactions, pins: Pins, run: Run) -
             cause = request.op.cause_of(canceled)
             transactions.interrupt(transaction, cause)
             raise cause from None
-        if (failure := _failure_in(reply)) is not None:
-            # A shard aborts its own part, but the other participants do not know that. A shard
-            # can also reject a snapshot before the statement has entered the transaction.
-            if len(transaction.participants) > 1 or failure.code in SNAPSHOT_CODES:
+        if (failure := _failure_in(request, reply)) is not None:
+            # As on mongos, a statement that cannot be parsed has not entered the transaction.
+            if not _is_malformed(request, failure):
                 await _abort(transactions, transaction, failure)
-            elif not transaction.ended and not _is_malformed(request, failure):
-                transaction.progress.aborted(failure)
             if is_transient(failure.code) and not code_of(reply):
-                await _abort(transactions, transaction, failure)
                 raise MongoError(failure.code, failure.message)  # only a command error has labels
         return with_recovery_token(reply, transaction)
 
@@ -84,15 +90,21 @@ async def _abort(
         await transactions.abort(transaction)
 
 
-def _failure_in(reply: Any) -> MongoError | None:
+def _failure_in(request: Request, reply: Any) -> MongoError | None:
     """Return the error or the first write error of a reply, if it has one."""
     if code_of(reply):
         return error_of(bson_codec.decode(reply[BODY_AT:]))
-    if type(reply) is bytes and b"\x04writeErrors\x00" in reply:
-        reply = bson_codec.decode(reply[BODY_AT:])
-    if type(reply) is dict and reply.get("writeErrors"):
-        return error_of({**reply["writeErrors"][0], "ok": 0.0})
-    return None
+    if request.command.kind is not Kind.WRITE:
+        return None
+    if type(reply) is not dict:
+        raw = close_body(reply.elements) if type(reply) is RawReply else reply[BODY_AT:]
+        if b"\x04writeErrors\0" not in raw and not _HAS_BULK_ERRORS.search(raw):
+            return None
+        reply = bson_codec.decode(raw)
+    rows = reply.get("writeErrors")
+    if reply.get("nErrors"):
+        rows = [row for row in reply["cursor"]["firstBatch"] if not row["ok"]] or [_IN_LATER_BATCH]
+    return error_of({**rows[0], "ok": 0.0}) if rows else None
 
 
 async def _run_with_snapshot_retry(
@@ -107,7 +119,7 @@ async def _run_with_snapshot_retry(
         if not await transaction.restart():
             raise
     else:
-        failure = _failure_in(reply) if request.generic.start_transaction else None
+        failure = _failure_in(request, reply) if request.generic.start_transaction else None
         if failure is None or failure.code != Code.SNAPSHOT_TOO_OLD:
             return reply
         if not await transaction.restart():

@@ -103,3 +103,7 @@ def check_namespace(
         raise not_supported(
             f"Cannot run command against the '{db}.{target}' collection in a transaction."
         )
+
+
+AS_READER: Final = {"$client": {"readOnly": True}}
+"""Marks the commit of a participant that its router takes for a reader. Older shards ignore it."""

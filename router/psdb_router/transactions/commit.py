@@ -8,6 +8,7 @@ from psdb_base.documents.values import Document
 from psdb_base.errors import MongoError
 from psdb_router.transactions.sessions import RoutedTransaction, abort_participants
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES
+from psdb_server.sessions.transactions import AS_READER
 
 
 async def commit_internal(transaction: RoutedTransaction, concern: Document) -> Document:
@@ -35,7 +36,7 @@ async def confirm_reads(transaction: RoutedTransaction) -> None:
     ]
     if not readers:
         return
-    commit: Document = {"commitTransaction": 1, **transaction.fields()}
+    commit: Document = {"commitTransaction": 1, **transaction.fields(), **AS_READER}
     try:
         await asyncio.gather(
             *(participant.channel.command("admin", commit) for participant in readers)

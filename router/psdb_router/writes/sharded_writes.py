@@ -133,14 +133,19 @@ class WriteBatch:
             try:
                 await retry_on_stale(self._routing, self.ns, partial(self._round, pending))
             except MongoError as error:
-                if error.code not in STALE_CODES:
+                if error.code not in STALE_CODES or self.passthrough.op.transaction:
                     raise
                 self._give_up(pending, error)
                 break
-            if self.ordered and self.result.errors:
+            if self.has_stopped:
                 break
         self.result.sort()
         return self.result
+
+    @property
+    def has_stopped(self) -> bool:
+        """Whether an error ends the command. In a transaction, even an unordered one stops."""
+        return bool(self.result.errors and (self.ordered or self.passthrough.op.transaction))
 
     async def _round(self, pending: deque[Write]) -> None:
         """Run the next statements and remove the finished ones; raise if all were stale.

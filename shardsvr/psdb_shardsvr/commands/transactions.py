@@ -5,7 +5,7 @@ from __future__ import annotations
 from psdb_base.errors import Code, MongoError
 from psdb_base.scheduling.pausing import hosted
 from psdb_server.dispatch.command import Reply, Request, bind
-from psdb_server.sessions.transactions import check_read_concern
+from psdb_server.sessions.transactions import AS_READER, check_read_concern
 from psdb_shardsvr.member import Member
 from psdb_shardsvr.transactions.session_transaction import SessionTransaction
 from psdb_shardsvr.transactions.sessions import aborted, committed, session_of
@@ -28,6 +28,11 @@ async def commit(request: Request[Member]) -> Reply:
     transaction = _transaction(request)
     if transaction is not None:
         work, name, session = transaction.work, request.command.name, session_of(request)
+        if (work.steps or work.made) and request.body.get("$client") == AS_READER["$client"]:
+            work.end()  # its writes would remain even if the other participants aborted
+            raise MongoError(
+                Code.ILLEGAL_OPERATION, "a participant that has written cannot commit as a reader"
+            )
         if work.made:
             await request.node.catalog.change(work.commit_with_collections(name, *session))
         else:

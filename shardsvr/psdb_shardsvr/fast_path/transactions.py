@@ -36,6 +36,8 @@ class Commit(FastPathCommand):
             return None
         if not found.is_open or found.work.made or found.work.is_large:
             return None
+        if found.work.steps and "$client" in template.body:  # it may be `AS_READER`
+            return None
         return self.end(found.work, lsid, number)
 
     def end(self, work: Transaction, lsid: SessionId, number: int) -> bytes:

@@ -111,7 +111,6 @@ async def _by_operation(request: Request[Router]) -> RawReply:
     router, body = request.node, request.args
     passthrough = Passthrough.of(request)
     options = passthrough.command_fields("bulkWrite", "ops", "nsInfo", "cursor", "errorsOnly")
-    ordered = bool(body.get("ordered", True))
     rows: list[Document] = retain([])
     counts = dict.fromkeys(
         ("nErrors", "nInserted", "nMatched", "nModified", "nUpserted", "nDeleted"), 0
@@ -130,7 +129,7 @@ async def _by_operation(request: Request[Router]) -> RawReply:
             concern = {"writeConcernError": result.concern_error}
         results = _rows(kind, writes, result, counts)
         rows += [row for row in results if not body.get("errorsOnly") or row["ok"] == 0.0]
-        if ordered and result.errors:
+        if batch.has_stopped:
             break
         at = end
     return await _reply(request, rows, counts | concern)
