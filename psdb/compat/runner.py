@@ -13,6 +13,7 @@ from psdb.compat.connection import Connection
 from psdb_base.documents.values import Document, Symbol
 from psdb_server.declarations.model import Kind
 from psdb_server.declarations.table import declared
+from psdb_server.dispatch.aliases import declared_name
 
 _CONCURRENT_READS: Final = 12
 
@@ -158,4 +159,4 @@ def _collections_written(command: Document) -> list[str]:
         return [str(merge.get("into") if isinstance(merge, dict) else merge)]
     if isinstance(target, Symbol):
         target = target.name
-    return [target] if declared(name).kind is Kind.WRITE else []
+    return [target] if declared(declared_name(name)).kind is Kind.WRITE else []

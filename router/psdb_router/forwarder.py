@@ -16,7 +16,6 @@ from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.cursors import CursorOwners
 from psdb_router.transactions.sessions import RoutedTransaction, with_body
-from psdb_server.dispatch.aliases import canonical
 from psdb_server.dispatch.command import Request
 from psdb_server.dispatch.operations import Operation
 from psdb_server.dispatch.replies import cursor_id_of
@@ -46,7 +45,7 @@ def _with_literal_let(request: Request) -> Message:
         return request.message
     body = request.message.decoded or request.body
     if request.command.query_settings:
-        body = body | {ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(canonical(body), request.db))}
+        body = body | {ORIGINAL_SHAPE_HASH: hash_of(shape_of_command(body, request.db))}
     body = body | {"let": let} | query.runtime_constants
     return replace(with_body(request.message, body), internal=True)
 

@@ -44,25 +44,21 @@ DECLARATIONS: Final[dict[str, Declaration]] = {
 }
 ALIASES: Final = {name.lower(): name for name, row in DECLARATIONS.items() if row.lowercase}
 """The lowercase spellings that some drivers and shells send."""
-_BY_SPELLING: Final = {alias: DECLARATIONS[name] for alias, name in ALIASES.items()} | DECLARATIONS
 _UNKNOWN: Final = control("", "", rule=INTERNAL)
 
 
 def declared(name: str) -> Declaration:
     """Return a command's declaration. An unknown name has the defaults of a control command."""
-    return _BY_SPELLING.get(name, _UNKNOWN)
+    return DECLARATIONS.get(name, _UNKNOWN)
 
 
 def declaration_of(body: Document) -> Declaration:
     """Return the declaration of the command in a body, which need not be valid."""
-    return _BY_SPELLING.get(next(iter(body), ""), _UNKNOWN)
+    return DECLARATIONS.get(next(iter(body), ""), _UNKNOWN)
 
 
 def names_where(condition: Callable[[Declaration], object]) -> frozenset[str]:
-    """Return the names of the commands with a property, for a test that every request makes.
-
-    They omit the `ALIASES`, so the body of a client's `Message` needs `declaration_of` instead.
-    """
+    """Return the names of the commands with a property, for a test that every request makes."""
     return frozenset(row.name for row in filter(condition, DECLARATIONS.values()))
 
 

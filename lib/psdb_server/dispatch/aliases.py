@@ -8,14 +8,19 @@ from psdb_base.errors import MongoError
 from psdb_server.declarations.table import ALIASES, declared
 
 
+def declared_name(spelling: str) -> str:
+    """Return a command's declared name, for code that runs before the parser."""
+    return ALIASES.get(spelling, spelling)
+
+
 def canonical(body: Document) -> Document:
     """Return a body with the command's declared name, and a string as the collection's name.
 
-    A `Request` has only this spelling, but the `Message` that a router forwards keeps its own.
+    The parser applies it to a `Request` and its `Message`, so no other code meets another spelling.
     The Ruby driver sends `:people` as a BSON symbol.
     """
     given = next(iter(body), "")
-    name = ALIASES.get(given, given)
+    name = declared_name(given)
     if name != given:
         if name in body:
             raise MongoError(40415, f"BSON field '{name}.{name}' is an unknown field.")

@@ -15,6 +15,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_server.declarations.table import declared
 from psdb_server.dispatch import replies
+from psdb_server.dispatch.aliases import declared_name
 from psdb_server.failpoints.fail_command import Answer
 from psdb_wire.connection import Connection
 from psdb_wire.frames import BODY_AT, Message, build_op_reply
@@ -49,7 +50,7 @@ async def handle(
         if type(body.get("$query")) is dict:
             body = body["$query"]
         name = next(iter(body), "")
-        if not declared(name).op_query:
+        if not declared(declared_name(name)).op_query:
             raise MongoError(
                 Code.UNSUPPORTED_OP_QUERY_COMMAND,
                 f"Unsupported OP_QUERY command: {name}. {_ADVICE}",

@@ -124,7 +124,7 @@ class CommandParser:
         if (options := _options(command, body, from_server=from_server)) is not body:
             message.decoded = body = options
         if name in ALIASES or type(body[name]) is not str:
-            body = canonical(body)
+            message.decoded = body = canonical(body)
         overrides = None
         if account is not None and not from_server and message.overrides is None:
             body, overrides = bind_sessions(command, body, account.digest)

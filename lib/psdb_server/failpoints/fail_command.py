@@ -14,8 +14,9 @@ from typing import Any, Final, TypeAlias
 from psdb_base.documents.values import Document
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
-from psdb_server.declarations.table import ALIASES, declaration_of, declared
+from psdb_server.declarations.table import declared
 from psdb_server.dispatch import replies
+from psdb_server.dispatch.aliases import declared_name
 from psdb_server.dispatch.error_labels import RETRYABLE_CODES, RETRYABLE_WRITE_ERROR, labeled
 from psdb_server.failpoints.registry import ENDS, FailPoints, concerns
 from psdb_server.sessions.transactions import ENDING
@@ -111,7 +112,7 @@ class FailCommand:
         self, connection: Connection, body: Document, reply: bytes
     ) -> bytes:
         """Add the fail point's `writeConcernError` to the reply of a command that succeeded."""
-        if not declaration_of(body).write_concern:
+        if not declared(_canonical(next(iter(body), ""))).write_concern:
             return reply
         if bson_codec.decode(reply[BODY_AT:]).get("ok") != 1.0:
             return reply
@@ -184,5 +185,6 @@ def _selects(data: Document, name: str) -> bool:
 
 
 def _canonical(name: str) -> str:
-    name = declared(name).alias_of or ALIASES.get(name, name)
+    name = declared_name(name)
+    name = declared(name).alias_of or name
     return "isMaster" if name == "ismaster" else name

@@ -69,3 +69,13 @@ async def test_a_shard_that_has_written_refuses_to_commit_as_a_reader(cluster):
             )
         assert (await transaction.commit())["ok"] == (k < 4)
     assert await stored(cluster) == numbered(range(4))
+
+
+@scripted
+async def test_a_lowercase_write_takes_part_in_the_commit(cluster):
+    await on_two_shards(cluster, numbered([101]))
+    transaction = Transaction(cluster)
+    await transaction.run(insert="c", documents=numbered([1]))
+    await transaction.run(findandmodify="c", query={"k": 101}, remove=True)
+    assert (await transaction.commit())["ok"]
+    assert await stored(cluster) == numbered([1])
