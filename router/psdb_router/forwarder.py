@@ -12,6 +12,7 @@ from psdb_base.encoding import bson_codec
 from psdb_base.scheduling.pausing import CHECK, pausable
 from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_query.query_shapes import ORIGINAL_SHAPE_HASH, hash_of, shape_of_command
+from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.cursors import CursorOwners
@@ -30,6 +31,8 @@ def deliver(
 ) -> Awaitable[bytes | None]:
     """Send a client's message or a subrequest to a shard, in its transaction if it has one."""
     op.targeted |= {channel}
+    if message.routed is not None:
+        note_confirmed()
     transaction: RoutedTransaction | None = op.transaction
     if transaction is None:
         return channel.forward(connection, message)

@@ -17,6 +17,7 @@ from psdb_base.sharding.shard_versions import RoutingMetadata
 from psdb_router import pipelines
 from psdb_router.accounts import RoutedAccounts
 from psdb_router.catalog import reachability
+from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.cluster_time import ClusterTimeFetcher
 from psdb_router.catalog.routing_table import RoutingTable, Target
 from psdb_router.catalog.targeting import exact_key
@@ -208,6 +209,7 @@ class Router(Node):
 
     async def run_ddl(self, command: Document) -> Document:
         """Run a catalog change on the config server, so that `operationTime` follows its events."""
+        note_confirmed()
         return await self.routing.config.command("admin", command)
 
     def check_database(self, name: str) -> None:

@@ -6,6 +6,7 @@ from bson.binary import Binary
 
 from psdb_base.documents.values import Document
 from psdb_base.errors import Code, MongoError
+from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import RoutingTable
 from psdb_server.peers.shards import Shard
@@ -56,6 +57,7 @@ class IndexCache:
 async def rename_tracked(routing: RoutingTable, random: Random, ns: str, fields: Document) -> None:
     """Have the config server rename a collection; `fields` are those of `renameCollection`."""
     command = {"_configsvrRenameCollection": ns, **fields, "id": Binary(random.uuid(), 4)}
+    note_confirmed()
     try:
         await routing.config.command("admin", command)
     finally:

@@ -1,8 +1,8 @@
 """The routing table: a cache of the config server's shards, databases and collections.
 
 An entry is kept until a shard rejects a request as stale (StaleConfig or StaleDbVersion); it is
-then reloaded and the request is retried. Every request carries the versions that it was routed by
-and the shards check them, so a stale cache costs time but never gives a wrong result. A removed
+then reloaded and the request is retried. A shard or the config server confirms every placement
+that a reply depends on (`stale_retry`), so a stale cache never gives a wrong result. A removed
 shard may be shut down and can then reject nothing, so all entries are dropped with it.
 """
 
@@ -16,8 +16,9 @@ from typing import Any, Final, TypeGuard
 from bson.objectid import ObjectId
 
 from psdb_base.documents.values import Document
-from psdb_base.errors import Code, MongoError
+from psdb_base.errors import Code, MongoError, is_interruption
 from psdb_base.sharding.shard_versions import CONFIG_SHARD, UNSHARDED, RoutingMetadata
+from psdb_router.catalog.attempts import note_use
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_server.auth.client_login import unconfirmed
 from psdb_server.dispatch.error_labels import STALE_CODES
@@ -78,6 +79,12 @@ class Target:
 def on_primary_shard(placement: Target | ChunkMap) -> TypeGuard[Target]:
     """Return whether a collection is untracked and so lives on its database's primary shard."""
     return isinstance(placement, Target) and placement.moved is None
+
+
+def _version_of(placement: Target | ChunkMap) -> object:
+    if isinstance(placement, ChunkMap):
+        return placement.row["timestamp"], placement.version
+    return placement.routed and placement.routed.document
 
 
 class RoutingTable:
@@ -266,7 +273,9 @@ class RoutingTable:
         """Return a collection's cached placement, or None if it is not cached."""
         if db in CONFIG_DATABASES:
             return self._config_target
-        return self._known.get(f"{db}.{name}")
+        if (placement := self._known.get(f"{db}.{name}")) is not None:
+            note_use(db, name, placement)
+        return placement
 
     async def find(self, db: str, name: str, *, create: bool = False) -> Target | ChunkMap:
         """Return a collection's placement, or the database's primary shard if `name` is empty.
@@ -277,9 +286,21 @@ class RoutingTable:
         known = self.known(db, name)
         if known is not None:
             return known
-        ns = f"{db}.{name}"
         if not name:
             return await self.primary_target(db, create=create)
+        return await self._load(db, name, create=create)
+
+    async def has_changed(self, db: str, name: str, placement: Target | ChunkMap) -> bool:
+        """Reload a placement and compare it. Without the config servers, the cached one stands."""
+        try:
+            return _version_of(await self._load(db, name, create=False)) != _version_of(placement)
+        except MongoError as error:
+            if is_interruption(error):
+                raise
+            return False
+
+    async def _load(self, db: str, name: str, *, create: bool) -> Target | ChunkMap:
+        ns = f"{db}.{name}"
         command: Document = {"_configsvrGetRouting": 1, "ns": ns}
         old = self._last_maps.get(ns)
         if old is not None:
@@ -294,7 +315,7 @@ class RoutingTable:
             if reply["database"] is not None:
                 await self._cache_primary(reply["database"])
             target = await self.primary_target(db, create=create)
-            if target.exists:
+            if target.exists and name:
                 self._known[ns] = target
             return target
         if reply["full"] or old is None:
@@ -348,6 +369,7 @@ class RoutingTable:
             return self._config_target
         known = self._databases.get(db)
         if known is not None:
+            note_use(db, "", known)
             return known
         reply = await self.config.command(
             "admin", {"_configsvrGetDatabase": 1, "database": db, "create": create}

@@ -1,4 +1,10 @@
-"""The retry loop for operations that a shard rejects because their routing is stale."""
+"""The retry loop around every routed command: the cache only chooses where to ask.
+
+Usually an attempt sends its versions to a shard, which rejects them if they are stale. But a router
+also decides alone, as when it refuses an upsert without the shard key, and the key may have changed
+since it was cached. An attempt that has asked no server is therefore checked with the config
+server. It has had no effect, so it can be repeated.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +12,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from psdb_base.errors import MongoError, without_traceback
-from psdb_router.catalog.routing_table import RoutingTable
+from psdb_base.errors import Code, MongoError, is_interruption, without_traceback
+from psdb_router.catalog.attempts import ATTEMPT, Attempt, note_confirmed
+from psdb_router.catalog.routing_table import REROUTE_CODES, RoutingTable
 
 T = TypeVar("T")
 ATTEMPTS_MAX: Final = 20
@@ -24,10 +31,45 @@ async def retry_on_stale(routing: RoutingTable, ns: str, work: Callable[[], Awai
     attempt = 0
     while True:
         try:
-            return await work()
+            return await _confirmed(routing, work)
         except MongoError as error:
             attempt += 1
             if not routing.invalidate_for(error, ns) or attempt == ATTEMPTS_MAX:
                 raise
             without_traceback(error)
         await asyncio.sleep(0.001 * (attempt - 1) ** 2)
+
+
+async def _confirmed(routing: RoutingTable, work: Callable[[], Awaitable[T]]) -> T:
+    outer = ATTEMPT.get()
+    ATTEMPT.set(attempt := Attempt(outer))
+    try:
+        result = await work()
+    except MongoError as error:
+        if error.code not in REROUTE_CODES and not is_interruption(error):
+            await confirm_placements(routing)
+        raise
+    else:
+        if not attempt.is_confirmed:
+            await confirm_placements(routing)
+        return result
+    finally:
+        ATTEMPT.set(outer)
+
+
+async def confirm_placements(routing: RoutingTable) -> None:
+    """Raise StaleConfig (13388) if the current attempt has decided alone on a stale placement."""
+    attempt = ATTEMPT.get()
+    if attempt is None or attempt.is_confirmed:
+        return
+    for (db, name), placement in list(attempt.used.items()):
+        if (db, name) not in attempt.loaded:
+            attempt.loaded.add((db, name))
+            if await routing.has_changed(db, name, placement):
+                raise stale_placement(f"{db}.{name}")
+    note_confirmed()
+
+
+def stale_placement(ns: str) -> MongoError:
+    """Return the error that makes `retry_on_stale` look up a collection again."""
+    return MongoError(Code.STALE_CONFIG, f"{ns} was changed concurrently", extra={"ns": ns})

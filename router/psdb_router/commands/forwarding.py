@@ -19,6 +19,7 @@ from msgspec.structs import asdict, replace
 from psdb_base.encoding import bson_codec
 from psdb_base.errors import Code, MongoError
 from psdb_router import snapshot_reads
+from psdb_router.catalog.attempts import note_confirmed
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.routing_table import REROUTE_CODES, Target
 from psdb_router.catalog.stale_retry import retry_on_stale
@@ -152,6 +153,8 @@ async def _resolve_buckets(request: Request[Router], name: str) -> str:
 
 async def _attempt(request: Request[Router], route: Route, name: str) -> Any:
     """Run a command on the current placement of its collection. Raises if that is stale."""
+    if route.uses_cursor:  # it continues under the placement at which the cursor was opened
+        note_confirmed()
     try:
         return await _route(request, route, name)
     except MongoError as error:

@@ -38,7 +38,7 @@ from psdb_router.catalog import targeting
 from psdb_router.catalog.chunk_map import ChunkMap, ChunkRange
 from psdb_router.catalog.older_targeting import shards_of_single_write
 from psdb_router.catalog.routing_table import RoutingTable, Target
-from psdb_router.catalog.stale_retry import retry_on_stale
+from psdb_router.catalog.stale_retry import confirm_placements, retry_on_stale
 from psdb_router.passthrough import Passthrough
 from psdb_router.writes.document_moves import (
     MOVED_FIELD,
@@ -154,7 +154,11 @@ class WriteBatch:
         sends.
         """
         placement = await self._routing.find(self.db, self.name, create=True)
+        failed = len(self.result.errors)
         taken, retries, stale = await self._run_next(placement, pending)
+        errors, self.result.errors[failed:] = self.result.errors[failed:], []
+        await confirm_placements(self._routing)  # before a refusal becomes final
+        self.result.errors += errors
         if stale is not None and stale.code in STALE_CODES and len(retries) == taken:
             raise stale
         if taken == len(pending):

@@ -49,8 +49,7 @@ async def _shard_differences(router: Router, request: Request[Router]) -> list[D
     for ns in [row["_id"] for row in reply["cursor"]["firstBatch"]]:
         if request.db != "admin" and not _is_about(ns, request):
             continue
-        router.routing.forget_collection(ns)  # no shard checks this router's version
-        placement = await router.routing.find(*split_namespace(ns))
+        placement = await router.routing.find_latest(*split_namespace(ns))
         if not isinstance(placement, ChunkMap):
             continue
         parts = await describe_parts(router.routing, ns, placement.owners)

@@ -46,7 +46,7 @@ async def _without_buckets(router: Router, command: Document) -> Document:
     """Translate a chunk command on `system.buckets` into one on the time-series collection."""
     verb = next(iter(command))
     ns = command[verb].replace(f".{BUCKETS}", ".", 1)
-    placement = await router.routing.find(*split_namespace(ns))
+    placement = await router.routing.find_latest(*split_namespace(ns))
     if not isinstance(placement, ChunkMap) or "timeseriesFields" not in placement.row:
         return command
 
@@ -158,8 +158,7 @@ async def _reshard(request: Request[Router]) -> Document:
     router, restriction = request.node, Restriction.RESHARDED_TIME_SERIES
     if restriction.applies(version := router.parameters.version):
         ns = str(request.target).replace(f".{BUCKETS}", ".", 1)
-        router.routing.forget_collection(ns)  # another router may have replaced the collection
-        placement = await router.routing.find(*split_namespace(ns))
+        placement = await router.routing.find_latest(*split_namespace(ns))
         if isinstance(placement, ChunkMap) and "timeseriesFields" in placement.row:
             raise restriction.error(Code.NOT_IMPLEMENTED, version)
     return await _unless_blocked(request)

@@ -19,6 +19,7 @@ from psdb_query.stages.events.change_stream import is_change_stream
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import rename_tracked
 from psdb_router.catalog.routing_table import CONFIG_DATABASES, on_primary_shard
+from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.catalog.targeting import shards_for
 from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands import routed
@@ -107,15 +108,9 @@ async def convert_to_capped(_request: Request[Router], _chunk_map: ChunkMap) -> 
     raise MongoError(28769, "Can't convert a sharded collection to a capped collection")
 
 
-async def drop_sharded(request: Request[Router], chunk_map: ChunkMap) -> Any:
-    """Drop a sharded collection on all shards."""
-    router = request.node
-    await check_write_block(request.node.routing.config, request)
-    try:
-        await router.run_ddl({"_configsvrDropCollection": 1, "ns": chunk_map.ns})
-    finally:
-        router.routing.forget_dropped(chunk_map.ns)
-    return {"ns": chunk_map.ns}
+async def drop_sharded(_request: Request[Router], chunk_map: ChunkMap) -> Any:
+    """Start again, because the config server has just found no such collection to `drop`."""
+    raise stale_placement(chunk_map.ns)
 
 
 _STAGED_ACCOUNTS: Final = ("temproles", "tempusers")
@@ -123,7 +118,7 @@ _STAGED_ACCOUNTS: Final = ("temproles", "tempusers")
 
 
 async def drop(request: Request[Router]) -> Any:
-    """Drop through the config server unless the collection is cached as sharded.
+    """Drop a collection through the config server.
 
     The config server removes the collection's zones, and drops the collection itself if it is
     tracked. Otherwise the command is forwarded to the primary shard.
@@ -142,9 +137,6 @@ async def drop(request: Request[Router]) -> Any:
         primary = await router.routing.primary_target(db, create=False)
         probe = {"find": name, "collectionUUID": uuid, "batchSize": 0, "singleBatch": True}
         await primary.channel.command(db, probe)
-    placement = router.routing.known(db, name)
-    if isinstance(placement, ChunkMap):
-        return NotImplemented
     ns = f"{db}.{name}"
     await check_write_block(request.node.routing.config, request)
     reply = await router.run_ddl({"_configsvrDropCollection": 1, "ns": ns})
@@ -188,13 +180,14 @@ async def rename_collection(request: Request[Router]) -> Any:
         await rename_tracked(router.routing, router.world.random, source, fields)
         return {}
     if target_db != source_db and placement.exists:
-        await router.run_ddl(
+        await router.routing.config.command(
+            "admin",
             {
                 "_configsvrGetDatabase": 1,
                 "database": target_db,
                 "create": True,
                 "primaryShard": placement.shard,
-            }
+            },
         )
     destination = placement  # a second lookup could see the same database after a move
     if target_db != source_db:

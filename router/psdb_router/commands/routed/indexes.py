@@ -16,6 +16,7 @@ from psdb_query.filters.operands import is_true
 from psdb_router.catalog.chunk_map import ChunkMap
 from psdb_router.catalog.collections import describe_parts
 from psdb_router.catalog.routing_table import Target
+from psdb_router.catalog.stale_retry import stale_placement
 from psdb_router.catalog.write_block import check_write_block
 from psdb_router.commands.routed.catalog import combined, on_all
 from psdb_router.passthrough import Passthrough
@@ -57,7 +58,7 @@ async def alter(request: Request[Router], chunk_map: ChunkMap) -> Any:
 async def _on_config(router: Router, name: str, chunk_map: ChunkMap, **fields: Any) -> Document:
     reply = await router.run_ddl({name: chunk_map.ns, "uuid": chunk_map.row["uuid"], **fields})
     if not reply.get("replies"):
-        raise _stale(chunk_map)
+        raise stale_placement(chunk_map.ns)
     return combined(router, {shard: without_times(row) for shard, row in reply["replies"].items()})
 
 
@@ -87,11 +88,6 @@ async def _indexes(router: Router, chunk_map: ChunkMap) -> list[dict[str, Docume
     """Return each owner's indexes by name."""
     parts = await describe_parts(router.routing, chunk_map.ns, chunk_map.owners)
     return [{spec["name"]: spec for spec in part.get("indexes", ())} for part in parts.values()]
-
-
-def _stale(chunk_map: ChunkMap) -> MongoError:
-    ns = chunk_map.ns
-    return MongoError(Code.STALE_CONFIG, f"{ns} was changed concurrently", extra={"ns": ns})
 
 
 def _check_unique(chunk_map: ChunkMap, spec: Document, code: Code, reason: str) -> None:
