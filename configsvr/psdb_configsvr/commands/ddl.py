@@ -47,10 +47,10 @@ async def create_indexes(request: Request[ConfigMember]) -> Reply:
 
 async def drop_collection(request: Request[ConfigMember]) -> Reply:
     """Drop a sharded collection. `dropped` in the reply is false if it was not in the catalog."""
-    return {
-        "dropped": True,
-        **await run_coordinator(request, DROP, request.node.cluster, {"_id": request.args["ns"]}),
-    }
+    document = {"_id": request.args["ns"]}
+    if "uuid" in request.args:
+        document["uuid"] = request.args["uuid"]
+    return {"dropped": True, **await run_coordinator(request, DROP, request.node.cluster, document)}
 
 
 async def drop_database(request: Request[ConfigMember]) -> Reply:

@@ -29,6 +29,9 @@ async def _remove_from_catalog(change: Coordinator[ClusterContext]) -> bool:
             await cluster.store.settled()
         change.respond({"dropped": False})
         return False
+    if change.document.get("uuid", row["uuid"]) != row["uuid"]:
+        change.respond({"dropped": False})  # the router starts again, and reports the mismatch
+        return False
     change.begin_with([], [("collections", ns), *removals], uuid=row["uuid"])
     await cluster.store.settled()
     await cluster.store.note("dropCollection.start", ns, {})

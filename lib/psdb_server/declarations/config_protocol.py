@@ -53,7 +53,7 @@ COMMANDS: Final = (
     _request(
         "_configsvrDropCollection",
         "Internal: drop a sharded collection.",
-        (Field("ns", "string", required=True),),
+        (Field("ns", "string", required=True), Field("uuid", "any")),
     ),
     _request(
         "_configsvrDropDatabase",

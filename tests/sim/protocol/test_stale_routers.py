@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from sim.operations.scripted import DB, NS, B, scripted
-from sim.protocol.steps import client_of, numbered, on_two_shards, stored
+from sim.operations.scripted import DB, NS, A, B, scripted
+from sim.protocol.steps import client_of, held, numbered, on_two_shards, stored
 
 
 async def stale_client(cluster):
@@ -50,3 +50,13 @@ async def test_a_reply_from_a_shard_that_checks_no_version_is_confirmed(cluster)
     stale = await stale_client(cluster)
     await cluster.admin(movePrimary=DB, to=B)
     assert (await stale.command(DB, {"dataSize": NS}))["numObjects"] == 6
+
+
+@scripted
+async def test_a_drop_checks_its_uuid_atomically(cluster):
+    await cluster.shard(numbered([1], j=0))
+    drop = cluster.reply(DB, client_of(cluster), drop="c", collectionUUID=cluster.part(A).uuid)
+    async with held(cluster, cluster.primary(), "_configsvrDropCollection", drop) as task:
+        await cluster.admin(reshardCollection=NS, key={"j": 1}, numInitialChunks=1)
+    assert task.result().get("codeName") == "CollectionUUIDMismatch"
+    assert await stored(cluster) == numbered([1], j=0)

@@ -139,7 +139,13 @@ async def drop(request: Request[Router]) -> Any:
         await primary.channel.command(db, probe)
     ns = f"{db}.{name}"
     await check_write_block(request.node.routing.config, request)
-    reply = await router.run_ddl({"_configsvrDropCollection": 1, "ns": ns})
+    command: Document = {"_configsvrDropCollection": 1, "ns": ns}
+    try:
+        reply = await router.run_ddl(command if uuid is None else {**command, "uuid": uuid})
+    except MongoError as error:
+        if error.code != 40415:  # a config server of release 0.7.0 or earlier takes no `uuid`
+            raise
+        reply = await router.run_ddl(command)
     if not reply["dropped"]:
         return NotImplemented
     router.routing.forget_dropped(ns)
