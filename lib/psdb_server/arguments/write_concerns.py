@@ -121,3 +121,9 @@ def parse_write_concern(value: Any) -> Document:
     return {
         name: _PARSERS[name](item) if name in _PARSERS else item for name, item in concern.items()
     }
+
+
+def check_write_concern(reply: Document) -> None:
+    """Raise a reply's `writeConcernError`, for a step that later ones must not follow."""
+    if (failure := reply.get("writeConcernError")) is not None:
+        raise MongoError(failure["code"], failure["errmsg"])

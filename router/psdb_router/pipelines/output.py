@@ -25,6 +25,7 @@ from psdb_router.writes.sharded_writes import ShardedWriter, WriteBatch
 from psdb_router.writes.statements import Result, Write
 from psdb_server.arguments.namespaces import OUT_PREFIX
 from psdb_server.arguments.out_target import check_unchanged, replacement_options
+from psdb_server.arguments.write_concerns import check_write_concern
 from psdb_server.auth.grants import Access, exempt_from_write_block
 from psdb_server.peers.shards import Shard
 from psdb_world.ports import Random
@@ -81,8 +82,11 @@ class PipelineOutput:
             grants.imply(db, name, Access.WRITE)
         existing, before = await _definition_of(primary.channel, target)
         await self._check_writable(primary, db)
-        await _run_step(primary, db, {"create": name, **replacement_options(target, existing)})
+        create = {"create": name, **replacement_options(target, existing)}
+        if "writeConcern" in self._passthrough.body:
+            create["writeConcern"] = self._passthrough.body["writeConcern"]
         try:
+            await _run_step(primary, db, create)
             if before["indexes"]:
                 made = [spec["name"] for spec in await list_indexes(primary.channel, db, name)]
                 specs = [
@@ -138,7 +142,9 @@ class PipelineOutput:
         options: Document = {"ordered": ordered}
         if "bypassDocumentValidation" in passthrough.body:
             options["bypassDocumentValidation"] = passthrough.body["bypassDocumentValidation"]
-        return await WriteBatch(self._writer, passthrough, db, name, options).all(writes)
+        result = await WriteBatch(self._writer, passthrough, db, name, options).all(writes)
+        check_write_concern({"writeConcernError": result.concern_error})
+        return result
 
     async def merge_key(self, target: MergeTarget, *, create: bool = True) -> MergeKey:
         """Return the fields that identify a document. They must have a unique index."""
@@ -236,7 +242,7 @@ class PipelineOutput:
 async def _run_step(shard: Target, db: str, command: Document) -> None:
     """Run a command on a temporary collection, which a write block must not leave behind."""
     marked = command if shard.is_foreign else exempt_from_write_block(command)
-    await shard.channel.command(db, marked)
+    check_write_concern(await shard.channel.command(db, marked))
 
 
 async def _options_of(shard: Shard, db: str, name: str) -> Document | None:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from psdb_base.documents.values import Document
-from psdb_server.arguments.write_concerns import parse_write_concern
+from psdb_server.arguments.write_concerns import check_write_concern, parse_write_concern
 from psdb_server.dispatch.command import Reply, Request
 from psdb_server.dispatch.middleware import Run
 from psdb_server.dispatch.templates import RequestTemplate
@@ -24,6 +24,10 @@ from psdb_store.log.commands import LoggedCommand
 
 if TYPE_CHECKING:
     from psdb_shardsvr.replication.replica_set import ReplicaSet
+
+
+_BY_COMMIT: Final = (0, 1, "majority")
+"""The write concerns that every committed write has met."""
 
 
 def _routed_name(request: Request) -> object:
@@ -120,17 +124,28 @@ class WriteLayers:
         )
 
     async def write_through(
-        self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]]
+        self, request: Request, run: Callable[[], Coroutine[Any, Any, Reply]], *, replaces: bool
     ) -> Reply:
         """Run the writing part of an otherwise read-only command (`$out`, `$merge`, `mapReduce`).
 
         It gets the same treatment as a write command: the user write block, the fsync lock, the
-        wait for the commit and the write concern.
+        wait for the commit and the write concern. As in MongoDB, a shard `replaces` no collection
+        unless a first write has met that concern.
         """
         write_block.admit(self._settings, request)
+        if (
+            replaces
+            and request.routed
+            and self._write_concern(request).get("w", 1) not in _BY_COMMIT
+        ):
+            check_write_concern(await self.settled(self.under_fsync_lock(self._no_op))(request))
         marked = self.direct.marked(lambda _request: run())
         reply: Reply = await self.settled(self.under_fsync_lock(marked))(request)
         return reply
+
+    async def _no_op(self, _request: Request) -> Reply:
+        self._storage.engine.writer.append_noop()
+        return {}
 
     def _write_concern(self, request: Request) -> Document:
         """Return the command's write concern, or the cluster's default if it has none."""

@@ -15,6 +15,7 @@ from sim.protocol.steps import (
     drained,
     is_waiting,
     numbered,
+    on_two_shards,
     stored,
 )
 
@@ -152,3 +153,18 @@ async def test_a_merge_that_has_written_is_not_started_again(cluster):
     (outcome,) = await asyncio.gather(merging, return_exceptions=True)
     assert (await cluster.data(distinct="sums", key="n"))["values"] == [1]
     assert outcome.code == 175
+
+
+@scripted
+async def test_an_unsatisfiable_write_concern_keeps_the_target_of_out(cluster):
+    await on_two_shards(cluster, numbered([1, 101]))
+    await cluster.data(insert="u", documents=numbered([2]))
+    await cluster.data(insert="target", documents=numbered([3]))
+    options = {"cursor": {}, "writeConcern": {"w": 5}}
+    for source in ("c", "u"):
+        reply = await cluster.reply(DB, aggregate=source, pipeline=[{"$out": "target"}], **options)
+        assert reply.get("codeName") == "UnsatisfiableWriteConcern"
+    assert await stored(cluster, "target") == numbered([3])
+    assert len(await drained(cluster.inner, await cluster.data(listCollections=1))) == 3
+    reply = await cluster.reply(DB, aggregate="c", pipeline=[{"$merge": "target"}], **options)
+    assert reply.get("codeName") == "UnsatisfiableWriteConcern"

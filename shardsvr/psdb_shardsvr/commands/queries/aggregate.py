@@ -60,7 +60,8 @@ async def aggregate(request: Request[Member]) -> Reply:
         return await first_batch(request, source, size)
     check_output_read_concern(request.generic.read_concern.get("level"), writing.name)
     # A pipeline with an output stage runs even if the batch size is 0.
-    return await _write(request, partial(first_batch, request, source, size or 1))
+    run = partial(first_batch, request, source, size or 1)
+    return await _write(request, run, replaces=writing.name == "$out")
 
 
 _PREPARED_OPTIONS: Final = frozenset(
@@ -105,13 +106,15 @@ def _check_local(request: Request[Member]) -> None:
             )
 
 
-async def _write(request: Request[Member], run: Callable[[], Coroutine[Any, Any, Reply]]) -> Reply:
+async def _write(
+    request: Request[Member], run: Callable[[], Coroutine[Any, Any, Reply]], *, replaces: bool
+) -> Reply:
     """Run a pipeline with an output stage, forwarding it to the primary if necessary."""
     member = request.node
     replica_set = member.replica_set
     if replica_set is not None and not replica_set.is_primary:
         return await replicated_writes.forward_to_primary(replica_set, request)
-    return await member.write_layers.write_through(request, run)
+    return await member.write_layers.write_through(request, run, replaces=replaces)
 
 
 def _collection_name(request: Request[Member]) -> str | None:

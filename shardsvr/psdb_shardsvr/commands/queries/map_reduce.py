@@ -39,7 +39,9 @@ async def map_reduce(request: Request[Member]) -> Reply:
         await job.take_all(source.run())
         return {"results": [result async for batch in job.results() for result in batch]}
     member.write_admission.check_primary()
-    return await member.write_layers.write_through(request, partial(_write, source, job, output))
+    return await member.write_layers.write_through(
+        request, partial(_write, source, job, output), replaces=output.kind == "replace"
+    )
 
 
 async def _write(source: Aggregation, job: Job, output: Output) -> Reply:
