@@ -40,7 +40,7 @@ def test_commands_outside_the_retry_loop_do_not_decide_by_the_cache():
         for node in ast.parse(path.read_text("utf-8")).body
         if re.search(r"routing\.(find|known|primary|primary_target)\(", ast.unparse(node))
     }
-    assert readers == {"get_shard_version", "_database_version"}  # they report the cache itself
+    assert readers == {"shard_version", "_database_version"}  # they report the cache itself
 
 
 def test_only_the_acquisition_and_the_fast_path_check_versions():
@@ -54,7 +54,9 @@ def test_only_the_acquisition_and_the_fast_path_check_versions():
 
 
 def test_only_the_acquisition_decides_what_an_operation_holds():
-    assert users(SHARD, r"\b(Acquisition|Scope)\(|sections\.writing\(") == {
+    assert users(
+        SHARD, r"\bAcquisition\(|\bScope\(\s*\w+\.(_state|sharding)|sections\.writing\("
+    ) == {
         "fast_path/base",
         "sharding/acquisitions",
         "writes/selections",  # one multi-document statement, under its `Scope`

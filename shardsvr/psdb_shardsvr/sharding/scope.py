@@ -109,7 +109,8 @@ class Scope:
 
     def gained_ranges(self, snapshot: Any) -> Ranges | None:
         """Return the part of `ownership` that is newer than a snapshot, if any."""
-        return self.ownership and gained_ranges(self._state, self.ownership, snapshot)
+        own = self.ownership
+        return None if own is None else gained_ranges(self._state, own, snapshot)
 
     def _check_after_pause(self) -> None:
         """Repeat the admission check if compiling a large request has let a migration finish."""

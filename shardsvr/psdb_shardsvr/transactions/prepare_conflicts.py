@@ -78,7 +78,7 @@ async def results_decided(engine: Engine, contexts: QueryContexts, request: Requ
     """Wait for the transactions that could change the result of a `linearizable` read."""
     args, is_plain = request.args, _concerned(engine, request) is not None
     collection = engine.collection(request.db, request.target) if is_plain else None
-    first = next(iter(args.get("pipeline", ())), {})
+    first: Any = next(iter(args.get("pipeline", ())), {})
     spec = args.get("filter") or args.get("query") or (type(first) is dict and first.get("$match"))
     joins = foreign_names(args.get("pipeline", []), request.db)  # perhaps its own collection
     if collection is None or type(spec) is not dict or joins:
