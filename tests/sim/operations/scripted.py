@@ -119,12 +119,12 @@ def scripted(test=None, *, members=1):
     if test is None:
         return lambda test: scripted(test, members=members)
 
-    def wrapper(**arguments):
+    def wrapper(*values, **arguments):
         cluster = Cluster(members)
 
         async def main():
             await cluster.start()
-            await test(cluster, **arguments)
+            await test(cluster, *values, **arguments)
 
         run(cluster.loop, main())
 

@@ -89,11 +89,7 @@ FAULTS = (
         "filemd5 reads only the primary shard",
         (
             ("psdb_router.commands.routed.gridfs", "if on_primary_shard(placement):", "if True:"),
-            (
-                "psdb_shardsvr.commands.diagnostics.inspection",
-                "if request.message.routed or request.generic.routed:",
-                "if False:",
-            ),
+            ("psdb_shardsvr.sharding.acquisitions", "if request.command.uses_others:", "if False:"),
         ),
         ("topologies",),
     ),

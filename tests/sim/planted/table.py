@@ -7,7 +7,7 @@ fault: `scripts` are the Raft scripts in tests/unit/raft, `storm` its randomized
 
 from __future__ import annotations
 
-from sim.planted import answers, hosts, operations, storage, transactions
+from sim.planted import answers, hosts, operations, protocol, storage, transactions
 from sim.planted.fault import Fault
 
 DRIVER = "psdb_shardsvr.replication.consensus.driver"
@@ -667,4 +667,5 @@ FAULTS: tuple[Fault, ...] = (
     *storage.FAULTS,
     *operations.FAULTS,
     *hosts.FAULTS,
+    *protocol.FAULTS,
 )

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.planted import storage
+from sim.planted import protocol, storage
 from sim.planted.hook import patched
 from sim.planted.known_bugs import SHOWN_BY
 from sim.planted.run import find_apart
@@ -57,7 +57,9 @@ def test_each_known_bug_has_evidence() -> None:
 
 @pytest.mark.workload
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted({*SAMPLE, *(fault.name for fault in storage.FAULTS)}))
+@pytest.mark.parametrize(
+    "name", sorted({*SAMPLE, *(fault.name for fault in (*storage.FAULTS, *protocol.FAULTS))})
+)
 def test_a_planted_fault_is_detected(name: str) -> None:
     code, text = find_apart(name)
     assert code == 0, text

@@ -28,9 +28,9 @@ FAULTS: tuple[Fault, ...] = (
     _by_both(
         "a read view does not wait for earlier prepared transactions",
         "sim.test_interleavings:test_a_read_view_waits_for_earlier_prepared_transactions",
-        "psdb_shardsvr.transactions.waiting",
-        "    while (pending := prepared.undecided(name, at)) is not None:\n",
-        "    while (pending := prepared.undecided(name, 0)) is not None:\n",
+        "psdb_shardsvr.transactions.prepare_conflicts",
+        "if pending.at <= at and",
+        "if False and",
     ),
     _left_out(
         "a commit's log entry may precede its commit timestamp",

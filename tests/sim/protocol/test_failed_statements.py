@@ -28,7 +28,7 @@ def updating(query, **options):
 async def test_a_failover_is_a_transient_error(cluster):
     await on_two_shards(cluster, numbered([1, 101]))
     selection = {"failCommands": ["update"], "failInternalCommands": True}
-    for failure in ({"errorCode": 10107}, {"closeConnection": True}):
+    for failure in ({"errorCode": 10107}, {"closeConnection": True}, {"errorCode": 267}):
         await fail_point(cluster, cluster.primary(B), "failCommand", **selection, **failure)
         for command in (*updating({}, multi=True), *updating({"_id": 101})):
             reply = await Transaction(cluster).run(**command)
