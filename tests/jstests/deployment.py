@@ -16,6 +16,7 @@ from pathlib import Path
 import pymongo
 from pymongo.errors import PyMongoError
 
+from support.chunk_mover import moving_chunks
 from support.mongodb import START_SECONDS_MAX
 from support.waiting import wait_until
 
@@ -32,6 +33,7 @@ class Topology:
     kind: str
     members: int = 1
     shards: int = 2
+    balances: bool = False
 
 
 def kill_group(process: subprocess.Popen) -> None:
@@ -85,7 +87,9 @@ class Deployment(ExitStack):
         for n in range(self._topology.shards):
             shard = self._start_set(f"shard{n}", CONFIG_PORT + 10 * (n + 1), "--shardsvr")
             _command(PORT, "addShard", shard)
-        _command(ROUTER_PORTS[-1], "balancerStop")
+        _command(ROUTER_PORTS[-1], "balancerStart" if self._topology.balances else "balancerStop")
+        if self._topology.balances:
+            self.enter_context(moving_chunks(self.enter_context(_connect(PORT)), 2))
 
     def _start_set(self, name: str, first_port: int, *flags: str) -> str:
         """Start a replica set whose first member is its primary, and return its seed list."""

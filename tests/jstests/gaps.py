@@ -10,6 +10,8 @@ REASONS = Path(__file__).with_name("reasons")
 KINDS = ("internal", "bug", "plan", "difference")
 _BASE_SUITES = {
     "aggregation_sharded_collections_passthrough": "aggregation",
+    "concurrency_sharded_causal_consistency_and_balancer": "concurrency_replication",
+    "concurrency_sharded_multi_stmt_txn_with_balancer": "concurrency_replication",
     "concurrency_sharded_replication": "concurrency_replication",
     "sharded_collections_jscore_passthrough": "core",
 }

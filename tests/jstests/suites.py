@@ -54,10 +54,12 @@ def load_suite(root: Path, name: str) -> Suite:
     options = executor.get("config", {}).get("shell_options", {})
     has_workloads = definition["test_kind"] == "fsm_workload_test"
     kind = _KINDS.get(executor["fixture"]["class"], "standalone")
-    # The workloads' library requires a secondary in a replica set, but not in a shard.
-    topology = Topology(kind, members=2 if has_workloads and kind == "replica set" else 1)
-    scripts = [Script(path, source, topology) for path, source in sources.items()]
+    # The workloads' library requires a secondary in a replica set, and for causal reads.
     test_data = options.get("global_vars", {}).get("TestData", {})
+    needs_secondary = kind == "replica set" or test_data.get("runningWithCausalConsistency")
+    members = 2 if has_workloads and needs_secondary else 1
+    topology = Topology(kind, members, balances=name.endswith("_balancer"))
+    scripts = [Script(path, source, topology) for path, source in sources.items()]
     return Suite(name, root, scripts, options.get("eval", ""), test_data, has_workloads)
 
 

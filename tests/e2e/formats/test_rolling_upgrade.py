@@ -9,6 +9,7 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
+from functools import partial
 from itertools import count, pairwise
 from threading import Event
 
@@ -238,6 +239,42 @@ def test_a_cluster_is_upgraded_under_writes_and_migrations(release, version, tmp
         assert db.old.count_documents({}) == 1
         report = admin.command("checkMetadataConsistency", checkIndexes=True)
         assert report["cursor"]["firstBatch"] == []
+
+
+@pytest.mark.workload
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("version", list(RELEASES)[:1])
+@pytest.mark.parametrize("routers_first", [False, True])
+def test_a_cluster_is_upgraded_while_the_balancer_moves_chunks(release, routers_first, tmp_path):
+    with ExitStack() as stack:
+        sets, hosts, routers = start_cluster(stack, release, tmp_path)
+        client = stack.enter_context(MongoClient([f"127.0.0.1:{one.port}" for one in routers]))
+        db, admin = client.shop, client.admin
+        for name in "ab":
+            admin.command("addShard", hosts[name])
+            admin.command("addShardToZone", name, zone=name)
+        admin.command("enableSharding", "shop", primaryShard="a")
+        db.items.insert_many({"_id": n, "u": n, "k": 0} for n in range(DOCUMENTS))
+        admin.command("shardCollection", "shop.items", key={"_id": 1})
+        admin.command("shardCollection", "shop.log", key={"round": "hashed"})
+        bounds = {"min": {"_id": 0}, "max": {"_id": 1000}}
+        servers = [*routers, *sets.values()] if routers_first else [*sets.values(), *routers]
+        with writing(db) as (rounds, wait_for_more):
+            for server, shard in zip(servers, "babab", strict=True):
+                for zone in (None, shard):
+                    admin.command("updateZoneKeyRange", "shop.items", **bounds, zone=zone)
+                assert server.stop() == 0
+                server.wrapper = ()
+                server.start()
+                moved = partial(client.config.chunks.find_one, {**bounds, "shard": shard})
+                wait_until(moved, "the balancer moves the chunk", seconds=90)
+                wait_for_more()
+                admin.command("shardCollection", "shop.t", key={"k": 1})
+                uuid = client.config.collections.find_one("shop.t")["uuid"]
+                db.command("drop", "t", collectionUUID=uuid)
+        assert db.items.count_documents({}) == DOCUMENTS + len(rounds)
+        assert sum(item["k"] for item in db.items.find({"k": {"$gt": 0}})) == len(rounds)
+        assert sorted(entry["round"] for entry in db.log.find()) == sorted(2 * rounds)
 
 
 @pytest.mark.workload
