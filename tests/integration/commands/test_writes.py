@@ -123,16 +123,17 @@ def test_an_unmet_write_concern_is_reported_after_the_write(coll: Coll) -> None:
     with pytest.raises(BulkWriteError) as bulk:
         unmet.bulk_write([InsertOne({"_id": 11}), UpdateOne({"_id": 11}, {"$set": {"x": 1}})])
     assert [row["code"] for row in bulk.value.details["writeConcernErrors"]] == [100, 100]
+    with pytest.raises(OperationFailure) as failed:  # as on mongos, `$out` does not write at all
+        unmet.aggregate([{"$out": "out"}])
+    assert (failed.value.code, coll.database.out.count_documents({})) == (100, 0)
     for write in (
         lambda: unmet.find_one_and_delete({"_id": 10}),
         lambda: unmet.create_index("x"),
-        lambda: unmet.aggregate([{"$out": "out"}]),
         unmet.drop,
     ):
         with pytest.raises(WriteConcernError):
             write()
     assert coll.count_documents({}) == 0
-    assert coll.database.out.count_documents({}) == 4
 
 
 def test_a_client_bulk_write_reports_an_unmet_write_concern(coll: Coll) -> None:
