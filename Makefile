@@ -95,13 +95,16 @@ test-slice: install
 test-all: lint tools
 	PSDB_WHOLE=1 $(PYTEST) --directory-times $(ARGS)
 
-RELEASE = $(shell PYTHONPATH=tests $(BIN)/python -c "from support.releases import RELEASES; print([*RELEASES.values()][0])")
-RELEASE_TREE = .cache/release-$(RELEASE)
+RELEASES = $(shell PYTHONPATH=tests $(BIN)/python -c "from support.releases import RELEASES; print(*[*RELEASES.values()][:2])")
+RELEASE = $(firstword $(RELEASES))
+RELEASE_TREE = .cache/release-
 test-release: install
-	rm -rf $(RELEASE_TREE) && mkdir -p $(RELEASE_TREE)
-	git archive $(RELEASE) | tar -x -C $(RELEASE_TREE)
-	$(MAKE) -C $(RELEASE_TREE) install
-	PYTHONPATH=tests $(BIN)/python -m parity.reads.tester --release $(CURDIR)/$(RELEASE_TREE) $(or $(ARGS),--count 10)
+	for commit in $(sort $(RELEASE) $(RELEASES)); do \
+		tree=$(RELEASE_TREE)$$commit && rm -rf $$tree && mkdir -p $$tree && \
+		git archive $$commit | tar -x -C $$tree && $(MAKE) -C $$tree install || exit 1; \
+	done
+	PYTHONPATH=tests $(BIN)/python -m parity.reads.tester --release $(CURDIR)/$(RELEASE_TREE)$(RELEASE) $(or $(ARGS),--count 10)
+	PYTHONPATH=tests $(BIN)/python -m parity.reads.failures $(RELEASES:%=--release $(CURDIR)/$(RELEASE_TREE)%) $(or $(ARGS),--count 10)
 	PSDB_WHOLE=1 $(PYTEST) tests/e2e/formats/test_rolling_upgrade.py
 
 # The lowest versions shadow the locked ones, also in the servers that the tests start.

@@ -64,6 +64,8 @@ class Prefilter:
 
     def _add(self, stage: Stage) -> bool:
         """Add the step for a stage, and return whether later stages may add theirs."""
+        if stage.is_redundant:
+            return True
         if isinstance(stage, MatchStage):
             return self._add_match(stage.filter)
         if isinstance(stage, ReplaceRootStage) and stage.expression.operator == OBJECT_LITERAL:

@@ -4,19 +4,19 @@ A rule takes two adjacent stages and returns their replacement, or None. The opt
 returns the same documents in the same order, and no stage observes a value that an earlier stage
 removed; views depend on that.
 
-Only errors and the order of ties in a sort may differ. A condition that can fail never passes
-another condition, which may be what protects it: `{t: "number"}` before a `$toInt`, for example.
-As in MongoDB, it does pass `$unwind`, and is then also evaluated on the documents that `$unwind`
-drops. A comparison with a computed variable, such as a week before `$$NOW`, fails for all documents
-or for none, so only a condition on variables protects it. A protected condition still reduces the
-input of a join, by a copy that raises no error; see `PrefilterStage`.
+Only errors and the order of ties in a sort may differ. A condition that can fail may need another
+to protect it, as `{t: "number"}` protects a `$toInt`. It may also protect a stage, as a test of
+`$size` protects a division. The optimizer does not decide which: such a condition moves only with
+its whole `$match`. Otherwise it stays, and a copy that raises no error runs ahead of every stage
+that it is independent of; see `PrefilterStage`.
 
 `_RULES` lists the rules, and `psdb_query.switches` describes each.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from bson.datetime_ms import DatetimeMS
@@ -28,6 +28,7 @@ from bson.timestamp import Timestamp
 from psdb_base.documents.paths import PathSet, array_index, overlaps
 from psdb_base.documents.repeated_names import RepeatedName
 from psdb_base.documents.values import MISSING, Document
+from psdb_base.encoding import bson_codec
 from psdb_base.errors import MongoError
 from psdb_base.scheduling.paced_sort import paced_sorted
 from psdb_base.scheduling.pausing import paced
@@ -35,13 +36,8 @@ from psdb_query.accumulators.core import cannot_fail
 from psdb_query.context import CompileContext
 from psdb_query.expressions.core import compile_expression
 from psdb_query.filters import tree
-from psdb_query.filters.conditions import (
-    can_fail,
-    fails_only_by_variables,
-    normal_form,
-    required_conditions,
-)
-from psdb_query.filters.filter import Filter, compile_filter, evaluation_rank, walk
+from psdb_query.filters.conditions import can_fail, normal_form, required_conditions
+from psdb_query.filters.filter import Filter, compile_filter, walk
 from psdb_query.numeric import fits_long
 from psdb_query.projection import compile_add_fields, compile_project
 from psdb_query.projections.tree import Compute
@@ -53,7 +49,14 @@ from psdb_query.stages.model import ModifiedPaths, Stage, StageContext
 from psdb_query.stages.pipeline import needed_paths
 from psdb_query.stages.series.set_window_fields import SetWindowFieldsStage
 from psdb_query.stages.sort import SortStage
-from psdb_query.stages.streaming.match import MatchStage, PrefilterStage, make_match
+from psdb_query.stages.streaming.match import (
+    FilterStage,
+    MatchStage,
+    PrefilterStage,
+    conjunction,
+    conjuncts,
+    make_match,
+)
 from psdb_query.stages.streaming.projection import ProjectionStage, ReplaceRootStage
 from psdb_query.stages.streaming.slicing import LimitStage, SkipStage
 from psdb_query.stages.streaming.unwind import UnwindStage
@@ -69,7 +72,7 @@ def optimize(stages: list[Stage], context: StageContext) -> list[Stage]:
     result = _apply_rules([stage for stage in stages if not _is_trivial(stage)], context)
     if moved := _sort_before_joins(result, context):
         result = _apply_rules(moved, context)
-    result = _prefilter_joins(_drop_tie_breaker(result, context), context)
+    result = _add_prefilters(_drop_tie_breaker(result, context), context)
     _note_stored_order(result, context)
     return _mark_limited_joins(_prune_fields(result, context))
 
@@ -143,49 +146,53 @@ def _push_match_down(first: Stage, match: MatchStage, context: StageContext) -> 
     """Move the conjuncts that `first` does not affect ahead of it."""
     if not _allows_pushdown(first):
         return None
+    inputs, filters = _InputPaths(first.modified()), _compiled_conjuncts(match, context)
+    rewritten = [_rewrite_for_input(first, inputs, each, context) for each in paced(filters, 50)]
+    # As in MongoDB, a whole `$match` passes `$unwind`, and can fail on the documents that it drops.
+    # MongoDB moves nothing past a new root, so an earlier `$unwind` protects what follows that.
+    is_whole = all(rewritten) and not isinstance(first, ReplaceRootStage)
     moved: list[Document] = []
     remaining: list[Document] = []
-    inputs = _InputPaths(first.modified())
-    filters = [
-        compile_filter(each, context.expressions) for each in paced(conjuncts(match.spec), 50)
-    ]
-    if can_fail(match.filter.tree):  # a condition is protected by all that are evaluated before it
-        filters = paced_sorted(filters, lambda each: evaluation_rank(each.tree))
-    guards_variables = False
-    for conjunct in paced(filters, 50):
-        # MongoDB moves nothing past a new root, so an earlier `$unwind` protects what follows that.
-        may_fail = not remaining and not isinstance(first, ReplaceRootStage)
-        may_fail = may_fail or (not guards_variables and fails_only_by_variables(conjunct.tree))
-        if earlier := _rewrite_for_input(first, inputs, conjunct, context, may_fail=may_fail):
+    for conjunct, earlier in zip(paced(filters, 50), rewritten, strict=True):
+        if earlier and (is_whole or not can_fail(conjunct.tree)):
             moved.append(earlier)
-            continue
-        guards_variables |= conjunct.dependencies.reads_any(context.expressions.variables)
-        if "$expr" in conjunct.spec:
-            before, after = _split_expression(first, inputs, conjunct, context, may_fail=may_fail)
+        elif "$expr" in conjunct.spec:
+            before, after = _split_expression(first, inputs, conjunct, context)
             moved += before
             remaining.append(after if before else conjunct.spec)
         else:
             remaining.append(conjunct.spec)
     if not moved:
         return None
-    remainder = [make_match(_conjunction(remaining), context)] if remaining else []
-    return [make_match(_conjunction(moved), context), first, *remainder]
+    remainder = [make_match(conjunction(remaining), context)] if remaining else []
+    return [make_match(conjunction(moved), context), first, *remainder]
 
 
 def _split_expression(
-    stage: Stage, inputs: _InputPaths, whole: Filter, context: StageContext, *, may_fail: bool
+    stage: Stage, inputs: _InputPaths, whole: Filter, context: StageContext
 ) -> tuple[list[Document], Document]:
     """Return the conjuncts of an `$expr` that can precede a stage, and a filter of the others."""
     moved: list[Document] = []
     remaining: list[Any] = []
-    for condition in required_conditions(whole.tree):
-        part = compile_filter({"$expr": condition.node.spec}, context.expressions)
-        may_fail = may_fail and stage.one_to_one and not remaining
-        if earlier := _rewrite_for_input(stage, inputs, part, context, may_fail=may_fail):
+    for part in paced(_operands(whole, context), 50):
+        earlier = None if can_fail(part.tree) else _rewrite_for_input(stage, inputs, part, context)
+        if earlier:
             moved.append(earlier)
         else:
-            remaining.append(condition.node.spec)
+            remaining.append(part.spec["$expr"])
     return moved, {"$expr": {"$and": remaining}}
+
+
+def _compiled_conjuncts(stage: FilterStage, context: StageContext) -> list[Filter]:
+    return [compile_filter(each, context.expressions) for each in paced(conjuncts(stage.spec), 50)]
+
+
+def _operands(conjunct: Filter, context: StageContext) -> list[Filter]:
+    """Split an `$expr` at its `$and`, in the order of evaluation."""
+    if "$expr" not in conjunct.spec:
+        return [conjunct]
+    parts = paced(required_conditions(conjunct.tree), 50)
+    return [compile_filter({"$expr": each.node.spec}, context.expressions) for each in parts]
 
 
 def _allows_pushdown(stage: Stage) -> bool:
@@ -196,31 +203,10 @@ def _allows_pushdown(stage: Stage) -> bool:
     return STAGES[stage.name].passes_filters
 
 
-def conjuncts(spec: Document) -> list[Document]:
-    """Split a filter into its conjuncts, flattening nested `$and`s."""
-    found: list[Document] = []
-    for name, value in paced(spec.items()):
-        if name == "$and" and type(value) is list:
-            for part in paced(value, 2):
-                found += conjuncts(part)
-        elif name != "$comment":
-            found.append({str(name): value})
-    return found
-
-
-def _conjunction(parts: list[Document]) -> Document:
-    return parts[0] if len(parts) == 1 else {"$and": parts}
-
-
 def _rewrite_for_input(
-    stage: Stage, inputs: _InputPaths, filter_: Filter, context: StageContext, *, may_fail: bool
+    stage: Stage, inputs: _InputPaths, filter_: Filter, context: StageContext
 ) -> Document | None:
-    """Rewrite a conjunct for evaluation before the stage, or return None if it cannot move.
-
-    One that can fail moves only with `may_fail`.
-    """
-    if not may_fail and can_fail(filter_.tree):
-        return None
+    """Rewrite a conjunct for evaluation before the stage, or return None if it depends on it."""
     nodes = list(walk(filter_.tree))
     if not _is_movable(filter_) or "" in filter_.paths:
         return None
@@ -350,8 +336,13 @@ def _match_into_union(
     """Apply the filter to both inputs of a `$unionWith`."""
     if not _is_movable(match.filter):
         return None
+    # A statement cache takes a `$match` that keeps its filter for the only user of its constants.
+    return [make_match(dict(match.spec), context), _filtered_union(union, match, context)]
+
+
+def _filtered_union(union: UnionWithStage, last: FilterStage, context: StageContext) -> Stage:
     pipeline = context.compile(
-        [*union.pipeline.spec, {"$match": match.spec}],
+        [*union.pipeline.spec, last.serialize()],
         context.expressions,
         database=union.database,
         collection=union.collection,
@@ -360,64 +351,73 @@ def _match_into_union(
     )
     spec: Document = {"coll": union.collection} if union.collection else {}
     spec["pipeline"] = list(pipeline.spec)
-    # A statement cache takes a `$match` that keeps its filter for the only user of its constants.
-    own = make_match(dict(match.spec), context)
-    return [own, UnionWithStage(spec, union.database, union.collection, pipeline)]
+    return UnionWithStage(spec, union.database, union.collection, pipeline)
 
 
-# Joins
+# Prefilters
 
 
-def _prefilter_joins(stages: list[Stage], context: StageContext) -> list[Stage]:
-    """Copy each condition that can fail ahead of the earliest join that does not affect it."""
-    start = next((at for at, stage in enumerate(stages) if stage.foreign), len(stages))
-    copies: dict[int, list[Document]] = {}
-    for end, stage in enumerate(stages[start:], start):
-        if isinstance(stage, MatchStage) and can_fail(stage.filter.tree):
-            for conjunct in paced(conjuncts(stage.spec), 50):
-                at = start
-                # An operand of `$and` never passes an earlier one, which may spare it long work.
-                for condition in _fallible_conditions(conjunct, context):
-                    if not (found := _earliest_join(stages[at:end], condition, context)):
-                        break
-                    at += found[0]
-                    copies.setdefault(at, []).append(found[1])
-    result = list(stages)
-    if copies and context.expressions.uses("prefilterJoins"):
-        for at in sorted(copies, reverse=True):
-            copy = compile_filter(_conjunction(copies[at]), context.expressions)
-            result.insert(at, PrefilterStage(copy))
+def _add_prefilters(stages: list[Stage], context: StageContext) -> list[Stage]:
+    """Copy each condition that can fail ahead of all the stages that do not affect it."""
+    # A shard optimizes a router's stages again, so equal copies are merged, by their BSON.
+    ahead: dict[int, dict[bytes, Document]] = defaultdict(dict)
+    inside: dict[int, list[Document]] = defaultdict(list)
+    for end, stage in enumerate(stages):
+        for forms in _copies(stages, end, context) if end or stage.is_redundant else ():
+            if (start := min(forms)) < end or stage.is_redundant:
+                ahead[start][bson_codec.encode(forms[start])] = forms[start]
+            for at, spec in forms.items():
+                if isinstance(stages[at], UnionWithStage):
+                    inside[at].append(spec)
+    if not ahead or not context.expressions.uses("prefilterJoins"):
+        return stages
+    result: list[Stage] = []
+    for at, stage in enumerate(stages):
+        if at in ahead:
+            result.append(_prefilter([*ahead[at].values()], context))
+        if isinstance(stage, UnionWithStage) and at in inside:
+            result.append(_filtered_union(stage, _prefilter(inside[at], context), context))
+        elif not stage.is_redundant:
+            result.append(stage)
     return result
 
 
-def _fallible_conditions(conjunct: Document, context: StageContext) -> list[Filter]:
-    """Split a conjunct that can fail and reads no metadata, in the order of evaluation."""
-    whole = compile_filter(conjunct, context.expressions)
-    if not can_fail(whole.tree) or whole.dependencies.metadata:
-        return []
-    if "$expr" not in conjunct:
-        return [whole]
-    parts = paced(required_conditions(whole.tree), 50)
-    return [compile_filter({"$expr": each.node.spec}, context.expressions) for each in parts]
+def _prefilter(conditions: list[Document], context: StageContext) -> PrefilterStage:
+    return PrefilterStage(compile_filter(conjunction(conditions), context.expressions))
 
 
-def _earliest_join(
-    stages: list[Stage], condition: Filter, context: StageContext
-) -> tuple[int, Document] | None:
-    """Return the position of the first join that a later condition can pass, and its form there."""
-    found = None
-    for at, stage in paced(list(enumerate(stages))[::-1], 50):
-        if isinstance(stage, MatchStage):
+def _copies(stages: list[Stage], end: int, context: StageContext) -> Iterator[dict[int, Document]]:
+    """Yield the `_earlier_forms` of each condition of a stage that can fail."""
+    if not isinstance(stage := stages[end], FilterStage) or not can_fail(stage.filter.tree):
+        return
+    for conjunct in paced(_compiled_conjuncts(stage, context), 50):
+        if conjunct.dependencies.metadata or not (stage.is_redundant or can_fail(conjunct.tree)):
             continue
-        inputs = _InputPaths(stage.modified())
-        spec = _rewrite_for_input(stage, inputs, condition, context, may_fail=True)
-        if spec is None or not _allows_pushdown(stage):
-            break
-        if spec is not condition.spec:
-            condition = compile_filter(spec, context.expressions)
-        if stage.foreign:
-            found = at, spec
-    return found
+        start = 0
+        for operand in _operands(conjunct, context):
+            yield (forms := _earlier_forms(stages, range(start, end), operand, context))
+            start = min(forms)  # an operand of `$and` may spare the later ones long work
+
+
+def _earlier_forms(
+    stages: list[Stage], span: range, condition: Filter, context: StageContext
+) -> dict[int, Document]:
+    """Return the positions at which a condition that follows a span can run, and its form there."""
+    forms = {span.stop: condition.spec}
+    for at in paced(span[::-1], 50) if _is_movable(condition) else ():
+        if isinstance(stage := stages[at], FilterStage):
+            continue
+        if not isinstance(stage, UnionWithStage):
+            spec = _rewrite_for_input(stage, _InputPaths(stage.modified()), condition, context)
+            if spec is None or not _allows_pushdown(stage):
+                break
+            if spec is not condition.spec:
+                condition = compile_filter(spec, context.expressions)
+        forms[at] = condition.spec
+    return forms
+
+
+# Joins
 
 
 def _unwind_in_lookup(

@@ -258,8 +258,6 @@ def _split_at_sort(pipeline: Pipeline, at: int, sort: SortStage) -> SplitPipelin
         # The router repeats both sorts on the shards' few results, and so breaks ties alike.
         stages = pipeline.stages
         return _plain_split(pipeline, stages[: end + 1], [sort, *stages[end:]], None)
-    if sort.limit is None and any(each.is_redundant for each in pipeline.stages[at + 1 : at + 2]):
-        at += 1  # a prefilter keeps the order, and the shards then send less
     rest = [*([] if sort.limit is None else [LimitStage(sort.limit)]), *pipeline.stages[at + 1 :]]
     shard_stages = [*pipeline.stages[: at + 1], *_first_of_each_group(pipeline, sort, rest)]
     return _plain_split(pipeline, shard_stages, rest, sort)

@@ -16,7 +16,7 @@ QUERY_OPTIMIZATIONS: Final = {
     "mergeMatches": "Merges adjacent `$match` stages",
     "matchIntoUnion": "Applies a `$match` to both inputs of a `$unionWith`",
     "moveMatch": "Moves conditions ahead of a stage that does not affect them",
-    "prefilterJoins": "Copies conditions that can fail ahead of a join, and ignores errors there",
+    "prefilterJoins": "Copies conditions that can fail ahead of joins and other stages",
     "unwindInLookup": "Lets a `$lookup` unwind its own result",
     "dropSort": "Drops the first of two adjacent `$sort` stages",
     "limitInSort": "Combines `$sort` and `$limit` into a top-k sort",

@@ -195,6 +195,19 @@ def test_a_guarded_condition_reduces_the_input_of_a_join(read, first):
         assert cost["bytes"] < 20_000
 
 
+def test_indexes_serve_a_pipeline_with_a_copied_condition(read):
+    computed, kept = {"$set": {"z": {"$abs": "$k"}}}, {"z": {"$gte": 0}}
+    is_next = {"$match": kept | {"$expr": {"$eq": ["$t", {"$add": ["$$i", 1]}]}}}
+    found, cost = read("timed", computed, is_next, let={"i": 6})
+    assert ([each["t"] for each in found], cost["documents"]) == ([7], 1)
+    found, cost = read("c", {"$limit": 2}, join("timed", computed, is_next))
+    assert (joined_ids(found), cost["documents"]) == ([[1], [2]], 4)
+    is_odd = {"$match": kept | {"$expr": {"$mod": ["$t", 2]}}}
+    found, cost = read("timed", {"$sort": {"t": -1}}, computed, is_odd, {"$limit": 2})
+    assert [each["t"] for each in found] == [COUNT - 1, COUNT - 3]
+    assert cost["documents"] < COUNT / 2
+
+
 def test_an_operand_of_and_is_not_copied_ahead_of_an_earlier_one(read):
     costly = {"$sum": {"$range": [0, {"$add": ["$_id", 1000]}]}}
     found, cost = read("c", join("c", **BY_K), where({"$and": [{"$in": [-1, "$j.k"]}, costly]}))

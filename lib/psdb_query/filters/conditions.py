@@ -187,14 +187,6 @@ def can_fail(node: tree.Node, env: Env | None = None) -> bool:
     return can_fail(node.child, env) if isinstance(node, tree.Not) else isinstance(node, tree.Where)
 
 
-def fails_only_by_variables(node: tree.Node) -> bool:
-    """Return whether a filter is an `$expr` whose errors do not depend on the document."""
-    return isinstance(node, tree.ExprNode) and all(
-        isinstance(each, Comparison) or not each.can_fail(None)
-        for each in required_conditions(node)
-    )
-
-
 def only_compares(expr: Expr) -> bool:
     """Return whether an expression only compares existing values, and so cannot fail."""
     if expr.operator in _TOTAL_OPERATORS or (

@@ -284,7 +284,7 @@ def conjuncts(node: tree.Node) -> list[tree.Node]:
     """
     if isinstance(node, tree.And):
         return sorted(
-            [part for child in node.children for part in conjuncts(child)], key=evaluation_rank
+            [part for child in node.children for part in conjuncts(child)], key=_evaluation_rank
         )
     return [] if isinstance(node, tree.Guard) else [node]
 
@@ -297,7 +297,7 @@ def _cheapest_first(node: tree.Node) -> tree.Node:
     return tree.And((*conjuncts(node), *guards))
 
 
-def evaluation_rank(node: tree.Node) -> int:
+def _evaluation_rank(node: tree.Node) -> int:
     """Return the key by which `conjuncts` sorts a condition."""
     if not all(is_leaf(part) or isinstance(part, _LOGICAL) for part in paced(walk(node))):
         return 2

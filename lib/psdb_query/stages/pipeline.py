@@ -10,7 +10,9 @@ from msgspec import Struct, field
 
 from psdb_base.documents.values import Document
 from psdb_base.scheduling.pausing import paced, pausable
+from psdb_query.context import Env
 from psdb_query.dependencies import INDEPENDENT, Dependencies
+from psdb_query.filters.filter import Filter
 from psdb_query.sizes import check_results, may_multiply
 from psdb_query.stages.model import Run, Stage, StageContext, Transform, close
 from psdb_query.stages.ports import Batch, EncodedBatch
@@ -62,6 +64,19 @@ class Pipeline(Struct, frozen=True):
         """The leading `MatchStage`, or None."""
         first = self.stages[0] if self.stages else None
         return first if first and first.name == "$match" and not first.is_redundant else None
+
+    @property
+    def prefilter(self) -> Any:
+        """The `PrefilterStage` that only `match` precedes, or None."""
+        at = int(self.match is not None)
+        return self.stages[at] if at < len(self.stages) and self.stages[at].is_redundant else None
+
+    def input_filter(self, env: Env) -> Filter | None:
+        """Return the filter that selects its input: `match`, and what is safe of `prefilter`."""
+        found: Filter | None = None if (match := self.match) is None else match.filter
+        if (prefilter := self.prefilter) is not None:
+            found = prefilter.added_to(found, env)
+        return found
 
     @property
     def needs_index(self) -> bool:

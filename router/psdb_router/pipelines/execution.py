@@ -502,8 +502,8 @@ def target_shards(
     source = compiled.source_stage
     if source is not None:
         return placement.owners if STAGES[source.name].on_every_shard else placement.owners[:1]
-    match = compiled.match
-    return shards_for(query, placement, match.spec if match is not None else {}, body)
+    leading = compiled.input_filter(dict(compiled.context.expressions.constants or ()))
+    return shards_for(query, placement, {} if leading is None else leading.spec, body)
 
 
 async def open_pipeline(

@@ -150,10 +150,25 @@ def _push_selection(source: Source, read: Read) -> ReadPlan:
 @pausable
 def _push_sort(source: Source, read: Read) -> ReadPlan | None:
     """Leave a blocking sort to the stage, which can spill, unless the trial has completed it."""
-    if read.sort is None:
+    if (read := _sort_before_prefilter(read)).sort is None:
         return None
     plan = _push_selection(source, read)
     return plan if plan.planned.sorted_by_index or plan.planned.has_sorted else None
+
+
+def _sort_before_prefilter(read: Read) -> Read:
+    """A prefilter shortens a blocking sort, but must not keep an index from serving the order."""
+    if read.pipeline is None or read.pipeline.prefilter is None:
+        return read
+    match read.stages:
+        case [prefilter, SortStage(limit=None, sets_metadata=False) as sort, *rest]:
+            stages = (*read.pipeline.stages[: read.after_filter], sort, prefilter, *rest)
+            pipeline, done = (
+                replace(read.pipeline, stages=stages, derived={}),
+                read.after_filter + 1,
+            )
+            return replace(read, pipeline=pipeline, sort=sort.sorter, after_selection=done)
+    return read
 
 
 @pausable

@@ -101,9 +101,9 @@ def _ignores_order(stages: tuple[Stage, ...]) -> bool:
 def read_of(pipeline: Pipeline, env: Env, hint: Any = None) -> Read:
     """Return the read whose selection is the leading stages of a pipeline."""
     read = Read(pipeline.context.expressions, env, {}, hint=hint, pipeline=pipeline)
-    if (match := pipeline.match) is not None:
-        read.spec, read.filter = match.spec, match.filter
-        read.after_filter = read.after_selection = 1
+    if (selecting := pipeline.input_filter(env)) is not None:
+        read.spec, read.filter = selecting.spec, selecting
+        read.after_filter = read.after_selection = int(pipeline.match is not None)
     stages = read.stages
     read.needed = needed_paths(stages)
     for stage in stages:

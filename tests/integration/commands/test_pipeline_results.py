@@ -32,6 +32,25 @@ def test_a_limit_ends_a_scan_before_a_failing_document(db: Any) -> None:
     assert code_of(lambda: list(db.c.aggregate([match, {"$limit": 2}]))) == 241
 
 
+AVERAGE = {"$set": {"avg": {"$divide": ["$total", {"$size": "$items"}]}}}
+
+
+@pytest.mark.parametrize(
+    "stages",
+    [
+        [AVERAGE],
+        [{"$sort": {"_id": 1}}, AVERAGE],
+        [{"$unionWith": {"coll": "c", "pipeline": [AVERAGE]}}, {"$set": {"avg": {"$abs": "$avg"}}}],
+    ],
+)
+def test_a_condition_that_can_fail_protects_an_earlier_stage(db, stages):
+    db.c.insert_many([{"total": 90, "items": [1, 2]}, {"total": 0, "items": []}])
+    match = {"$expr": {"$gt": [{"$size": "$items"}, 0]}, "avg": {"$gt": 10}}
+    view = db.create_collection("v", viewOn="c", pipeline=stages)
+    for found in (db.c.aggregate([*stages, {"$match": match}]), view.find(match)):
+        assert [row["avg"] for row in found] == [45]
+
+
 ABOVE_FIVE = {"$gt": [TO_INT, 5]}
 IS_NUMBER = {"$eq": ["$t", "n"]}
 

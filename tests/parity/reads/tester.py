@@ -90,7 +90,7 @@ def compare(seed, uses, mongodb=None, *, examined=False, version=LATEST):
 def compare_subject(seed, checkout):
     """Test another checkout against this one's reference."""
     scenario = Scenario(seed)
-    actual = _on_checkout(scenario, checkout)
+    actual = on_checkout(scenario, checkout)
     wrong = _wrong_answers(scenario, actual, {"the reference": _reference(scenario)})
     return len(actual), wrong + _costly_spellings(scenario, actual)
 
@@ -101,7 +101,7 @@ def compare_work(seed, uses, checkout=None):
     if checkout is None:
         actual = scripts.measure(scenario.placed, scenario.sharded, WASTE_MAX)
     else:
-        actual = _on_checkout(scenario, checkout, WASTE_MAX)
+        actual = on_checkout(scenario, checkout, WASTE_MAX)
     differences = _wrong_answers(scenario, actual, {"the reference": _reference(scenario)})
     uses["on shards"] += len(actual) * scenario.sharded
     for at, (_, cost) in enumerate(actual):
@@ -148,7 +148,7 @@ def _costlier_than_mongodb(scenario, actual, client):
         metrics = client.admin.command("serverStatus")["metrics"]
         return Counter(documents=metrics["queryExecutor"]["scannedObjects"])
 
-    with _mongodb_sender(client) as send:
+    with mongodb_sender(client) as send:
         return [
             _describe(scenario, at, "MongoDB", cost, actual[at][1])
             for at, (_, cost) in enumerate(scripts.run_measured(send, scenario.placed, totals))
@@ -180,18 +180,18 @@ def _reference(scenario, version=LATEST):
 
 
 @contextmanager
-def _mongodb_sender(client):
+def mongodb_sender(client):
     client.drop_database(scripts.DATABASE)
     with client.start_session() as session:
         yield lambda db, command: client[db].command(command, check=False, session=session)
 
 
 def _on_mongodb(client, scenario):
-    with _mongodb_sender(client) as send:
+    with mongodb_sender(client) as send:
         return scenario.with_spellings(scripts.run(send, scenario.plain))
 
 
-def _on_checkout(scenario, checkout, *options):
+def on_checkout(scenario, checkout, *options):
     roots = ("tests", ".", "lib", "router", "shardsvr", "configsvr")
     installed = checkout / ".venv/bin/python"
     output = subprocess.check_output(
@@ -206,7 +206,7 @@ def compare_with_release(seed, checkout, totals):
     """Compare answers and costs with a checkout's, wherever the reference confirms its answer."""
     scenario, differences = Scenario(seed), []
     ours = scripts.measure(scenario.placed, scenario.sharded)
-    rows = zip(_on_checkout(scenario, checkout), ours, _reference(scenario), strict=True)
+    rows = zip(on_checkout(scenario, checkout), ours, _reference(scenario), strict=True)
     for at, ((old, old_cost), (new, cost), right) in enumerate(rows):
         if _agree(scenario, at, old, new):
             for name in SLACK:
@@ -229,24 +229,24 @@ def _agree(scenario, at, expected, actual):
     # Any of the strings that a collation equates may represent a group.
     text = (lambda value: repr(value).lower()) if scenario.is_caseless(query) else repr
     return repr(expected) == repr(actual) or (
-        _canonical(expected, text, query.ordered) == _canonical(actual, text, query.ordered)
+        canonical(expected, text, query.ordered) == canonical(actual, text, query.ordered)
     )
 
 
-def _canonical(value, text, is_ordered):
+def canonical(value, text, is_ordered):
     """Return a value's text, without the orders of fields and of unordered arrays."""
     if type(value) is dict:
-        fields = (f"{n}: {_canonical(v, text, n != UNORDERED)}" for n, v in value.items())
+        fields = (f"{n}: {canonical(v, text, n != UNORDERED)}" for n, v in value.items())
         return f"{{{', '.join(sorted(fields))}}}"
     if type(value) is list:
-        elements = [_canonical(each, text, True) for each in value]
+        elements = [canonical(each, text, True) for each in value]
         return f"[{', '.join(elements if is_ordered else sorted(elements))}]"
     return text(value) + type(value).__name__
 
 
 def _describe(scenario, at, name, expected, actual):
     query = scenario.queries[at]
-    texts = [_canonical(each, repr, query.ordered) for each in (expected, actual)]
+    texts = [canonical(each, repr, query.ordered) for each in (expected, actual)]
     start = max(
         0, next((n for n, (a, b) in enumerate(zip(*texts, strict=False)) if a != b), 0) - 150
     )

@@ -70,7 +70,9 @@ class CachedInput:
     @cached_property
     def _columns(self) -> columnar.pipeline.SharedInput | None:
         pipeline, context = self._pipeline, self._pipeline.context.expressions
-        if len(self._documents) < _COLUMN_DOCUMENTS_MIN or pipeline.match is None:
+        if len(self._documents) < _COLUMN_DOCUMENTS_MIN or not (
+            pipeline.match or pipeline.prefilter
+        ):
             return None
         if pipeline.dependencies.metadata or not (context.vectorized and has_numpy()):
             return None

@@ -695,6 +695,7 @@ class CorrelatedJoin(Join):
 
 
 def _correlated(pipeline: Pipeline, stage: JoinStage) -> list[Condition]:
-    """Return the conjuncts of a leading `$match` that read a variable of the join."""
-    required = required_conditions(pipeline.match.filter.tree) if pipeline.match else ()
+    """Return the conjuncts of the leading filters that read a variable of the join."""
+    leading = filter(None, (pipeline.match, pipeline.prefilter))
+    required = [each for first in leading for each in required_conditions(first.filter.tree)]
     return [each for each in required if not each.node.expression.variables.isdisjoint(stage.let)]

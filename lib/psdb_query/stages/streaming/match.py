@@ -10,6 +10,7 @@ from psdb_base.scheduling.pausing import paced
 from psdb_query.context import Env
 from psdb_query.filters import tree
 from psdb_query.filters.canonical import filter_document
+from psdb_query.filters.conditions import can_fail
 from psdb_query.filters.filter import Filter, compile_filter, walk
 from psdb_query.filters.restricted import reject_near
 from psdb_query.stages.model import Stage, StageContext, Transform
@@ -66,6 +67,22 @@ class PrefilterStage(FilterStage):
 
     is_redundant = True
 
+    def __init__(self, filter_: Filter) -> None:
+        super().__init__(filter_)
+        parts = paced(conjuncts(filter_.spec), 50)
+        self._conditions = [compile_filter(each, filter_.context) for each in parts]
+
+    def added_to(self, earlier: Filter | None, env: Env) -> Filter | None:
+        """Extend a filter by the conditions that cannot fail with the values of the variables.
+
+        An index can then serve a comparison with a computed value, such as a week before `$$NOW`.
+        """
+        safe = [each for each in paced(self._conditions, 50) if not can_fail(each.tree, env)]
+        if not safe:
+            return earlier
+        specs = [each.spec for each in (earlier, *safe) if each is not None]
+        return compile_filter(conjunction(specs), self.filter.context)
+
     def transform(self, batch: Batch, env: Env) -> Batch:
         return [document for document in paced(batch) if self._may_match(document, env)]
 
@@ -81,6 +98,22 @@ class PrefilterStage(FilterStage):
         return {"$match": {"$comment": {_PREFILTER: self.filter.spec}}}
 
 
+def conjuncts(spec: Document) -> list[Document]:
+    """Split a filter into its conjuncts, flattening nested `$and`s."""
+    found: list[Document] = []
+    for name, value in paced(spec.items()):
+        if name == "$and" and type(value) is list:
+            for part in paced(value, 2):
+                found += conjuncts(part)
+        elif name != "$comment":
+            found.append({str(name): value})
+    return found
+
+
+def conjunction(parts: list[Document]) -> Document:
+    return parts[0] if len(parts) == 1 else {"$and": parts}
+
+
 def make_match(spec: Document, context: StageContext) -> MatchStage:
     """Compile a `$match` from a filter that is already known to be allowed in a pipeline."""
     return MatchStage(compile_filter(spec, context.expressions))
@@ -89,7 +122,8 @@ def make_match(spec: Document, context: StageContext) -> MatchStage:
 def _parse_match(spec: Any, context: StageContext) -> list[Stage]:
     if type(spec) is not dict:
         raise MongoError(15959, "the match filter must be an expression in an object")
-    comment = spec.get("$comment") if context.place == "internal" and len(spec) == 1 else None
+    may_be_copy = context.place in ("$unionWith", "internal")
+    comment = spec.get("$comment") if may_be_copy and len(spec) == 1 else None
     if type(comment) is dict and type(copied := comment.get(_PREFILTER)) is dict:
         return [PrefilterStage(match_stage(copied, context, text=False).filter)]
     stage = match_stage(spec, context)

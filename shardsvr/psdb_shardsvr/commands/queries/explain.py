@@ -278,7 +278,7 @@ async def explain_aggregate(request: Request[Member], args: Document, verbosity:
     document = _explained(request, plan.planned, verbosity, plan.execution, is_find=is_find)
     document = with_stages(document, plan.stages, run)
     if not is_run and may_use_columns(plan, encodes=True):
-        plan.columns = columnar.pipeline.ColumnPipeline(pipeline, plan.done)
+        plan.columns = columnar.pipeline.ColumnPipeline(plan.read.pipeline or pipeline, plan.done)
     if plan.columns is not None and plan.columns.stages:
         document["vectorizedStages"] = plan.columns.explain(with_statistics=is_run)
     return _finish(request, document)
